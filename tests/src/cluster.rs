@@ -204,7 +204,7 @@ fn node(name: String, binary: &Path, arguments: Vec<String>, folder: &Path) -> N
     )
 }
 
-/// The binary under test: `MESORAFT_BIN`, or what `cargo build -p cli` puts beside the test program.
+/// The binary under test: `MESORAFT_BIN`, or what `cargo build -p mesoraft` puts beside the test program.
 pub fn binary() -> Result<PathBuf> {
     let binary = match std::env::var_os("MESORAFT_BIN") {
         Some(path) => PathBuf::from(path),
@@ -212,7 +212,7 @@ pub fn binary() -> Result<PathBuf> {
     };
     if !binary.exists() {
         bail!(
-            "{} does not exist: build it with `cargo build -p cli` or set MESORAFT_BIN",
+            "{} does not exist: build it with `cargo build -p mesoraft` or set MESORAFT_BIN",
             binary.display()
         );
     }

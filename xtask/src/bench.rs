@@ -203,7 +203,7 @@ fn run(bench: &Bench, quick: bool, arguments: &[&str], goals: &mut Goals) -> Res
     if bench.has_control_plane {
         kube::build()?;
     }
-    shell::must(&mut shell::cargo(["build", "--release", "--package", "cli"]))?;
+    shell::must(&mut shell::cargo(["build", "--release", "--package", "mesoraft"]))?;
     let mut command = shell::cargo([
         "run",
         "--release",

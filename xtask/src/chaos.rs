@@ -54,9 +54,9 @@ fn total(faults: &str) -> u64 {
 /// Builds two programs and runs pieces until the time is used up. Returns whether everything held.
 pub(crate) fn chaos(arguments: &[String]) -> Result<bool> {
     let (minutes, rest) = minutes_of(arguments)?;
-    shell::must(&mut shell::cargo(["build", "--release", "--package", "cli"]))?;
+    shell::must(&mut shell::cargo(["build", "--release", "--package", "mesoraft"]))?;
     // Another build, for the fault `upgrade`.
-    shell::must(&mut shell::cargo(["build", "--package", "cli"]))?;
+    shell::must(&mut shell::cargo(["build", "--package", "mesoraft"]))?;
     let folder = shell::target().join("chaos");
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let begin = Instant::now();

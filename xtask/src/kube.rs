@@ -39,7 +39,7 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
     shell::must(&mut shell::cargo([
         "build",
         "--package",
-        "cli",
+        "mesoraft",
         "--package",
         "cluster-tests",
     ]))?;

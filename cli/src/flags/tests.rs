@@ -306,7 +306,7 @@ fn written(fate: Fate, flag: &Flag) -> String {
     }
 }
 
-/// To write the tables anew: `UPDATE_MANUAL=1 cargo test -p cli the_manual_has_the_table`
+/// To write the tables anew: `UPDATE_MANUAL=1 cargo test -p mesoraft the_manual_has_the_table`
 #[test]
 fn the_manual_has_the_table() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
