@@ -71,6 +71,8 @@ pub(crate) fn check(container: &Container, given: &Assigned) -> Result<Option<Ch
         delay_seconds: Some(f64::from(probe.initial_delay_seconds.unwrap_or(0))),
         interval_seconds: Some(f64::from(probe.period_seconds.unwrap_or(PERIOD_SECONDS))),
         timeout_seconds: Some(f64::from(probe.timeout_seconds.unwrap_or(TIMEOUT_SECONDS))),
+        failure_threshold: u32::try_from(probe.failure_threshold.unwrap_or(FAILURES)).ok(),
+        success_threshold: probe.success_threshold.and_then(|count| u32::try_from(count).ok()),
         ..CheckInfo::default()
     };
     match action(container, probe, given)? {
@@ -78,9 +80,13 @@ pub(crate) fn check(container: &Container, given: &Assigned) -> Result<Option<Ch
             check.r#type = Some(check_info::Type::Command as i32);
             check.command = Some(check_info::Command { command });
         }
-        Action::Http { port, path, .. } => {
+        Action::Http { port, path, scheme } => {
             check.r#type = Some(check_info::Type::Http as i32);
-            check.http = Some(check_info::Http { port, path: Some(path) });
+            check.http = Some(check_info::Http {
+                port,
+                path: Some(path),
+                scheme: Some(scheme),
+            });
         }
         Action::Tcp { port } => {
             check.r#type = Some(check_info::Type::Tcp as i32);
