@@ -2,9 +2,11 @@
 //! shows them.
 
 use std::str::FromStr;
+use std::sync::Arc;
 
 use credentials::Credential;
 use detection::{InvalidUrl, ZkUrl};
+use seams::{Network, Seams};
 
 /// Port of a master whose port is not given.
 const DEFAULT_PORT: u16 = 5050;
@@ -21,6 +23,8 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 pub struct MasterList {
     source: Source,
     credential: Option<Credential>,
+    asks_for_tls: bool,
+    network: Option<Arc<dyn Network>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +38,8 @@ impl From<Source> for MasterList {
         MasterList {
             source,
             credential: None,
+            asks_for_tls: false,
+            network: None,
         }
     }
 }
@@ -104,6 +110,26 @@ impl MasterList {
         self.credential.as_ref()
     }
 
+    /// Whether a master was named with `https://`. The caller then has to use a network that speaks TLS.
+    pub fn asks_for_tls(&self) -> bool {
+        self.asks_for_tls
+    }
+
+    /// The same masters, reached over `network` by whoever uses [`Self::seams`].
+    #[must_use]
+    pub fn with_network(mut self, network: Arc<dyn Network>) -> Self {
+        self.network = Some(network);
+        self
+    }
+
+    /// The seams with which a real process reaches these masters and their agents.
+    pub fn seams(&self) -> Seams {
+        match &self.network {
+            Some(network) => Seams::real().with_network(network.clone()),
+            None => Seams::real(),
+        }
+    }
+
     /// Where the leader is found, if not by asking the masters.
     pub(crate) fn directory(&self) -> Option<&ZkUrl> {
         match &self.source {
@@ -137,7 +163,10 @@ impl MasterList {
         if addresses.is_empty() {
             return Err(MasterListError::Empty(list.to_owned()));
         }
-        Ok(MasterList::from(Source::Addresses(addresses)))
+        Ok(MasterList {
+            asks_for_tls: list.contains("https://"),
+            ..MasterList::from(Source::Addresses(addresses))
+        })
     }
 }
 
@@ -145,7 +174,7 @@ impl FromStr for MasterList {
     type Err = MasterListError;
 
     /// Reads `host[:port][,host[:port]…]`, `zk://…` ([`ZkUrl`]), or `file:///path` (also a path alone) of a file that holds one of the
-    /// two. Tolerates `http://` before an entry, `master@` and a trailing `/`.
+    /// two. Tolerates `http://` or `https://` before an entry, `master@` and a trailing `/`.
     fn from_str(list: &str) -> Result<Self, MasterListError> {
         let path = list.trim().strip_prefix("file://").unwrap_or(list.trim());
         if !path.starts_with('/') {
@@ -172,7 +201,8 @@ fn read(path: &str) -> std::io::Result<String> {
 }
 
 fn parse_entry(entry: &str) -> Option<String> {
-    let rest = entry.strip_prefix("http://").unwrap_or(entry);
+    let rest = entry.strip_prefix("http://").or_else(|| entry.strip_prefix("https://"));
+    let rest = rest.unwrap_or(entry);
     let rest = rest.strip_prefix("master@").unwrap_or(rest);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = match rest.rsplit_once(':') {

@@ -61,6 +61,11 @@ impl<K: Ord + Clone> RecurringBy<K> {
         self.0.entry(key.clone()).or_default().is_due(began)
     }
 
+    /// The same for trouble that does not pass by itself, and so is worth a line the first time.
+    pub fn is_due_at_once(&mut self, key: &K) -> bool {
+        self.is_due(key, Instant::now() - WORTH_SAYING)
+    }
+
     /// As [`Recurring::is_over`].
     pub fn is_over(&mut self, key: &K) -> bool {
         self.0.remove(key).is_some_and(|mut trouble| trouble.is_over())

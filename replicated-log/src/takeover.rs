@@ -18,7 +18,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -116,7 +115,8 @@ impl<S: StateMachine> Watcher<S> {
     }
 
     async fn connect(&self, limit: Duration) -> io::Result<BoxStream> {
-        let network = Arc::clone(&self.peers.seams().network);
+        // Nothing is sent or believed on this connection. A handshake would blur what a reset proves.
+        let network = self.peers.seams().unencrypted().network;
         let address = self.peers.book().locate(self.peer, &self.address);
         let connected = timeout(limit, network.connect(&address)).await;
         connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

@@ -47,6 +47,11 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// Connects to `address`, a `host:port` text; host names are resolved. Has no timeout of its own beyond the
     /// operating system's: callers bound it.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>>;
+
+    /// The network below this one, if this one adds TLS to it.
+    fn unencrypted(&self) -> Option<Arc<dyn Network>> {
+        None
+    }
 }
 
 /// The wall clock. May jump; nothing that needs a duration may use it.
@@ -83,6 +88,19 @@ impl Seams {
             entropy: Arc::new(OsEntropy),
             blocking: Blocking::Threads,
         }
+    }
+
+    /// The same with another network.
+    #[must_use]
+    pub fn with_network(self, network: Arc<dyn Network>) -> Self {
+        Seams { network, ..self }
+    }
+
+    /// The same without TLS, for protocols that have none.
+    #[must_use]
+    pub fn unencrypted(&self) -> Self {
+        let network = self.network.unencrypted().unwrap_or_else(|| self.network.clone());
+        self.clone().with_network(network)
     }
 
     /// A random number below 2^64, for jitter.

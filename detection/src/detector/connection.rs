@@ -70,7 +70,8 @@ impl std::fmt::Debug for Connection {
 impl Connection {
     /// Opens a session at `server`, `host:port`. Callers bound it.
     pub(super) async fn open(seams: &Seams, server: &str, credentials: Option<&str>, zxid: i64) -> Result<Self, Error> {
-        let stream = seams.network.connect(server).await?;
+        let network = seams.unencrypted().network;
+        let stream = network.connect(server).await?;
         let mut connection = Connection {
             stream,
             input: BytesMut::new(),

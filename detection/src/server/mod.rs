@@ -71,7 +71,8 @@ impl Server {
         limits: Limits,
         serving: watch::Receiver<Serving>,
     ) -> io::Result<Server> {
-        let listener = seams.network.listen(listen).await?;
+        // The ZooKeeper client in Mesos has no TLS, whatever its other connections use.
+        let listener = seams.unencrypted().network.listen(listen).await?;
         let local_address = listener.local_addr()?;
         let statistics = Arc::new(Statistics::default());
         let shared = Arc::new(Shared {
