@@ -1,0 +1,71 @@
+//! The masters.
+
+use maud::{Markup, html};
+
+use super::parts::{self, badge, optional, tile};
+use super::{Page, Visit, charts};
+use crate::view::{Leader, Master, Masters, Quorum, Word};
+use crate::{path, text};
+
+/// Who leads, and how many masters may fail.
+pub(super) fn tiles(leader: Option<&Leader>, quorum: &Quorum, visit: &Visit<'_>) -> Markup {
+    let tolerance = html! { (quorum.failure_tolerance) " " small { "may fail" } };
+    let healthy = format!(
+        "{} of {} healthy, {} needed",
+        quorum.healthy, quorum.voters, quorum.needed
+    );
+    html! {
+        @if let Some(leader) = leader {
+            (tile("Leader", path::FAILOVERS, format!("Master {}", leader.node_id), html! {
+                "elected " (parts::time(leader.since, visit)) ", term " (leader.term)
+            }))
+        } @else {
+            (tile("Leader", path::FAILOVERS, "None", ""))
+        }
+        (tile("Masters", path::MASTERS, tolerance, healthy))
+    }
+}
+
+fn cells(master: &Master, asked: u64) -> Markup {
+    html! {
+        td { strong { "Master " (master.node_id) } @if master.node_id == asked { span.dim { " (this one)" } } }
+        td { (badge(master.role.word())) }
+        td { (optional(master.address.as_ref().map(|address| html! { a href={ "//" (address) (path::MASTERS) } { (address) } }))) }
+        td { (master.raft_address) }
+        td { (optional(master.term)) }
+        td { (optional(master.last_log_index.map(text::number))) }
+        td { (optional(master.lag.map(text::number))) }
+        td { (optional(master.disk_full.map(|is_full| if is_full { badge("full") } else { html! { "ok" } }))) }
+        td { (optional(master.version.as_ref())) }
+    }
+}
+
+impl Page for Masters {
+    fn title(&self) -> String {
+        "Masters".to_owned()
+    }
+
+    fn content(&self, visit: &Visit<'_>) -> Markup {
+        let headings = [
+            "Master",
+            "Role",
+            "Address",
+            "Raft address",
+            "Term",
+            "Last entry",
+            "Lag",
+            "Disk",
+            "Version",
+        ];
+        html! {
+            (parts::problems(&self.problems, "All masters are healthy.", visit))
+            div.tiles { (tiles(self.leader.as_ref(), &self.quorum, visit)) }
+            (parts::table(&headings, &self.masters, "This master has not joined a cluster yet.", |master| cells(master, self.node_id)))
+            p.dim { "As master " (self.node_id) " sees it. Cluster version " (self.cluster_version) "." }
+            @if !self.leaderships.is_empty() {
+                h2 { "Who led when" }
+                (charts::timeline(&self.leaderships, visit.now))
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Roles, and why something is not offered.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Amounts, List, Named, Time};
+
+/// The tree of roles.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Roles {
+    /// Each parent before its children.
+    pub roles: Vec<Role>,
+}
+
+/// One role. Amounts include the roles below it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Role {
+    pub name: String,
+    pub weight: f64,
+    pub guarantees: Amounts,
+    pub limits: Amounts,
+    pub used: Amounts,
+    pub offered: Amounts,
+    pub reserved: Amounts,
+    /// Its dominant share: the largest part that it uses of any resource, from 0 to 1.
+    pub share: f64,
+    /// How many frameworks subscribe to this very role.
+    pub frameworks: usize,
+}
+
+/// What keeps an amount of resources from being offered to a role.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Explanation {
+    pub role: String,
+    pub resources: String,
+    /// The answer in one sentence.
+    pub summary: String,
+    /// How many agents each reason applies to, most first.
+    pub reasons: Vec<ReasonCount>,
+    /// By id.
+    pub agents: List<Verdict>,
+}
+
+/// The first thing that speaks against an agent.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Verdict {
+    pub subject: Named,
+    /// A word for programs, such as `filtered`; `fits` if nothing speaks against it.
+    pub reason: String,
+    /// A sentence for people.
+    pub text: String,
+    /// The framework that holds the offer, declined it or suppressed the role.
+    pub framework: Option<Named>,
+    /// When the reason ends by itself.
+    pub until: Option<Time>,
+}
+
+/// How many agents a reason applies to.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReasonCount {
+    pub reason: String,
+    pub agents: usize,
+}

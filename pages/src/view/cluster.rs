@@ -1,0 +1,178 @@
+//! The cluster as a whole: overview, masters, failovers, events.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{AgentState, FrameworkState, Named, TaskCounts, Time, Usage};
+
+/// Whether all is well, and if not, what to look at first.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Overview {
+    pub cluster: String,
+    /// The most urgent first; empty when all is well.
+    pub problems: Vec<Problem>,
+    pub leader: Option<Leader>,
+    pub quorum: Quorum,
+    pub agents: BTreeMap<AgentState, u64>,
+    pub frameworks: BTreeMap<FrameworkState, u64>,
+    pub tasks: TaskCounts,
+    pub resources: Vec<Usage>,
+    /// Up to an hour, oldest first.
+    pub history: Vec<Sample>,
+}
+
+/// The cluster's resources at one time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    pub at: Time,
+    pub resources: Vec<Usage>,
+}
+
+words! {
+    /// How urgent a problem is.
+    Severity {
+        Critical = "critical",
+        Warning = "warning",
+    }
+}
+
+/// Something that needs an operator.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Problem {
+    pub severity: Severity,
+    pub text: String,
+    /// What to do about it.
+    pub advice: String,
+    /// The path of the page with the details.
+    pub page: String,
+}
+
+/// The leading master.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Leader {
+    pub node_id: u64,
+    /// `host:port` of its HTTP port.
+    pub address: String,
+    pub term: u64,
+    pub since: Time,
+}
+
+/// The voting masters.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Quorum {
+    pub voters: usize,
+    pub healthy: usize,
+    pub needed: usize,
+    /// How many more may fail without an outage.
+    pub failure_tolerance: usize,
+}
+
+/// The masters as one of them sees them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Masters {
+    /// The master that answered.
+    pub node_id: u64,
+    pub term: u64,
+    pub cluster_version: u32,
+    pub leader: Option<Leader>,
+    pub quorum: Quorum,
+    /// The most urgent first.
+    pub problems: Vec<Problem>,
+    pub masters: Vec<Master>,
+    /// Newest first.
+    pub leaderships: Vec<Failover>,
+}
+
+words! {
+    /// What a master does.
+    MasterRole {
+        Leader = "leader",
+        Follower = "follower",
+        Learner = "learner",
+        /// It runs and knows no leader.
+        Leaderless = "leaderless",
+        Unreachable = "unreachable",
+    }
+}
+
+/// One master. What it did not say is `None`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Master {
+    pub node_id: u64,
+    pub role: MasterRole,
+    pub votes: bool,
+    /// `host:port` of its HTTP port.
+    pub address: Option<String>,
+    pub raft_address: String,
+    pub term: Option<u64>,
+    pub last_log_index: Option<u64>,
+    /// Entries behind the longest log.
+    pub lag: Option<u64>,
+    pub disk_full: Option<bool>,
+    pub version: Option<String>,
+}
+
+/// The changes of the leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Failovers {
+    /// Newest first.
+    pub failovers: Vec<Failover>,
+}
+
+/// The beginning of one leadership.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Failover {
+    pub term: u64,
+    pub node_id: u64,
+    pub former_node_id: Option<u64>,
+    pub elected_at: Time,
+    /// For how long nobody led, if that is known.
+    pub leaderless_micros: Option<u64>,
+    /// `None` until the leader has recorded it.
+    pub frameworks: Option<Recovery>,
+    pub agents: Option<Recovery>,
+}
+
+/// How frameworks or agents came back to a new leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Recovery {
+    pub back: u64,
+    pub expected: u64,
+    /// From the election until the last of them was back.
+    pub after_micros: u64,
+}
+
+/// What happened lately.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Events {
+    /// How many of the latest events were searched.
+    pub searched: usize,
+    /// Newest first.
+    pub events: Vec<Event>,
+}
+
+words! {
+    /// What an event is about.
+    EventKind {
+        Task = "task",
+        Agent = "agent",
+        Framework = "framework",
+    }
+}
+
+/// One event of the operator API's stream.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Event {
+    /// In the log, as `mesoraft events` prints it.
+    pub position: String,
+    /// Not every event carries a time.
+    pub at: Option<Time>,
+    pub kind: EventKind,
+    pub subject: Named,
+    /// Of a task.
+    pub framework: Option<Named>,
+    /// Such as `added`, `removed` or the state of a task.
+    pub change: String,
+    pub message: String,
+}
