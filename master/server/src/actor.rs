@@ -29,7 +29,7 @@ use crate::in_doubt;
 use crate::initial_state::InitialState;
 use crate::leader::{self, LeaderView};
 use crate::leadership::retired::Retired;
-use crate::leadership::{Completion, Leadership, SchedulerCall, SoftState, StreamStart};
+use crate::leadership::{Completion, Leadership, SchedulerCall};
 use crate::logging_level::LoggingLevel;
 use crate::metrics::{Event, Metrics};
 use crate::raising;
@@ -97,16 +97,37 @@ pub(crate) enum Input {
     StreamClosed(master_core::ids::FrameworkId, Uuid),
     /// A framework that read slowly has read on: this event stream has room again.
     StreamHasRoom(master_core::ids::FrameworkId, Uuid),
-    /// A reader wants the soft state; unanswered when this replica does not lead.
-    SoftState(oneshot::Sender<SoftState>),
-    /// An operator wants to see events: the state they start from; unanswered when this replica does not lead.
-    OperatorStream(oneshot::Sender<StreamStart>),
+    /// Somebody wants to know something of the soft state; see [`ask`].
+    Read(Reader),
     /// The operator asks to remove a framework.
     Teardown(master_core::ids::FrameworkId, crate::leadership::reply::Reply),
     /// The operator changes quotas or weights.
     Change(Box<crate::leadership::settings::Change>),
     /// The operator reserves, unreserves, creates or destroys volumes.
     Operation(Box<crate::leadership::operations::OperatorOperation>),
+}
+
+/// Looks at the leadership; dropped unused when this replica does not lead.
+pub(crate) struct Reader(Box<dyn FnOnce(&mut Leadership) + Send>);
+
+impl std::fmt::Debug for Reader {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Reader")
+    }
+}
+
+/// Runs `read` in one turn of the actor, which does nothing else meanwhile. `None` when this replica does not lead.
+pub(crate) async fn ask<T: Send + 'static>(
+    context: &Context,
+    read: impl FnOnce(&mut Leadership) -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, answer) = oneshot::channel();
+    let reader = Reader(Box::new(|leadership| {
+        // Whoever asked may have gone away.
+        sender.send(read(leadership)).ok();
+    }));
+    context.mailbox.send(Input::Read(reader)).await.ok()?;
+    answer.await.ok()
 }
 
 /// The receiving ends of the actor.
@@ -139,7 +160,7 @@ impl State {
     /// The term in which calls are carried out here, if they are.
     fn takes_calls(&self) -> Option<u64> {
         match self {
-            State::Leading(leadership) if leadership.is_accepting() => Some(leadership.term),
+            State::Leading(leadership) if leadership.is_accepting() => Some(leadership.term()),
             _ => None,
         }
     }
@@ -184,7 +205,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
             Ok(()) = survey.changed() => raising::consider(&context, &survey.borrow_and_update()),
             Some(completion) = inbox.completions.recv() => {
                 if let State::Leading(leadership) = &mut state
-                    && completion.id().term == leadership.term
+                    && completion.id().term == leadership.term()
                 {
                     leadership.completion(completion);
                     // Before the next call is looked at: a refused leadership sends it on.
@@ -248,11 +269,7 @@ fn handle(state: &mut State, input: Input) {
             Input::Change(change) => change.reply.ask_leader(),
             Input::Operation(operation) => operation.reply.ask_leader(),
             // Agents repeat their messages to the next leader, readers are told by the dropped sender.
-            Input::Message(_)
-            | Input::StreamClosed(..)
-            | Input::StreamHasRoom(..)
-            | Input::SoftState(_)
-            | Input::OperatorStream(_) => {}
+            Input::Message(_) | Input::StreamClosed(..) | Input::StreamHasRoom(..) | Input::Read(_) => {}
         }
         return;
     };
@@ -261,14 +278,7 @@ fn handle(state: &mut State, input: Input) {
         Input::Message(message) => leadership.message(&message),
         Input::StreamClosed(framework_id, stream) => leadership.stream_closed(&framework_id, stream),
         Input::StreamHasRoom(framework_id, stream) => leadership.stream_has_room(&framework_id, stream),
-        Input::SoftState(reader) => {
-            // The reader may have gone away.
-            reader.send(leadership.soft_state()).ok();
-        }
-        Input::OperatorStream(reader) => {
-            // Likewise.
-            reader.send(leadership.stream_start()).ok();
-        }
+        Input::Read(Reader(read)) => read(leadership),
         Input::Teardown(framework_id, reply) => leadership.operator_teardown(&framework_id, reply),
         Input::Change(change) => leadership.change_settings(*change),
         Input::Operation(operation) => leadership.operator_operation(*operation),
@@ -361,7 +371,7 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
     let current_term = match state {
         State::Following | State::Refused { .. } => None,
         State::Announcing { term, .. } | State::Importing { term } => Some(*term),
-        State::Leading(leadership) => Some(leadership.term),
+        State::Leading(leadership) => Some(leadership.term()),
     };
     if current_term.is_some() && (!leads || current_term != Some(status.term)) {
         tracing::info!(node_id = context.config.node_id, term = status.term, leader = ?status.leader, "no longer leading");

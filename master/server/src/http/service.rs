@@ -8,7 +8,6 @@ use credentials::sessions;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Message, Routes, Service};
 use replicated_log::ReadError;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::proxy::{self, Forwarder};
@@ -17,7 +16,7 @@ use super::{
     files, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
     system, weights,
 };
-use crate::actor::{Context, Input};
+use crate::actor::{self, Context, Input};
 use crate::authentication::Realm;
 use crate::config::FollowerMode;
 use crate::leader::{self, LeaderView};
@@ -316,9 +315,7 @@ pub(super) async fn confirm_lead(context: &Context) -> Result<(), Answer> {
 
 /// The same without asking anybody: what this replica believes. `None` when it does not lead.
 pub(super) async fn local_state(context: &Context) -> Option<SoftState> {
-    let (sender, receiver) = oneshot::channel();
-    context.mailbox.send(Input::SoftState(sender)).await.ok()?;
-    receiver.await.ok()
+    actor::ask(context, |leadership| leadership.soft_state()).await
 }
 
 impl Service for Edge {

@@ -21,9 +21,9 @@ use proto::v1::{self, TaskInfo, TaskState, TaskStatus};
 use replicated_log::ProposeError;
 
 use super::Leadership;
-use super::offers::Offer;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
+use super::state::offers::Offer;
 
 /// What an ACCEPT works on: one agent's offered resources, shrinking.
 pub(super) struct Pool {
@@ -86,13 +86,13 @@ impl Leadership {
             agent_id: first.agent_id.clone(),
             role: first.role.clone(),
             available,
-            starting: self.starting.on(&first.agent_id, framework_id),
-            number: self.next_generation(),
+            starting: self.launches.executors_on(&first.agent_id, framework_id),
+            number: self.remainders.next_accept(),
             produced: Resources::default(),
             withheld: Resources::default(),
             reply: SharedReply::new(reply),
         };
-        if !self.agents.get(&pool.agent_id).is_some_and(|agent| agent.connected) {
+        if !self.agents.is_connected(&pool.agent_id) {
             // Its offers are rescinded when it leaves, so that this is a race of a moment.
             self.drop_tasks(
                 &pool,
@@ -128,7 +128,7 @@ impl Leadership {
             role: self.roles_of(framework_id).into_iter().next().unwrap_or_default(),
             available,
             starting: validate::StartingExecutors::default(),
-            number: self.next_generation(),
+            number: self.remainders.next_accept(),
             produced: Resources::default(),
             withheld: Resources::default(),
             reply: SharedReply::new(reply),
@@ -147,13 +147,7 @@ impl Leadership {
         problem: &str,
     ) {
         for offer_id in offer_ids {
-            // An offer of another framework stays where it is.
-            if self
-                .offers
-                .get(offer_id)
-                .is_some_and(|offer| offer.framework_id == *framework_id)
-                && let Some(offer) = self.offers.remove(offer_id)
-            {
+            if let Some(offer) = self.offers.remove_own(framework_id, offer_id) {
                 self.take_back(&offer, None);
             }
         }
@@ -209,7 +203,7 @@ impl Leadership {
             let format = validate::launch_format(&task);
             complete_task(&mut task, &pool.framework_id, &pool.role);
             let task_id = TaskId::from(&task.task_id);
-            let in_flight = self.launching.contains(&(pool.framework_id.clone(), task_id.clone()));
+            let in_flight = self.launches.has_task(&pool.framework_id, &task_id);
             let checked = if in_flight {
                 Err(duplicate(&task_id))
             } else {
@@ -236,7 +230,7 @@ impl Leadership {
                 pool.starting.add(executor);
                 executors.add(executor);
             }
-            self.launching.insert((pool.framework_id.clone(), task_id.clone()));
+            self.launches.begin_task(&pool.framework_id, &task_id);
             requested.push((task_id, used));
             valid.push(Encoded::new(&task));
         }
@@ -260,7 +254,7 @@ impl Leadership {
             .tasks
             .iter()
             .map(|task| TaskId::from(&task.task_id))
-            .find(|task_id| self.launching.contains(&(pool.framework_id.clone(), task_id.clone())));
+            .find(|task_id| self.launches.has_task(&pool.framework_id, task_id));
         let checked = match in_flight {
             Some(task_id) => Err(validate::Refusal {
                 reason: Reason::TaskGroupInvalid,
@@ -296,7 +290,7 @@ impl Leadership {
         let mut requested = Vec::new();
         for (position, task) in task_group.tasks.iter().enumerate() {
             let task_id = TaskId::from(&task.task_id);
-            self.launching.insert((pool.framework_id.clone(), task_id.clone()));
+            self.launches.begin_task(&pool.framework_id, &task_id);
             requested.push((
                 task_id,
                 if position == 0 {
@@ -321,14 +315,15 @@ impl Leadership {
         executors: Executors,
     ) {
         for executor in executors.0.values() {
-            self.starting.begin(&pool.agent_id, &pool.framework_id, executor);
+            self.launches
+                .begin_executor(&pool.agent_id, &pool.framework_id, executor);
         }
         let command = LaunchTasks {
             framework_id: pool.framework_id.clone(),
             agent_id: pool.agent_id.clone(),
             tasks,
             group,
-            master_pid: self.own_pid.clone(),
+            master_pid: self.tenure.pid(),
         };
         let pending = Pending::Launch {
             framework_id: pool.framework_id.clone(),
@@ -384,10 +379,10 @@ impl Leadership {
             return;
         };
         for (task_id, _) in tasks {
-            self.launching.remove(&(framework_id.clone(), task_id.clone()));
+            self.launches.end_task(framework_id, task_id);
         }
         for executor_id in named {
-            self.starting.end(agent_id, framework_id, executor_id);
+            self.launches.end_executor(agent_id, framework_id, executor_id);
         }
         let started = executors
             .iter()

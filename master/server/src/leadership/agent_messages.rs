@@ -25,7 +25,7 @@ impl Leadership {
         match name {
             "PongSlaveMessage" => {
                 if let Some(from) = &message.from {
-                    self.pong(from);
+                    self.agents.pong(from);
                 }
             }
             "RegisterSlaveMessage" => self.decoded::<RegisterSlaveMessage>(message, Self::register),
@@ -90,7 +90,7 @@ impl Leadership {
             self.context.metrics.event(Counted::StatusUpdateInvalid);
             return;
         }
-        if !self.agents.contains_key(&agent_id) {
+        if !self.agents.contains(&agent_id) {
             // The agent sends it again once it is registered with this leadership.
             tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update of an agent that is not back");
             self.stray_message(&agent_id, from);
@@ -101,13 +101,12 @@ impl Leadership {
         if self.acknowledge_former(from, &message) {
             return;
         }
-        let subscriber = self.subscriber(&framework_id);
+        let subscriber = self.frameworks.subscriber(&framework_id);
         if subscriber.is_some_and(|it| Uuid::from_slice(&uuid).is_ok_and(|uuid| it.holds(&uuid))) {
             // Committed, and about to be told: the repetition would be written to the log for nothing.
             return;
         }
-        let key = (framework_id.clone(), task_id.clone(), uuid.clone());
-        if !self.updating.insert(key) {
+        if !self.proposals.begin_update(&framework_id, &task_id, &uuid) {
             return;
         }
         if is_planted(Bug::UpdateBeforeCommit) {
@@ -132,7 +131,7 @@ impl Leadership {
                 .executors
                 .contains_key(&(framework_id.clone(), executor_id.clone()))
         });
-        if !known || !self.agents.contains_key(&agent_id) {
+        if !known || !self.agents.contains(&agent_id) {
             return;
         }
         let command = RemoveExecutor {
@@ -166,7 +165,7 @@ impl Leadership {
     /// Proposes only what differs from the registry.
     fn update_agent(&mut self, message: &UpdateSlaveMessage) {
         let agent_id = AgentId::from(&message.slave_id);
-        if !self.agents.contains_key(&agent_id) {
+        if !self.agents.contains(&agent_id) {
             return;
         }
         let Some(command) = master_core::decide::agent_update(&self.registry, &agent_id, message) else {

@@ -19,64 +19,18 @@ use super::proposals::Pending;
 use super::timers::Timer;
 use crate::metrics::Event;
 
-/// Soft state of an agent that registered or reregistered with this leadership.
-#[derive(Debug)]
-pub(super) struct AgentConnection {
-    pub(super) pid: Upid,
-    /// Generation of the outbound connection, so that the end of an older one does not count.
-    link: u64,
-    /// Whether the outbound connection stands.
-    pub(super) connected: bool,
-    /// Names this registration; pings of an older one stop.
-    generation: u64,
-    /// Names the disconnection that is being timed.
-    disconnection: u64,
-    /// Whether the last ping was answered.
-    answered: bool,
-    /// When it was heard of last.
-    pub(super) heard_at: Instant,
-    /// Since when somebody elsewhere says that he is this agent.
-    pub(super) contested_at: Option<Instant>,
-    /// Unanswered pings in a row.
-    pub(super) missed: u32,
-    /// Its unreachability is on its way through the log.
-    pub(super) removing: bool,
-    /// When it (re)registered with this leadership, microseconds of the wall clock.
-    pub(super) registered_at: u64,
-    /// Number of the first operation that it has not got with the answer to its registration.
-    pub(super) operations_from: u64,
-}
-
 impl Leadership {
     /// The agent is registered, again or for the first time: links to it, offers its resources, starts to ping it.
     pub(super) fn agent_connected(&mut self, agent_id: &AgentId, pid: &Upid) {
-        let generation = self.next_generation();
         let link = self.context.links.link(pid.address);
-        let connection = AgentConnection {
-            pid: pid.clone(),
-            link,
-            connected: true,
-            generation,
-            disconnection: 0,
-            answered: true,
-            heard_at: Instant::now(),
-            contested_at: None,
-            missed: 0,
-            removing: false,
-            registered_at: self.context.seams.clock.now_micros(),
-            operations_from: 0,
-        };
-        let former = self.agents.insert(agent_id.clone(), connection);
-        if let Some(former) = &former {
-            self.release_pid(&former.pid, agent_id);
-        }
-        let displaced = self.agents_by_pid.insert(pid.to_string(), agent_id.clone());
-        if let Some(other) = displaced.filter(|other| other != agent_id) {
+        let registered_at = self.context.seams.clock.now_micros();
+        let connected = self.agents.connect(agent_id, pid, link, registered_at);
+        if let Some(other) = connected.displaced {
             // An agent that was admitted twice came back as one of the two: nothing may be launched on the other.
             tracing::warn!(%agent_id, %other, %pid, "another agent was at this address; it is not there any more");
             self.disconnect_agent(&other);
         }
-        if former.is_none() {
+        if connected.is_new {
             self.add_agent_to_allocator(agent_id);
         } else {
             self.agent_total_changed(agent_id);
@@ -84,7 +38,7 @@ impl Leadership {
         self.offer_if_used(agent_id);
         self.note_unavailability(agent_id);
         self.timers
-            .at(Instant::now(), Timer::Ping(agent_id.clone(), generation));
+            .at(Instant::now(), Timer::Ping(agent_id.clone(), connected.registration));
     }
 
     /// Where the agent is, if the link stands over which it has got all that was sent since it registered.
@@ -93,16 +47,8 @@ impl Leadership {
     /// about it, the agent says that there is none, and must not get the launch after that.
     pub(super) fn connected_at(&self, agent_id: &AgentId) -> Option<&Upid> {
         let agent = self.agents.get(agent_id)?;
-        let stands = agent.connected && agent.link == self.context.links.link(agent.pid.address);
-        (stands || is_planted(Bug::KillOvertakesLaunch)).then_some(&agent.pid)
-    }
-
-    /// The agent has left this address, which may be another one's since.
-    fn release_pid(&mut self, pid: &Upid, agent_id: &AgentId) {
-        let pid = pid.to_string();
-        if self.agents_by_pid.get(&pid) == Some(agent_id) {
-            self.agents_by_pid.remove(&pid);
-        }
+        let stands = agent.is_connected() && agent.is_behind(self.context.links.link(agent.pid().address));
+        (stands || is_planted(Bug::KillOvertakesLaunch)).then_some(agent.pid())
     }
 
     pub(super) fn add_agent_to_allocator(&mut self, agent_id: &AgentId) {
@@ -141,18 +87,18 @@ impl Leadership {
     /// Totals or uses changed other than by a launch or a recovery: the allocator counts the agent anew, once everything
     /// that was committed together is taken in.
     pub(super) fn agent_total_changed(&mut self, agent_id: &AgentId) {
-        self.recounted.insert(agent_id.clone());
+        self.agents.recount_later(agent_id);
     }
 
     /// Makes the books of those agents anew from the registry.
     pub(super) fn recount_agents(&mut self) {
-        while let Some(agent_id) = self.recounted.pop_first() {
+        while let Some(agent_id) = self.agents.next_to_recount() {
             self.recount_agent(&agent_id);
         }
     }
 
     fn recount_agent(&mut self, agent_id: &AgentId) {
-        if !self.agents.contains_key(agent_id) {
+        if !self.agents.contains(agent_id) {
             return;
         }
         self.rescind_offers_of_agent(agent_id);
@@ -166,8 +112,8 @@ impl Leadership {
         let Some(connection) = self.agents.get(agent_id) else {
             return false;
         };
-        self.send_to_pid(&connection.pid, message);
-        connection.connected
+        self.send_to_pid(connection.pid(), message);
+        connection.is_connected()
     }
 
     /// Sends a message from the master, under the name by which its reader knows it.
@@ -185,20 +131,11 @@ impl Leadership {
     pub(super) fn ping_due(&mut self, agent_id: &AgentId, generation: u64, now: Instant) {
         let config = &self.context.config;
         let (interval, allowed) = (config.agent_ping_timeout, config.max_agent_ping_timeouts);
-        let Some(agent) = self.agents.get_mut(agent_id) else {
+        let Some(agent) = self.agents.ping(agent_id, generation) else {
             return;
         };
-        if agent.generation != generation {
-            return;
-        }
-        if agent.answered {
-            agent.missed = 0;
-        } else {
-            agent.missed += 1;
-        }
-        agent.answered = false;
-        let connected = agent.connected;
-        let silent = agent.missed >= allowed;
+        let connected = agent.is_connected();
+        let silent = agent.missed_pings() >= allowed;
         self.send_to_agent(agent_id, &PingSlaveMessage { connected });
         self.timers
             .at(now + interval, Timer::Ping(agent_id.clone(), generation));
@@ -208,22 +145,12 @@ impl Leadership {
         }
     }
 
-    pub(super) fn pong(&mut self, pid: &Upid) {
-        if let Some(agent_id) = self.agents_by_pid.get(&pid.to_string())
-            && let Some(agent) = self.agents.get_mut(agent_id)
-        {
-            agent.answered = true;
-            agent.heard_at = Instant::now();
-            agent.missed = 0;
-        }
-    }
-
     /// The outbound connection broke: every agent behind that address is disconnected.
     pub(super) fn agent_connection_exited(&mut self, exited: &Exited) {
         let ids: Vec<AgentId> = self
             .agents
             .iter()
-            .filter(|(_, agent)| agent.link == exited.generation && agent.connected)
+            .filter(|(_, agent)| agent.is_behind(exited.generation))
             .map(|(id, _)| id.clone())
             .collect();
         for agent_id in ids {
@@ -232,13 +159,10 @@ impl Leadership {
     }
 
     pub(super) fn disconnect_agent(&mut self, agent_id: &AgentId) {
-        let disconnection = self.next_generation();
-        let Some(agent) = self.agents.get_mut(agent_id) else {
+        let Some((disconnection, pid)) = self.agents.disconnect(agent_id) else {
             return;
         };
-        tracing::info!(%agent_id, pid = %agent.pid, "agent disconnected");
-        agent.connected = false;
-        agent.disconnection = disconnection;
+        tracing::info!(%agent_id, %pid, "agent disconnected");
         self.rescind_offers_of_agent(agent_id);
         self.rescind_inverse_offers(agent_id);
         self.allocator.deactivate_agent(agent_id);
@@ -247,10 +171,8 @@ impl Leadership {
             .at(deadline, Timer::ReregisterTimeout(agent_id.clone(), disconnection));
         self.lose_tasks_without_checkpoint(agent_id);
         // The break may be on this side alone, and what was sent last is lost: an agent that lives comes back for it at once.
-        if let Some(agent) = self.agents.get(agent_id)
-            && self.agents_by_pid.get(&agent.pid.to_string()) == Some(agent_id)
-        {
-            self.nudge(&agent.pid);
+        if let Some(pid) = self.agents.own_pid(agent_id) {
+            self.nudge(pid);
         }
     }
 
@@ -288,7 +210,7 @@ impl Leadership {
         let late = self
             .agents
             .get(agent_id)
-            .is_some_and(|agent| !agent.connected && agent.disconnection == disconnection);
+            .is_some_and(|agent| agent.is_away_since(disconnection));
         let why = "agent did not reregister within agent_reregister_timeout";
         if late && let Err(next) = self.mark_unreachable(agent_id, why, now) {
             self.timers
@@ -298,15 +220,13 @@ impl Leadership {
 
     /// Errors: too many agents were marked lately; the next may be then.
     pub(super) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str, now: Instant) -> Result<(), Instant> {
-        if self.agents.get(agent_id).is_some_and(|agent| agent.removing) {
+        if self.agents.get(agent_id).is_some_and(|agent| agent.is_removing()) {
             return Ok(());
         }
         if let Some(limit) = self.context.config.agent_removal_rate_limit {
-            self.removals.take(limit.interval(), now)?;
+            self.agents.pace_removal(limit.interval(), now)?;
         }
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            agent.removing = true;
-        }
+        self.agents.set_removing(agent_id, true);
         tracing::info!(%agent_id, why, "marking agent unreachable");
         self.context.metrics.event(Event::UnreachableScheduled);
         let since = Timestamp(self.context.seams.clock.now_micros());
@@ -324,27 +244,24 @@ impl Leadership {
     /// The proposal failed; the next missed ping or timeout tries again.
     pub(super) fn unreachable_not_marked(&mut self, agent_id: &AgentId) {
         self.context.metrics.event(Event::UnreachableCanceled);
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            agent.removing = false;
-        }
+        self.agents.set_removing(agent_id, false);
     }
 
     /// The agent is no longer admitted.
     pub(super) fn forget_agent(&mut self, agent_id: &AgentId) {
         self.rescind_offers_of_agent(agent_id);
         self.rescind_inverse_offers(agent_id);
+        let is_there = self.agents.own_pid(agent_id).is_some();
         if let Some(agent) = self.agents.remove(agent_id) {
             self.context.metrics.event(Event::AgentRemoved);
-            if agent.removing {
+            if agent.is_removing() {
                 self.context.metrics.event(Event::UnreachableCompleted);
             }
-            let is_there = self.agents_by_pid.get(&agent.pid.to_string()) == Some(agent_id);
             if is_there && self.registry.unreachable_agent(agent_id).is_some() {
                 // One that merely stood still finds this behind the pings that it has not answered, and comes back.
-                self.nudge(&agent.pid);
+                self.nudge(agent.pid());
             }
-            self.release_pid(&agent.pid, agent_id);
-            self.release_link(agent.pid.address);
+            self.release_link(agent.pid().address);
         }
         self.allocator.remove_agent(agent_id);
         self.note_unavailability(agent_id);

@@ -86,7 +86,7 @@ impl Leadership {
                 ),
             );
         }
-        let Some(subscriber) = self.subscriber(framework_id) else {
+        let Some(subscriber) = self.frameworks.subscriber(framework_id) else {
             return refuse(403, "Framework is not subscribed");
         };
         let Some(current) = subscriber.stream_id() else {
@@ -216,7 +216,7 @@ impl Leadership {
         let known = self.registry.task(framework_id, &task_id);
         let known = known.or_else(|| self.registry.unreachable_task(framework_id, &task_id));
         let Some(task) = known else {
-            if self.launching.contains(&(framework_id.clone(), task_id.clone())) {
+            if self.launches.has_task(framework_id, &task_id) {
                 // Ordered behind the launch in the log; apply finds the task there.
                 self.propose_kill(framework_id, &task_id, kill, reply);
                 return;

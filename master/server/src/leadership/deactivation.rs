@@ -18,7 +18,7 @@ impl Leadership {
 
     /// Lets the allocator offer the agent, or not; returns which. It is offered while it is connected and in use.
     pub(super) fn offer_if_used(&mut self, agent_id: &AgentId) -> bool {
-        let is_connected = self.agents.get(agent_id).is_some_and(|agent| agent.connected);
+        let is_connected = self.agents.is_connected(agent_id);
         let is_offered = is_connected && self.registry.deactivation(agent_id).is_none();
         if is_offered {
             self.allocator.activate_agent(agent_id);

@@ -22,7 +22,7 @@ use super::registration::NO_PID;
 
 /// The connection to a subscribed driver.
 #[derive(Debug)]
-pub(super) struct Driver {
+pub(crate) struct Driver {
     /// Names this subscription.
     pub(super) id: Uuid,
     pub(super) framework_id: FrameworkId,

@@ -97,7 +97,7 @@ impl Leadership {
         if !self.is_driver_of(&framework_id, from, kind.as_str_name()) {
             return;
         }
-        if self.subscriber(&framework_id).is_none() {
+        if self.frameworks.subscriber(&framework_id).is_none() {
             // Its link broke, and it does not know: nothing else would tell it.
             self.end_driver(from, "Framework disconnected");
             return;
@@ -128,7 +128,7 @@ impl Leadership {
 
     /// Whether a message about a framework comes from its driver.
     fn is_driver_of(&self, framework_id: &FrameworkId, from: &Upid, message: &str) -> bool {
-        let driver = self.frameworks.get(framework_id).and_then(|it| it.driver.as_ref());
+        let driver = self.frameworks.get(framework_id).and_then(|it| it.driver());
         let is_known = self.registry.framework(framework_id).is_some() && driver == Some(from);
         if !is_known {
             tracing::info!(%framework_id, %from, message, "dropping a message: it is not from the framework's driver");
@@ -182,14 +182,14 @@ impl Leadership {
     fn driver_aborted(&mut self, from: &Upid, message: &DeactivateFrameworkMessage) {
         let framework_id = FrameworkId::from(&message.framework_id);
         if self.is_driver_of(&framework_id, from, "DeactivateFrameworkMessage")
-            && self.subscriber(&framework_id).is_some()
+            && self.frameworks.subscriber(&framework_id).is_some()
         {
             self.deactivate_framework(&framework_id);
         }
     }
 
     fn driver_subscribes(&mut self, from: &Upid, subscribe: call::Subscribe, force: bool) {
-        if self.subscribing.contains(from) {
+        if self.frameworks.is_subscribing(from) {
             tracing::debug!(%from, "the driver repeats a subscription that is on its way");
             return;
         }
@@ -213,22 +213,13 @@ impl Leadership {
             if framework_id.is_some_and(|id| self.turns_away(&caller, &id)) {
                 return;
             }
-        } else if let Some(framework_id) = self.framework_at(from) {
+        } else if let Some(framework_id) = self.frameworks.at(from).cloned() {
             // Repeated before it heard of its registration.
             self.tell_subscribed(&framework_id);
             return;
         }
-        self.subscribing.insert(from.clone());
+        self.frameworks.begin_subscription(from);
         self.subscribe(subscribe, principal.as_deref(), caller, Reply::to_nobody());
-    }
-
-    /// The connected framework whose driver is there.
-    fn framework_at(&self, pid: &Upid) -> Option<FrameworkId> {
-        let is_there = |subscriber: &super::subscriber::Subscriber| subscriber.pid() == Some(pid);
-        self.frameworks
-            .iter()
-            .find(|(_, connection)| connection.subscriber.as_ref().is_some_and(is_there))
-            .map(|(id, _)| id.clone())
     }
 
     /// Turns a driver away that must not have this framework now; returns whether it did.
@@ -239,14 +230,14 @@ impl Leadership {
         let Caller::Driver { pid, force, .. } = caller else {
             return false;
         };
-        if self.framework_at(pid).is_some_and(|other| other != *framework_id) {
+        if self.frameworks.at(pid).is_some_and(|other| other != framework_id) {
             // An error would end the driver that is connected.
             tracing::warn!(%framework_id, from = %pid, "dropping a subscription: another framework is connected from there");
             self.is_subscribing_no_more(caller);
             return true;
         }
         let last = self.frameworks.get(framework_id);
-        let is_other = last.is_some_and(|last| last.subscribed_at.is_some() && last.driver.as_ref() != Some(pid));
+        let is_other = last.is_some_and(|last| last.subscribed_at().is_some() && last.driver() != Some(pid));
         if is_other && !force {
             tracing::info!(%framework_id, from = %pid, "subscription refused: another scheduler has taken over");
             self.refuse_subscription(caller, Reply::to_nobody(), "Framework failed over");

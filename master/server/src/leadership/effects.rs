@@ -30,8 +30,7 @@ impl Leadership {
             events: _,
         } = applied;
         if let Some(Pending::StatusUpdate(framework_id, task_id, uuid)) = &pending {
-            self.updating
-                .remove(&(framework_id.clone(), task_id.clone(), uuid.clone()));
+            self.proposals.end_update(framework_id, task_id, uuid);
         }
         match (&pending, &outcome) {
             (
@@ -94,7 +93,7 @@ impl Leadership {
             (Pending::Answered(reply, answering), outcome) => reply.send(answering(&outcome)),
             (Pending::Register { pid }, Outcome::AgentAdmitted { agent_id }) => self.admitted(&agent_id, &pid),
             (Pending::Register { pid }, outcome) => {
-                self.registering_no_more(&pid);
+                self.agents.end_registration(&pid);
                 let problem = rejection_text(&outcome);
                 tracing::warn!(%pid, problem, "the registration of an agent was refused");
                 if is_refused_for_good(&outcome) {
@@ -105,7 +104,7 @@ impl Leadership {
                 self.reregistered(*reregistering);
             }
             (Pending::Reregister(reregistering), outcome) => {
-                self.registering_no_more(&reregistering.pid);
+                self.agents.end_registration(&reregistering.pid);
                 let problem = rejection_text(&outcome);
                 let is_refused = is_refused_for_good(&outcome);
                 tracing::warn!(agent_id = %reregistering.agent_id, problem, "the reregistration of an agent was refused");
@@ -158,10 +157,10 @@ impl Leadership {
                 self.reregistered(*reregistering);
             }
             // Removed while the quorum was asked: the agent tries again, and is decided about anew.
-            Pending::Admitted(_, pid) => self.registering_no_more(&pid),
-            Pending::Reregister(reregistering) => self.registering_no_more(&reregistering.pid),
+            Pending::Admitted(_, pid) => self.agents.end_registration(&pid),
+            Pending::Reregister(reregistering) => self.agents.end_registration(&reregistering.pid),
             Pending::Refused(pid, refusal) => {
-                self.registering_no_more(&pid);
+                self.agents.end_registration(&pid);
                 self.send_to_pid(&pid, &ShutdownMessage { message: Some(refusal) });
             }
             other => tracing::error!(pending = ?other, "confirmed a read that nobody asked for"),
@@ -195,8 +194,8 @@ impl Leadership {
                 let message = ShutdownFrameworkMessage {
                     framework_id: framework_id.to_proto(),
                 };
-                for agent in self.agents.values() {
-                    self.send_to_pid(&agent.pid, &message);
+                for pid in self.agents.pids() {
+                    self.send_to_pid(pid, &message);
                 }
             }
             Effect::ShutdownAgent { agent_id, message } => {
@@ -212,7 +211,7 @@ impl Leadership {
                     failure: Some(failure),
                     ..event(event::Type::Failure)
                 };
-                let frameworks: Vec<FrameworkId> = self.frameworks.keys().cloned().collect();
+                let frameworks: Vec<FrameworkId> = self.frameworks.subscribers().map(|(id, _)| id.clone()).collect();
                 for framework_id in frameworks {
                     self.send_event(&framework_id, &lost);
                 }
@@ -263,7 +262,7 @@ impl Leadership {
 
     /// What only planted bugs do.
     fn acknowledge_in_place_of_framework(&self, framework_id: &FrameworkId, update: &StatusUpdate) {
-        let is_away = || self.subscriber(framework_id).is_none();
+        let is_away = || self.frameworks.subscriber(framework_id).is_none();
         let is_wanted = is_planted(Bug::AcknowledgeForFramework) || (is_planted(Bug::TaskUpdateDropped) && is_away());
         if !is_wanted {
             return;
@@ -307,8 +306,8 @@ impl Leadership {
         let Some(message) = self.framework_update(framework_id) else {
             return;
         };
-        for agent in self.agents.values() {
-            self.send_to_pid(&agent.pid, &message);
+        for pid in self.agents.pids() {
+            self.send_to_pid(pid, &message);
         }
     }
 
@@ -330,9 +329,9 @@ impl Leadership {
         };
         let tasks = self.registry.tasks_of_framework(framework_id);
         let with_tasks: BTreeSet<&AgentId> = tasks.map(|task| &task.agent_id).collect();
-        for (agent_id, agent) in &self.agents {
+        for (agent_id, agent) in self.agents.iter() {
             if with_tasks.contains(agent_id) || self.registry.has_executors(agent_id, framework_id) {
-                self.send_to_pid(&agent.pid, &message);
+                self.send_to_pid(agent.pid(), &message);
             }
         }
     }

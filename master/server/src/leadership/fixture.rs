@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service};
+use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service, Upid};
 use master_core::command::{AdmitAgent, AgentFacts};
 use master_core::fixture::{Fixture, understanding, uuid_of};
+use master_core::ids::{AgentId, FrameworkId};
 use master_core::{CommandKind, Outcome};
 use prost::Message as _;
 use proto::internal::{PingSlaveMessage, ReregisterSlaveMessage, StatusUpdate, StatusUpdateMessage};
@@ -204,13 +205,14 @@ impl Led {
     pub(crate) fn events_of(&mut self, framework_id: &FrameworkId, media_type: MediaType) -> mpsc::Receiver<Bytes> {
         let ahead = self.leadership.context.config.updates_ahead;
         let (stream, body) = EventStream::new(Uuid::from_bytes(uuid_of(1)), media_type, ahead);
-        let connection = self.leadership.frameworks.get_mut(framework_id).unwrap();
-        connection.subscriber = Some(Subscriber::Stream(stream));
+        self.leadership
+            .frameworks
+            .connect(framework_id, Subscriber::Stream(stream), 0);
         body
     }
 
     pub(crate) fn is_leaving(&self, framework_id: &FrameworkId) -> bool {
-        self.leadership.frameworks[framework_id].removing
+        self.leadership.frameworks.is_removing(framework_id)
     }
 }
 

@@ -4,22 +4,12 @@
 //! told apart; from others Apache Mesos, too, takes the one for the other.
 
 use libprocess::Upid;
-use master_core::Timestamp;
 use master_core::ids::{FrameworkId, TaskId};
 use proto::internal::{ReregisterSlaveMessage, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
 
 use super::Leadership;
 
 impl Leadership {
-    /// The time of the next command. Later than that of every other command in the log, also when another leader's clock was ahead:
-    /// two launches of one task id differ by it.
-    pub(super) fn next_time(&mut self) -> Timestamp {
-        let now = self.context.seams.clock.now_micros();
-        let latest = self.latest_time.max(self.registry.cluster().clock);
-        self.latest_time = Timestamp(now.max(latest.0.saturating_add(1)));
-        self.latest_time
-    }
-
     /// Whether a task was launched again since `launched_at`, and its agent has not spoken of the new one yet.
     fn was_launched_since(&self, framework_id: &FrameworkId, task_id: &TaskId, launched_at: u64) -> bool {
         let task = self.registry.task(framework_id, task_id);

@@ -1,6 +1,5 @@
 //! Connections of frameworks: heartbeats, disconnection and failover timeouts.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
@@ -9,13 +8,12 @@ use master_core::CommandKind;
 use master_core::command::{FrameworkRemoval, RemoveFramework};
 use master_core::ids::FrameworkId;
 use planted::{Bug, is_planted};
-use proto::v1::scheduler::{Event, OfferConstraints, event};
+use proto::v1::scheduler::{Event, event};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Leadership;
 use super::proposals::Pending;
-use super::reconcile::Question;
 use super::registration::NO_PID;
 use super::reply::Reply;
 use super::stream::{NotReading, Sent, error_event, event};
@@ -25,29 +23,6 @@ use crate::metrics;
 
 /// Pause before the removal of a framework is proposed again.
 const REMOVAL_RETRY: Duration = Duration::from_secs(5);
-
-/// Soft state of one framework of the registry.
-#[derive(Debug, Default)]
-pub(super) struct FrameworkConnection {
-    /// Its scheduler, while the framework is subscribed.
-    pub(super) subscriber: Option<Subscriber>,
-    /// The address of its last scheduler, if that was a driver: only from there it may call, and agents are told of it.
-    pub(super) driver: Option<Upid>,
-    /// The driver has aborted: it is sent everything but offers until it subscribes again.
-    pub(super) is_deactivated: bool,
-    /// Names the current disconnection, so that only its own failover timer counts.
-    pub(super) disconnection: u64,
-    /// When it subscribed with this leadership, microseconds of the wall clock.
-    pub(super) subscribed_at: Option<u64>,
-    /// Roles the framework wants no offers for.
-    pub(super) suppressed_roles: BTreeSet<String>,
-    /// Which agents it wants, by role.
-    pub(super) offer_constraints: Option<OfferConstraints>,
-    /// Tasks that its scheduler asked about and has not heard of, because it has to read other events first.
-    pub(super) questions: VecDeque<Question>,
-    /// Its removal may be on its way through the log: whoever subscribes now has to come behind it there.
-    pub(super) removing: bool,
-}
 
 impl Leadership {
     /// Frameworks of the registry wait for their schedulers: the failover timers start now. Those that do not mean to survive
@@ -60,8 +35,6 @@ impl Leadership {
             .map(|framework| framework.id.clone())
             .collect();
         for framework_id in ids {
-            self.frameworks
-                .insert(framework_id.clone(), FrameworkConnection::default());
             self.framework_to_allocator(&framework_id);
             self.allocator.deactivate_framework(&framework_id);
             self.start_failover_timer(&framework_id, now, grace);
@@ -71,11 +44,9 @@ impl Leadership {
     /// A framework that is in the registry but has never subscribed with this leadership is waited for like one that has
     /// left: its SUBSCRIBE was committed when its caller had gone, or an agent has told of it.
     pub(super) fn await_framework(&mut self, framework_id: &FrameworkId) {
-        if self.frameworks.contains_key(framework_id) || self.registry.framework(framework_id).is_none() {
+        if self.frameworks.contains(framework_id) || self.registry.framework(framework_id).is_none() {
             return;
         }
-        self.frameworks
-            .insert(framework_id.clone(), FrameworkConnection::default());
         self.framework_to_allocator(framework_id);
         self.allocator.deactivate_framework(framework_id);
         let grace = self.context.config.total_ping_timeout();
@@ -84,36 +55,27 @@ impl Leadership {
 
     /// The framework is removed after its failover timeout, and not before `grace`.
     fn start_failover_timer(&mut self, framework_id: &FrameworkId, now: Instant, grace: Duration) {
-        let disconnection = self.next_generation();
         let Some(framework) = self.registry.framework(framework_id) else {
             return;
         };
         let timeout = failover_timeout(framework.info.failover_timeout());
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            connection.disconnection = disconnection;
-        }
         // A timeout beyond what the clock can express never comes.
-        if let Some(deadline) = timeout.and_then(|timeout| now.checked_add(timeout.max(grace))) {
-            self.timers
-                .at(deadline, Timer::FailoverTimeout(framework_id.clone(), disconnection));
+        let due = timeout.and_then(|timeout| now.checked_add(timeout.max(grace)));
+        self.frameworks.await_scheduler(framework_id, due);
+        if let Some(due) = due {
+            self.timers.at(due, Timer::FailoverTimeout(framework_id.clone(), due));
         }
-    }
-
-    /// The scheduler of a framework, while it is subscribed.
-    pub(super) fn subscriber(&self, framework_id: &FrameworkId) -> Option<&Subscriber> {
-        self.frameworks.get(framework_id)?.subscriber.as_ref()
     }
 
     /// Where executors may write to a framework directly: the address of its driver, or the empty one.
     pub(super) fn pid_for_agents(&self, framework_id: &FrameworkId) -> String {
-        let driver = self.frameworks.get(framework_id).and_then(|it| it.driver.as_ref());
+        let driver = self.frameworks.get(framework_id).and_then(|it| it.driver());
         driver.map_or_else(|| NO_PID.to_owned(), Upid::to_string)
     }
 
     /// Sends an event; a framework that does not read is disconnected. Returns whether it was queued.
     pub(super) fn send_event(&mut self, framework_id: &FrameworkId, event: &Event) -> bool {
-        let connection = self.frameworks.get_mut(framework_id);
-        let Some(subscriber) = connection.and_then(|it| it.subscriber.as_mut()) else {
+        let Some(subscriber) = self.frameworks.subscriber_mut(framework_id) else {
             return false;
         };
         match subscriber.send(event, &self.registry) {
@@ -136,8 +98,7 @@ impl Leadership {
 
     /// A framework that read slowly has read on: it is told more.
     pub(crate) fn stream_has_room(&mut self, framework_id: &FrameworkId, stream: Uuid) {
-        let connection = self.frameworks.get_mut(framework_id);
-        let subscriber = connection.and_then(|it| it.subscriber.as_mut());
+        let subscriber = self.frameworks.subscriber_mut(framework_id);
         let Some(subscriber) = subscriber.filter(|current| current.id() == stream) else {
             return;
         };
@@ -148,7 +109,7 @@ impl Leadership {
     }
 
     pub(super) fn heartbeat(&mut self, framework_id: &FrameworkId, subscriber: Uuid, now: Instant) {
-        let current = self.subscriber(framework_id);
+        let current = self.frameworks.subscriber(framework_id);
         if current.is_none_or(|current| current.id() != subscriber) {
             return;
         }
@@ -161,6 +122,7 @@ impl Leadership {
     /// The peer closed its side of the subscribe connection.
     pub(crate) fn stream_closed(&mut self, framework_id: &FrameworkId, stream: Uuid) {
         if self
+            .frameworks
             .subscriber(framework_id)
             .is_some_and(|current| current.id() == stream)
         {
@@ -171,14 +133,10 @@ impl Leadership {
 
     /// The outbound connection to `exited.address` broke: every driver behind it is disconnected.
     pub(super) fn driver_connection_exited(&mut self, exited: &Exited) {
-        let has_exited = |connection: &FrameworkConnection| {
-            let subscriber = connection.subscriber.as_ref();
-            subscriber.is_some_and(|subscriber| subscriber.has_exited(exited))
-        };
         let gone: Vec<FrameworkId> = self
             .frameworks
-            .iter()
-            .filter(|(_, connection)| has_exited(connection))
+            .subscribers()
+            .filter(|(_, subscriber)| subscriber.has_exited(exited))
             .map(|(id, _)| id.clone())
             .collect();
         for framework_id in gone {
@@ -191,33 +149,30 @@ impl Leadership {
 
     /// Drops the connection, takes back the offers and starts the failover timer.
     pub(super) fn disconnect_framework(&mut self, framework_id: &FrameworkId) {
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            let subscriber = connection.subscriber.take();
-            connection.questions.clear();
-            if is_planted(Bug::DescriptorLeak) {
-                std::mem::forget(subscriber);
-            }
+        let subscriber = self.frameworks.disconnect(framework_id);
+        if is_planted(Bug::DescriptorLeak) {
+            std::mem::forget(subscriber);
         }
         self.discard_offers_of_framework(framework_id);
         self.allocator.deactivate_framework(framework_id);
         self.start_failover_timer(framework_id, Instant::now(), Duration::ZERO);
     }
 
-    pub(super) fn failover_timeout(&mut self, framework_id: &FrameworkId, disconnection: u64, now: Instant) {
-        let Some(connection) = self.frameworks.get_mut(framework_id) else {
+    pub(super) fn failover_timeout(&mut self, framework_id: &FrameworkId, due: Instant, now: Instant) {
+        let Some(connection) = self.frameworks.get(framework_id) else {
             return;
         };
-        let is_back = connection.subscriber.is_some() || connection.disconnection != disconnection;
+        let is_back = connection.removal_due() != Some(due);
         if is_back && !is_planted(Bug::FrameworkForgotten) {
             return;
         }
         // Again as long as it is there: a proposal may come to nothing.
-        let again = Timer::FailoverTimeout(framework_id.clone(), disconnection);
+        let again = Timer::FailoverTimeout(framework_id.clone(), due);
         self.timers.at(now + REMOVAL_RETRY, again);
         if self.proposals.subscribes(framework_id) {
             return;
         }
-        connection.removing = true;
+        self.frameworks.begin_removal(framework_id);
         tracing::info!(%framework_id, "failover timeout expired; removing the framework");
         self.propose(
             CommandKind::RemoveFramework(RemoveFramework {
@@ -230,9 +185,7 @@ impl Leadership {
 
     /// TEARDOWN, by the framework itself or by an operator.
     pub(super) fn teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            connection.removing = true;
-        }
+        self.frameworks.begin_removal(framework_id);
         self.propose(
             CommandKind::RemoveFramework(RemoveFramework {
                 framework_id: framework_id.clone(),
@@ -256,9 +209,7 @@ impl Leadership {
 
     /// An aborted driver: its offers return, and it gets none until it subscribes again.
     pub(super) fn deactivate_framework(&mut self, framework_id: &FrameworkId) {
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            connection.is_deactivated = true;
-        }
+        self.frameworks.deactivate(framework_id);
         tracing::info!(%framework_id, "framework deactivated");
         self.allocator.deactivate_framework(framework_id);
         self.rescind_offers_of_framework(framework_id);
@@ -267,8 +218,8 @@ impl Leadership {
     /// The framework is gone from the registry: its stream ends cleanly, without an ERROR.
     pub(super) fn forget_framework(&mut self, framework_id: &FrameworkId) {
         self.discard_offers_of_framework(framework_id);
-        let connection = self.frameworks.remove(framework_id);
-        if let Some(address) = connection.and_then(|it| it.subscriber?.linked_address()) {
+        let subscriber = self.frameworks.remove(framework_id);
+        if let Some(address) = subscriber.and_then(|it| it.linked_address()) {
             self.release_link(address);
         }
         self.allocator.remove_framework(framework_id);
@@ -277,24 +228,20 @@ impl Leadership {
     /// Puts a scheduler in the place of the last one. That is told, unless it is the same driver.
     pub(super) fn replace_subscriber(&mut self, framework_id: &FrameworkId, subscriber: Subscriber) {
         let driver = subscriber.pid().cloned();
-        let last = self.subscriber(framework_id);
+        let last = self.frameworks.subscriber(framework_id);
         let is_same = last.is_some_and(|last| driver.is_some() && last.pid() == driver.as_ref());
         if is_same {
             // It may have answered offers while it believed itself disconnected, and not have sent that.
             self.rescind_offers_of_framework(framework_id);
         } else {
-            let connection = self.frameworks.get_mut(framework_id);
-            if let Some(last) = connection.and_then(|it| it.subscriber.as_mut()) {
+            if let Some(last) = self.frameworks.subscriber_mut(framework_id) {
                 // It learns from the end of its stream as well, if it does not read.
                 last.send(&error_event("Framework failed over"), &self.registry).ok();
             }
             self.discard_offers_of_framework(framework_id);
         }
-        let connection = self.frameworks.entry(framework_id.clone()).or_default();
-        let last = connection.subscriber.replace(subscriber);
-        connection.questions.clear();
-        connection.driver = driver;
-        connection.is_deactivated = false;
+        let now = self.context.seams.clock.now_micros();
+        let last = self.frameworks.connect(framework_id, subscriber, now);
         if let Some(address) = last.and_then(|last| last.linked_address()) {
             self.release_link(address);
         }
@@ -303,10 +250,7 @@ impl Leadership {
     /// Closes the connection to somebody who is not needed any more, unless others are behind the same address. What is
     /// queued is still sent.
     pub(super) fn release_link(&self, address: SocketAddrV4) {
-        let agents = self.agents.values().map(|agent| agent.pid.address);
-        let subscribers = self.frameworks.values().filter_map(|it| it.subscriber.as_ref());
-        let drivers = subscribers.filter_map(Subscriber::linked_address);
-        if !agents.chain(drivers).any(|needed| needed == address) {
+        if !self.linked_addresses().any(|needed| needed == address) {
             self.context.links.unlink(address);
         }
     }

@@ -6,6 +6,9 @@
 //! registry as of the last batch; they change by proposing a command and seeing it come back in [`Leadership::batch`].
 //! What happens to a call is in the file named after it; [`effects`] is the only place that talks to agents and
 //! frameworks on behalf of a committed command.
+//!
+//! The state is divided into parts that keep their fields to themselves, most of them in [`state`]. The handlers in this folder
+//! hold no state: they take one input, and tell the parts what follows from it.
 
 mod accept;
 mod agent_messages;
@@ -28,7 +31,6 @@ pub(crate) mod names;
 mod nudge;
 mod offers;
 pub(crate) mod operations;
-mod outstanding_offers;
 mod proposals;
 mod reconcile;
 mod registration;
@@ -37,7 +39,7 @@ pub(crate) mod reply;
 pub(crate) mod retired;
 pub(crate) mod settings;
 pub(crate) mod soft_state;
-mod starting;
+mod state;
 pub(crate) mod stream;
 mod subscribe;
 mod subscriber;
@@ -45,138 +47,82 @@ mod subscriber;
 mod tests;
 mod timers;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::sessions::Sessions;
-use libprocess::{Exited, Message, Upid};
+use libprocess::{Exited, Message};
+use master_core::Registry;
 use master_core::allocator::{Allocator, AllocatorConfig, Requested};
-use master_core::ids::{AgentId, FrameworkId, TaskId};
-use master_core::{Registry, Timestamp};
 use planted::{Bug, is_planted};
 use replicated_log::ProposeError;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::actor::Context;
 use crate::state_machine::{Batch, ProposalId};
 
-use agents::AgentConnection;
 pub(crate) use calls::SchedulerCall;
-use frameworks::FrameworkConnection;
 use names::Names;
-use outstanding_offers::OutstandingOffers;
-use proposals::Proposals;
 pub(crate) use proposals::{Completion, Pending, unavailable, unknown_outcome};
 pub(crate) use soft_state::{SoftState, StreamStart};
-use starting::Starting;
+use state::agents::Agents;
+use state::frameworks::Frameworks;
+use state::inverse_offers::InverseOffers;
+use state::launches::Launches;
+use state::offers::Offers;
+use state::proposals::Proposals;
+use state::remainders::Remainders;
+use state::tenure::Tenure;
 use timers::{Timer, Timers};
-
-/// For how long a leadership whose command was refused waits for its end. Meanwhile calls are held for the next leader; a
-/// leadership that lasts longer was refused in error and goes on.
-const REFUSED_MAX: Duration = Duration::from_secs(2);
 
 /// Soft state of this replica while it leads.
 #[derive(Debug)]
 pub(crate) struct Leadership {
     context: Arc<Context>,
-    /// Raft term of this leadership.
-    pub(crate) term: u64,
-    /// `MasterInfo.id`: fresh for each leadership, prefix of its offer ids.
-    pub(crate) master_id: String,
+    tenure: Tenure,
     /// State after the last batch seen.
     registry: Registry,
     /// Index of the last entry in `registry`.
     applied_index: u64,
-    /// Of the last command that was proposed.
-    latest_time: Timestamp,
-    /// Dropped with the leadership: streams of operator events end then.
-    ends: watch::Sender<()>,
-    frameworks: BTreeMap<FrameworkId, FrameworkConnection>,
-    /// Drivers whose SUBSCRIBE is on its way through the log: they repeat it.
-    subscribing: BTreeSet<Upid>,
-    /// Agents that registered or reregistered with this leadership.
-    agents: BTreeMap<AgentId, AgentConnection>,
-    /// The agent behind a libprocess address text, `slave(1)@ip:port`.
-    agents_by_pid: HashMap<String, AgentId>,
+    frameworks: Frameworks,
+    agents: Agents,
     /// Who of agents and v0 drivers has proved who it is, or is about to.
     sessions: Sessions,
     /// How they know this leadership.
     names: Names,
-    /// The pid that no other leadership has: on record with each launch.
-    own_pid: Arc<str>,
-    /// Pids whose registration is on its way through the log.
-    registering: HashMap<String, Instant>,
-    offers: OutstandingOffers,
-    next_offer: u64,
-    inverse: inverse_offers::InverseOffers,
-    /// Of accepted offers, by the number of their ACCEPT, while operations on them are on their way through the log.
-    remainders: BTreeMap<u64, operations::Remainder>,
-    /// Agents whose books in the allocator are made anew before it is asked again.
-    recounted: BTreeSet<AgentId>,
     allocator: Allocator,
-    /// Task ids on their way through the log, not yet in the registry.
-    launching: BTreeSet<(FrameworkId, TaskId)>,
-    /// Executors that come with them.
-    starting: Starting,
-    /// Status updates on their way through the log, so that a resent one is not proposed twice.
-    updating: BTreeSet<(FrameworkId, TaskId, Vec<u8>)>,
+    offers: Offers,
+    inverse_offers: InverseOffers,
+    launches: Launches,
+    remainders: Remainders,
     proposals: Proposals,
-    /// The last moment at which a quorum is known to have followed this leadership: something was proposed then that it committed,
-    /// or asked that it confirmed.
-    led_at: Instant,
-    /// Since when the log refuses this leadership's commands: another replica leads, or is about to.
-    refused_since: Option<Instant>,
     timers: Timers,
-    removals: removals::RemovalPace,
-    /// Counts registrations, disconnections and the like, so that a late timer knows it is late.
-    generation: u64,
-    /// When this leadership began; recovered agents are given until `agent_reregister_timeout` after it.
-    pub(crate) started: Instant,
-    /// The same in microseconds of the wall clock.
-    pub(crate) elected_at: u64,
 }
 
 impl Leadership {
     /// Builds the soft state from the registry as it was when the announcement of this leadership was applied.
     pub(crate) fn new(context: Arc<Context>, term: u64, master_id: String, registry: Registry) -> Leadership {
-        let now = Instant::now();
+        let tenure = Tenure::begin(term, master_id, context.pid.address, context.seams.clock.now_micros());
+        let now = tenure.started();
         let mut leadership = Leadership {
-            term,
-            master_id,
-            latest_time: Timestamp::default(),
-            frameworks: BTreeMap::new(),
-            subscribing: BTreeSet::new(),
-            agents: BTreeMap::new(),
-            agents_by_pid: HashMap::new(),
+            // Known with the first batch, the one this leadership begins in.
+            applied_index: 0,
+            frameworks: Frameworks::default(),
+            agents: Agents::default(),
             sessions: Sessions::default(),
             names: Names::new(term),
-            own_pid: names::pid_of_term(term, context.pid.address).into(),
-            registering: HashMap::new(),
-            offers: OutstandingOffers::default(),
-            next_offer: 0,
-            inverse: Default::default(),
-            remainders: BTreeMap::new(),
-            recounted: Default::default(),
             allocator: Allocator::new(AllocatorConfig {
                 allocation_interval: micros(context.config.allocation_interval),
                 ..AllocatorConfig::default()
             }),
-            launching: Default::default(),
-            starting: Starting::default(),
-            updating: Default::default(),
+            offers: Offers::new(tenure.master_id()),
+            inverse_offers: InverseOffers::default(),
+            launches: Launches::default(),
+            remainders: Remainders::default(),
             proposals: Proposals::new(term),
-            led_at: now,
-            refused_since: None,
             timers: Timers::default(),
-            removals: Default::default(),
-            generation: 0,
-            started: now,
-            elected_at: context.seams.clock.now_micros(),
-            // Known with the first batch, the one this leadership begins in.
-            applied_index: 0,
-            ends: watch::Sender::new(()),
+            tenure,
             registry,
             context,
         };
@@ -194,6 +140,11 @@ impl Leadership {
         leadership
     }
 
+    /// Raft term of this leadership.
+    pub(crate) fn term(&self) -> u64 {
+        self.tenure.term()
+    }
+
     /// When [`Leadership::run_timers`] wants to be called next.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.timers.next_deadline()
@@ -205,9 +156,7 @@ impl Leadership {
             match timer {
                 Timer::Allocate => self.allocate_periodically(now),
                 Timer::Heartbeat(framework_id, stream) => self.heartbeat(&framework_id, stream, now),
-                Timer::FailoverTimeout(framework_id, disconnection) => {
-                    self.failover_timeout(&framework_id, disconnection, now);
-                }
+                Timer::FailoverTimeout(framework_id, due) => self.failover_timeout(&framework_id, due, now),
                 Timer::Ping(agent_id, generation) => self.ping_due(&agent_id, generation, now),
                 Timer::ReregisterTimeout(agent_id, generation) => self.reregister_timeout(&agent_id, generation, now),
                 Timer::RecoveredAgents => self.recovered_agents_due(now),
@@ -218,9 +167,7 @@ impl Leadership {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
                     self.settle_doubtful();
                     self.timers.at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
-                    if self.refused_since.is_some_and(|since| now - since >= REFUSED_MAX) {
-                        self.refused_since = None;
-                    }
+                    self.tenure.expire_refusal(now);
                 }
             }
         }
@@ -228,7 +175,7 @@ impl Leadership {
 
     /// Whether calls can be carried out: the log has not just refused a command because another replica shall lead.
     pub(crate) fn is_accepting(&self) -> bool {
-        self.refused_since.is_none()
+        !self.tenure.is_refused()
     }
 
     /// The callers still waiting when this leadership ends.
@@ -246,17 +193,18 @@ impl Leadership {
     fn led_when_committing(&self, batch: &Batch) -> Instant {
         let mut latest_first = batch.commands.iter().rev();
         let proposed = latest_first.find_map(|command| self.proposals.made_at(command.id));
-        proposed.map_or(self.led_at, |proposed| proposed.max(self.led_at))
+        let known = self.tenure.led_at();
+        proposed.map_or(known, |proposed| proposed.max(known))
     }
 
     /// A quorum followed this leadership at that moment.
     pub(crate) fn led_at(&mut self, moment: Instant) {
-        self.led_at = self.led_at.max(moment);
+        self.tenure.confirm(moment);
     }
 
     /// Takes in what was committed and applied, in log order, and performs its effects.
     pub(crate) fn batch(&mut self, batch: Batch) {
-        self.led_at = self.led_when_committing(&batch);
+        self.led_at(self.led_when_committing(&batch));
         self.registry = batch.registry;
         self.applied_index = batch.upto.index;
         for command in batch.commands {
@@ -280,7 +228,7 @@ impl Leadership {
         match completion {
             Completion::Failed(id, error) => {
                 if matches!(error, ProposeError::NotLeader { .. }) {
-                    self.refused_since.get_or_insert_with(Instant::now);
+                    self.tenure.refuse(Instant::now());
                 }
                 self.proposal_ended(id, &error);
             }
@@ -301,7 +249,7 @@ impl Leadership {
             .names
             .hear(message, |address| self.context.links.is_linked(address))
         {
-            tracing::debug!(to = message.to, term = self.term, from = ?message.from, "dropping a message to another leadership");
+            tracing::debug!(to = message.to, term = self.term(), from = ?message.from, "dropping a message to another leadership");
             self.context.metrics.dropped_message();
         } else if !self.authenticate(message) {
             self.agent_message(message);
@@ -328,28 +276,27 @@ impl Leadership {
         }
     }
 
-    fn next_generation(&mut self) -> u64 {
-        self.generation += 1;
-        self.generation
+    /// Where the agents and drivers are that this leadership keeps connections to.
+    fn linked_addresses(&self) -> impl Iterator<Item = SocketAddrV4> {
+        let agents = self.agents.pids().map(|pid| pid.address);
+        agents.chain(self.frameworks.linked_addresses())
     }
 
     fn now_micros(&self) -> u64 {
-        micros(Instant::now() - self.started)
+        micros(Instant::now() - self.tenure.started())
     }
 }
 
 impl Drop for Leadership {
     fn drop(&mut self) {
         // Whoever leads next keeps its own connections; messages already queued are still sent.
-        let agents = self.agents.values().map(|agent| agent.pid.address);
-        let subscribers = self.frameworks.values().filter_map(|it| it.subscriber.as_ref());
-        for address in agents.chain(subscribers.filter_map(|it| it.linked_address())) {
+        for address in self.linked_addresses() {
             self.context.links.unlink(address);
         }
     }
 }
 
 /// A duration in whole microseconds.
-fn micros(duration: std::time::Duration) -> u64 {
+fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

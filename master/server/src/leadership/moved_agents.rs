@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Leadership;
 use super::proposals::Pending;
+use super::state::agents::Contest;
 
 impl Leadership {
     /// Whether the agent may reregister from `from` now. If not yet, it tries again by itself.
@@ -20,36 +21,32 @@ impl Leadership {
             .registry
             .agent(agent_id)
             .is_some_and(|agent| decide::has_moved(agent, hostname, &pid));
-        let Some(agent) = self
-            .agents
-            .get_mut(agent_id)
-            .filter(|agent| has_moved && agent.connected)
-        else {
+        if !has_moved {
             return true;
-        };
-        let now = Instant::now();
-        let Some(since) = agent.contested_at else {
-            agent.contested_at = Some(now);
-            tracing::warn!(%agent_id, former = %agent.pid, %from, "an agent comes from another address; asking whether it is still at the former one");
-            self.send_to_agent(agent_id, &PingSlaveMessage { connected: true });
-            return false;
-        };
-        if agent.heard_at > since {
-            agent.contested_at = None;
-            let refusal = format!(
-                "Agent {agent_id} is running at {}: two machines cannot share an agent's work directory, remove 'meta' from the copy",
-                agent.pid.address
-            );
-            tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
-            self.registering.insert(pid, now);
-            self.confirm(Pending::Refused(from.clone(), refusal));
-            return false;
         }
-        if now - since < self.context.config.agent_ping_timeout {
-            return false;
+        match self.agents.contest(agent_id, Instant::now()) {
+            None => true,
+            Some(Contest::Opened(former)) => {
+                tracing::warn!(%agent_id, %former, %from, "an agent comes from another address; asking whether it is still at the former one");
+                self.send_to_agent(agent_id, &PingSlaveMessage { connected: true });
+                false
+            }
+            Some(Contest::Refuted(former)) => {
+                let refusal = format!(
+                    "Agent {agent_id} is running at {}: two machines cannot share an agent's work directory, remove 'meta' from the copy",
+                    former.address
+                );
+                tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
+                self.agents.begin_registration(from);
+                self.confirm(Pending::Refused(from.clone(), refusal));
+                false
+            }
+            Some(Contest::Unanswered(silence)) if silence < self.context.config.agent_ping_timeout => false,
+            Some(Contest::Unanswered(_)) => {
+                self.disconnect_agent(agent_id);
+                true
+            }
         }
-        self.disconnect_agent(agent_id);
-        true
     }
 }
 

@@ -36,7 +36,7 @@ impl Leadership {
             .registry
             .agents()
             .filter(|agent| after.is_none_or(|after| agent.id > *after))
-            .filter(|agent| !self.agents.contains_key(&agent.id))
+            .filter(|agent| !self.agents.contains(&agent.id))
             .take(NUDGES_PER_TURN)
             .map(|agent| (agent.id.clone(), Upid::parse(&agent.pid)))
             .collect();
@@ -58,7 +58,7 @@ impl Leadership {
     pub(super) fn stray_message(&self, agent_id: &AgentId, from: &Upid) {
         self.context.metrics.dropped_message();
         let may_return = self.registry.gone_agent(agent_id).is_none();
-        if may_return && !self.registering.contains_key(&from.to_string()) {
+        if may_return && !self.agents.is_registering(from) {
             self.nudge(from);
         }
     }

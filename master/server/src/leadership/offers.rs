@@ -6,24 +6,15 @@ use libprocess::Upid;
 use master_core::allocator::refuse_duration;
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
-use planted::{Bug, is_planted};
 use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::scheduler::{Event, call, event};
 use proto::v1::{self};
 use tokio::time::Instant;
 
 use super::Leadership;
+use super::state::offers::Offer;
 use super::stream::event;
 use super::timers::Timer;
-
-/// An offer that is neither answered nor taken back.
-#[derive(Clone, Debug)]
-pub(super) struct Offer {
-    pub(super) framework_id: FrameworkId,
-    pub(super) agent_id: AgentId,
-    pub(super) role: String,
-    pub(super) resources: Resources,
-}
 
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, now: Instant) {
@@ -38,7 +29,7 @@ impl Leadership {
         let allocations = self.allocator.allocate(self.now_micros(), seed, only);
         let mut by_framework: std::collections::BTreeMap<FrameworkId, Vec<v1::Offer>> = Default::default();
         for allocation in allocations {
-            let offer_id = self.mint_offer_id();
+            let offer_id = self.offers.mint_id();
             let offer = Offer {
                 framework_id: allocation.framework_id.clone(),
                 agent_id: allocation.agent_id,
@@ -65,17 +56,6 @@ impl Leadership {
             // A framework that does not read is disconnected by this, and its offers return.
             self.send_event(&framework_id, &event);
         }
-    }
-
-    pub(super) fn mint_offer_id(&mut self) -> OfferId {
-        let owner = if is_planted(Bug::ReuseOfferId) {
-            "M"
-        } else {
-            &self.master_id
-        };
-        let id = OfferId::from(format!("{owner}-O{}", self.next_offer).as_str());
-        self.next_offer += 1;
-        id
     }
 
     fn wire_offer(&self, offer_id: &OfferId, offer: &Offer) -> Option<v1::Offer> {
@@ -105,7 +85,7 @@ impl Leadership {
             framework_id: offer.framework_id.to_proto(),
             agent_id: offer.agent_id.to_proto(),
             hostname: agent.info.hostname.clone(),
-            url: Some(agent_url(agent.hostname(), &connection.pid)),
+            url: Some(agent_url(agent.hostname(), connection.pid())),
             resources,
             attributes: agent.info.attributes.clone(),
             executor_ids,
@@ -121,10 +101,7 @@ impl Leadership {
     pub(super) fn decline(&mut self, framework_id: &FrameworkId, decline: &call::Decline) {
         let refuse = refuse_duration(decline.filters.as_ref());
         for offer_id in decline.offer_ids.iter().map(OfferId::from) {
-            let is_own = |offer: &Offer| offer.framework_id == *framework_id;
-            if self.offers.get(&offer_id).is_some_and(is_own)
-                && let Some(offer) = self.offers.remove(&offer_id)
-            {
+            if let Some(offer) = self.offers.remove_own(framework_id, &offer_id) {
                 self.take_back(&offer, refuse);
             }
         }
@@ -157,14 +134,8 @@ impl Leadership {
         if !self.subscribed_roles(framework_id, roles) {
             return;
         }
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            if roles.is_empty() {
-                connection.suppressed_roles.clear();
-            } else {
-                connection.suppressed_roles.retain(|role| !roles.contains(role));
-            }
-        }
-        self.inverse.revive(framework_id);
+        self.frameworks.revive(framework_id, roles);
+        self.inverse_offers.revive(framework_id);
         self.allocator.revive(framework_id, roles);
     }
 
@@ -172,12 +143,12 @@ impl Leadership {
         if !self.subscribed_roles(framework_id, roles) {
             return;
         }
-        let all = self.roles_of(framework_id);
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            connection
-                .suppressed_roles
-                .extend(if roles.is_empty() { all } else { roles.to_vec() });
-        }
+        let named = if roles.is_empty() {
+            self.roles_of(framework_id)
+        } else {
+            roles.to_vec()
+        };
+        self.frameworks.suppress(framework_id, named);
         self.allocator.suppress(framework_id, roles);
     }
 
@@ -224,26 +195,24 @@ impl Leadership {
     /// Offers of roles the framework no longer subscribes to.
     pub(super) fn rescind_foreign_roles(&mut self, framework_id: &FrameworkId) {
         let roles = self.roles_of(framework_id);
-        for id in self.ids_of_offers(|offer| offer.framework_id == *framework_id && !roles.contains(&offer.role)) {
+        for id in self
+            .offers
+            .ids_where(|offer| offer.framework_id == *framework_id && !roles.contains(&offer.role))
+        {
             self.rescind(&id);
         }
     }
 
     pub(super) fn rescind_offers_of_framework(&mut self, framework_id: &FrameworkId) {
-        for id in self.ids_of_offers(|offer| offer.framework_id == *framework_id) {
+        for id in self.offers.ids_where(|offer| offer.framework_id == *framework_id) {
             self.rescind(&id);
         }
     }
 
-    fn ids_of_offers(&self, is_meant: impl Fn(&Offer) -> bool) -> Vec<OfferId> {
-        let meant = self.offers.iter().filter(|(_, offer)| is_meant(offer));
-        meant.map(|(id, _)| id.clone()).collect()
-    }
-
     /// The framework is gone or has another scheduler: its offers return without a word.
     pub(super) fn discard_offers_of_framework(&mut self, framework_id: &FrameworkId) {
-        self.inverse.discard(framework_id);
-        for id in self.ids_of_offers(|offer| offer.framework_id == *framework_id) {
+        self.inverse_offers.discard(framework_id);
+        for id in self.offers.ids_where(|offer| offer.framework_id == *framework_id) {
             if let Some(offer) = self.offers.remove(&id) {
                 self.take_back(&offer, None);
             }

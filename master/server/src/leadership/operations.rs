@@ -9,7 +9,7 @@ use libprocess::{HttpResponse, Upid};
 use master_core::command::{AcknowledgeOperationStatus, ApplyOperation, ResizeVolume, UpdateOperationStatus};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Operation, uuid_bytes};
-use master_core::resources::{Conversion, Resources, upgrade_resource};
+use master_core::resources::{Conversion, upgrade_resource};
 use master_core::{CommandKind, Encoded, Outcome, validate};
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, ResourceVersionUuid,
@@ -24,29 +24,10 @@ use super::Leadership;
 use super::accept::{Pool, allocate_to};
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
+use super::state::remainders::{Rest, Settled};
 use super::stream::event;
 pub(crate) use operator::{HeldOperation, OperatorOperation};
 use std::sync::Arc;
-
-/// What is left of the offers of one ACCEPT while operations on them are on their way through the log.
-#[derive(Debug)]
-pub(crate) struct Remainder {
-    framework_id: FrameworkId,
-    agent_id: AgentId,
-    under_way: usize,
-    /// One of them was not carried out: the allocator's books do not have what was expected.
-    has_failed: bool,
-    /// Set once the whole ACCEPT was looked at.
-    rest: Option<Rest>,
-}
-
-#[derive(Debug)]
-struct Rest {
-    unused: Resources,
-    refuse: Option<u64>,
-    /// Made by operations: offered again at once.
-    produced: Resources,
-}
 
 /// An operation of an ACCEPT on its way through the log.
 #[derive(Debug)]
@@ -126,14 +107,7 @@ impl Leadership {
     }
 
     fn propose_operation(&mut self, pool: &Pool, operation: offer::Operation, conversions: Vec<Conversion>) {
-        let remainder = self.remainders.entry(pool.number).or_insert_with(|| Remainder {
-            framework_id: pool.framework_id.clone(),
-            agent_id: pool.agent_id.clone(),
-            under_way: 0,
-            has_failed: false,
-            rest: None,
-        });
-        remainder.under_way += 1;
+        self.remainders.begin_operation(pool.number);
         let command = self.operation_command(&pool.agent_id, Some(&pool.framework_id), operation);
         let pending = AcceptedOperation {
             accept: pool.number,
@@ -179,22 +153,24 @@ impl Leadership {
             ..
         } = pool;
         available.add(&withheld);
-        let Some(remainder) = self.remainders.get_mut(&number) else {
+        if !self.remainders.has_operations(number) {
             if !available.is_empty() {
                 self.recover_offered(&framework_id, &agent_id, &available, refuse);
             }
             return;
-        };
+        }
         let mut unused = available;
         let missing = unused.take_available(&produced);
         let mut left = produced;
         left.take_available(&missing);
-        remainder.rest = Some(Rest {
+        let rest = Rest {
             unused,
             refuse,
             produced: left,
-        });
-        self.settle_remainder(number);
+        };
+        if let Some(settled) = self.remainders.leave(number, rest) {
+            self.accept_settled(&framework_id, &agent_id, settled);
+        }
     }
 
     /// An operation of an ACCEPT came out of the log.
@@ -220,36 +196,20 @@ impl Leadership {
     }
 
     fn operation_settled(&mut self, operation: &AcceptedOperation, is_done: bool) {
-        if let Some(remainder) = self.remainders.get_mut(&operation.accept) {
-            remainder.under_way = remainder.under_way.saturating_sub(1);
-            remainder.has_failed |= !is_done;
+        if let Some(settled) = self.remainders.end_operation(operation.accept, is_done) {
+            self.accept_settled(&operation.framework_id, &operation.agent_id, settled);
         }
-        self.settle_remainder(operation.accept);
     }
 
-    fn settle_remainder(&mut self, number: u64) {
-        let is_settled = |remainder: &Remainder| remainder.under_way == 0 && remainder.rest.is_some();
-        if !self.remainders.get(&number).is_some_and(is_settled) {
-            return;
-        }
-        let Some(Remainder {
-            framework_id,
-            agent_id,
-            has_failed,
-            rest: Some(rest),
-            ..
-        }) = self.remainders.remove(&number)
-        else {
+    fn accept_settled(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, settled: Settled) {
+        let Settled::Done(rest) = settled else {
+            // What is held is not what was expected: the registry's books are the ones that hold.
+            self.agent_total_changed(agent_id);
             return;
         };
-        if has_failed {
-            // What is held is not what was expected: the registry's books are the ones that hold.
-            self.agent_total_changed(&agent_id);
-            return;
-        }
-        self.recover_offered(&framework_id, &agent_id, &rest.produced, None);
+        self.recover_offered(framework_id, agent_id, &rest.produced, None);
         if !rest.unused.is_empty() {
-            self.recover_offered(&framework_id, &agent_id, &rest.unused, rest.refuse);
+            self.recover_offered(framework_id, agent_id, &rest.unused, rest.refuse);
         }
     }
 
@@ -276,12 +236,7 @@ impl Leadership {
     /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it
     /// has missed: without them it could not carry it out.
     pub(super) fn send_new_operation(&self, operation: &Operation) {
-        let is_in_order = self.agents.get(&operation.agent_id).is_some_and(|agent| {
-            agent.connected
-                && operation.number >= agent.operations_from
-                && !self.registering.contains_key(&agent.pid.to_string())
-        });
-        if is_in_order {
+        if self.agents.awaits_operation(&operation.agent_id, operation.number) {
             self.send_operation(operation);
         }
     }
@@ -327,8 +282,8 @@ impl Leadership {
 
     /// An agent is back: it gets the operations it has missed, or the whole list if it does not understand operations.
     pub(super) fn bring_reservations_up_to_date(&mut self, agent_id: &AgentId, operations: &[Arc<Operation>]) {
-        if let (Some(connection), Some(last)) = (self.agents.get_mut(agent_id), operations.last()) {
-            connection.operations_from = last.number + 1;
+        if let Some(last) = operations.last() {
+            self.agents.sent_operations_upto(agent_id, last.number);
         }
         let Some(agent) = self.registry.agent(agent_id) else {
             return;
@@ -356,7 +311,7 @@ impl Leadership {
         let Some(agent_id) = message.slave_id.as_ref().map(AgentId::from) else {
             return;
         };
-        if !self.agents.contains_key(&agent_id) {
+        if !self.agents.contains(&agent_id) {
             self.stray_message(&agent_id, from);
             return;
         }

@@ -1,6 +1,5 @@
-//! Commands on their way through the log, and who waits for each.
+//! Proposing commands and confirming reads, and what is undone when nothing comes of one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libprocess::HttpResponse;
@@ -8,21 +7,18 @@ use master_core::command::LoseTasks;
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::resources::Resources;
 use master_core::version::Feature;
-use master_core::{Command, CommandKind};
+use master_core::{Command, CommandKind, Timestamp};
 use planted::{Bug, is_planted};
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 use replicated_log::{ProposeError, ReadError};
-use tokio::time::Instant;
 
 use super::Leadership;
 use super::reply::{Reply, SharedReply};
 use super::settings::Answering;
+use super::state::proposals::PROPOSALS_IN_FLIGHT;
 use super::subscribe::Subscription;
 use crate::state_machine::{self, ProposalId};
-
-/// Proposals of one leadership under way at once; above it calls are answered 503 so that memory stays bounded.
-const PROPOSALS_IN_FLIGHT: usize = 65_536;
 
 /// How often waiting callers are looked at; their deadline is coarser than a failover takes.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -91,134 +87,6 @@ impl Completion {
     }
 }
 
-#[derive(Debug)]
-struct Waiting {
-    since: Instant,
-    pending: Pending,
-}
-
-/// The table of proposals under way.
-#[derive(Debug)]
-pub(crate) struct Proposals {
-    term: u64,
-    next: u64,
-    waiting: BTreeMap<ProposalId, Waiting>,
-    /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
-    doubtful: BTreeMap<ProposalId, Pending>,
-}
-
-impl Proposals {
-    pub(super) fn new(term: u64) -> Proposals {
-        Proposals {
-            term,
-            next: 0,
-            waiting: BTreeMap::new(),
-            doubtful: BTreeMap::new(),
-        }
-    }
-
-    fn insert(&mut self, pending: Pending) -> Result<ProposalId, Pending> {
-        if self.waiting.len() >= PROPOSALS_IN_FLIGHT {
-            return Err(pending);
-        }
-        self.next += 1;
-        let id = ProposalId {
-            term: self.term,
-            number: self.next,
-        };
-        self.waiting.insert(
-            id,
-            Waiting {
-                since: Instant::now(),
-                pending,
-            },
-        );
-        Ok(id)
-    }
-
-    /// When this was proposed or asked, if it is waited for.
-    pub(super) fn made_at(&self, id: ProposalId) -> Option<Instant> {
-        self.waiting.get(&id).map(|waiting| waiting.since)
-    }
-
-    pub(super) fn take(&mut self, id: ProposalId) -> Option<Pending> {
-        let waiting = self.waiting.remove(&id).map(|waiting| waiting.pending);
-        waiting.or_else(|| self.doubtful.remove(&id))
-    }
-
-    /// The doubtful launches before a command that has been applied. The log keeps the order of proposals: they are not in it.
-    pub(super) fn overtaken_by(&mut self, applied: ProposalId) -> impl Iterator<Item = Pending> + use<> {
-        let later = self.doubtful.split_off(&applied);
-        std::mem::replace(&mut self.doubtful, later).into_values()
-    }
-
-    /// A doubtful launch behind which nothing is on its way that would settle it.
-    fn unsettled(&self) -> Option<&Pending> {
-        let (doubtful, pending) = self.doubtful.last_key_value()?;
-        let latest = self.waiting.last_key_value();
-        latest.is_none_or(|(latest, _)| latest < doubtful).then_some(pending)
-    }
-
-    /// Everything that is still waited for, when the leadership ends.
-    pub(super) fn retire(&mut self) -> impl Iterator<Item = (ProposalId, Pending)> + use<> {
-        let waiting = std::mem::take(&mut self.waiting);
-        waiting.into_iter().map(|(id, waiting)| (id, waiting.pending))
-    }
-
-    /// Whether a scheduler that subscribes as this framework waits for its answer.
-    pub(super) fn subscribes(&self, framework_id: &FrameworkId) -> bool {
-        let mut waiting = self.waiting.values();
-        waiting.any(|waiting| match &waiting.pending {
-            Pending::Subscribe(subscription) => subscription.framework_id.as_ref() == Some(framework_id),
-            _ => false,
-        })
-    }
-
-    /// How many are under way.
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Tells callers that have waited longer than `limit` that the outcome is unknown. Their entries stay: the command
-    /// may still be applied.
-    pub(super) fn sweep(&mut self, now: Instant, limit: Duration) {
-        for waiting in self.waiting.values_mut() {
-            if now.duration_since(waiting.since) < limit {
-                // Ordered by age: the rest is younger.
-                break;
-            }
-            match &mut waiting.pending {
-                Pending::Launch { reply, .. } => reply.fail(unknown_outcome()),
-                Pending::Operation(operation) => operation.reply.fail(unknown_outcome()),
-                Pending::OperatorOperation(operation) => operation.give_up(),
-                // A driver waits for as long as it takes.
-                Pending::Subscribe(subscription) if !subscription.reply.is_heard() => {}
-                Pending::Call(_)
-                | Pending::Answered(..)
-                | Pending::Reconcile(..)
-                | Pending::ReconcileOperations(..)
-                | Pending::Subscribe(_) => match std::mem::replace(&mut waiting.pending, Pending::Nobody) {
-                    Pending::Call(reply)
-                    | Pending::Answered(reply, _)
-                    | Pending::Reconcile(_, _, reply)
-                    | Pending::ReconcileOperations(_, _, reply) => {
-                        reply.send(unknown_outcome());
-                    }
-                    Pending::Subscribe(subscription) => subscription.reply.send(unknown_outcome()),
-                    other => waiting.pending = other,
-                },
-                Pending::Register { .. }
-                | Pending::Admitted(..)
-                | Pending::Refused(..)
-                | Pending::Reregister(_)
-                | Pending::Unreachable(_)
-                | Pending::StatusUpdate(..)
-                | Pending::Nobody => {}
-            }
-        }
-    }
-}
-
 /// After propose a timeout means unknown, and the caller is told so.
 pub(crate) fn unknown_outcome() -> HttpResponse {
     HttpResponse::text(
@@ -253,8 +121,9 @@ impl Leadership {
                 return;
             }
         };
+        let now = Timestamp(self.context.seams.clock.now_micros());
         let command = Command {
-            proposed_at: self.next_time(),
+            proposed_at: self.proposals.next_time(now, self.registry.cluster().clock),
             kind,
         };
         let completions = self.context.completions.clone();
@@ -308,7 +177,7 @@ impl Leadership {
             // neither known nor unknown, and what was offered for them is not free.
             (Pending::Launch { reply, .. }, ProposeError::Unknown) => {
                 reply.fail(unknown_outcome());
-                self.proposals.doubtful.insert(id, pending);
+                self.proposals.doubt(id, pending);
             }
             _ => self.proposal_failed(pending, error),
         }
@@ -332,7 +201,7 @@ impl Leadership {
 
     /// Nothing came of a proposal: callers are told, resources return.
     pub(super) fn proposal_failed(&mut self, pending: Pending, error: &ProposeError) {
-        tracing::info!(term = self.term, %error, ?pending, "a proposal failed");
+        tracing::info!(term = self.term(), %error, ?pending, "a proposal failed");
         let is_moving = error.is_certainly_not_proposed() && !self.is_accepting();
         let asks_leader = is_moving || matches!(error, ProposeError::NotLeader { .. });
         if is_planted(Bug::UnknownAsDone)
@@ -384,13 +253,13 @@ impl Leadership {
                 reply,
             } => {
                 for executor_id in executors {
-                    self.starting.end(&agent_id, &framework_id, &executor_id);
+                    self.launches.end_executor(&agent_id, &framework_id, &executor_id);
                 }
                 for (task_id, resources) in tasks {
                     if !reply.is_heard() && error.is_certainly_not_proposed() {
                         self.task_not_launched(&framework_id, &agent_id, &task_id, error);
                     }
-                    self.launching.remove(&(framework_id.clone(), task_id));
+                    self.launches.end_task(&framework_id, &task_id);
                     self.recover_offered(&framework_id, &agent_id, &resources, None);
                 }
                 if asks_leader {
@@ -401,15 +270,15 @@ impl Leadership {
             }
             Pending::Register { pid } | Pending::Admitted(_, pid) | Pending::Refused(pid, _) => {
                 // The agent retries.
-                self.registering_no_more(&pid);
+                self.agents.end_registration(&pid);
             }
             Pending::Reregister(reregistering) => {
-                self.registering_no_more(&reregistering.pid);
+                self.agents.end_registration(&reregistering.pid);
             }
             Pending::Unreachable(agent_id) => self.unreachable_not_marked(&agent_id),
             Pending::StatusUpdate(framework_id, task_id, uuid) => {
                 // The agent sends it again.
-                self.updating.remove(&(framework_id, task_id, uuid));
+                self.proposals.end_update(&framework_id, &task_id, &uuid);
             }
             Pending::Nobody => {}
         }

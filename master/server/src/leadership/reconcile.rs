@@ -14,50 +14,28 @@ use proto::v1::scheduler::{Event, call, event};
 
 use super::Leadership;
 use super::reply::Reply;
+use super::state::frameworks::Question;
 use super::stream::event;
-
-/// Questions that may wait for one framework: as many as the largest has tasks. It asks again what was not answered.
-const QUESTIONS_MAX: usize = 1_000_000;
-
-/// A task that a framework has asked about.
-#[derive(Debug)]
-pub(super) struct Question {
-    task_id: TaskId,
-    /// Where the framework believes the task to be.
-    agent_id: Option<AgentId>,
-    /// It asked about all its tasks, and needs no answer for one that has ended meanwhile.
-    is_implicit: bool,
-}
 
 impl Leadership {
     /// The lead is confirmed: sends one UPDATE per task, as far as the framework reads, then answers the call.
     pub(super) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[call::reconcile::Task], reply: Reply) {
-        if let Some(connection) = self.frameworks.get_mut(framework_id) {
-            let questions = &mut connection.questions;
-            if tasks.is_empty() {
-                // What is left of the same question, asked before, is answered with it.
-                questions.retain(|question| !question.is_implicit);
-                questions.extend(self.registry.tasks_of_framework(framework_id).map(|task| Question {
-                    task_id: task.id.clone(),
-                    agent_id: None,
-                    is_implicit: true,
-                }));
-            } else {
-                questions.extend(tasks.iter().map(|task| Question {
-                    task_id: TaskId::from(&task.task_id),
-                    agent_id: task.agent_id.as_ref().map(AgentId::from),
-                    is_implicit: false,
-                }));
-            }
-            if questions.len() > QUESTIONS_MAX {
-                tracing::warn!(
-                    %framework_id,
-                    questions = questions.len(),
-                    limit = QUESTIONS_MAX,
-                    "dropping questions of a framework that does not read the answers"
-                );
-                questions.truncate(QUESTIONS_MAX);
-            }
+        if tasks.is_empty() {
+            // What is left of the same question, asked before, is answered with it.
+            self.frameworks.drop_implicit_questions(framework_id);
+            let all = self.registry.tasks_of_framework(framework_id).map(|task| Question {
+                task_id: task.id.clone(),
+                agent_id: None,
+                is_implicit: true,
+            });
+            self.frameworks.ask(framework_id, all);
+        } else {
+            let named = tasks.iter().map(|task| Question {
+                task_id: TaskId::from(&task.task_id),
+                agent_id: task.agent_id.as_ref().map(AgentId::from),
+                is_implicit: false,
+            });
+            self.frameworks.ask(framework_id, named);
         }
         self.answer_questions(framework_id);
         reply.send(HttpResponse::new(202));
@@ -67,7 +45,7 @@ impl Leadership {
     pub(super) fn answer_questions(&mut self, framework_id: &FrameworkId) {
         // Looks at all agents, and is seldom needed.
         let mut awaited = None;
-        while let Some(question) = self.next_question(framework_id) {
+        while let Some(question) = self.frameworks.next_question(framework_id) {
             let Some(mut status) = self.answer_question(framework_id, &question, &mut awaited) else {
                 continue;
             };
@@ -78,12 +56,6 @@ impl Leadership {
             };
             self.send_event(framework_id, &update);
         }
-    }
-
-    fn next_question(&mut self, framework_id: &FrameworkId) -> Option<Question> {
-        let connection = self.frameworks.get_mut(framework_id)?;
-        connection.subscriber.as_ref().filter(|it| it.has_room())?;
-        connection.questions.pop_front()
     }
 
     fn answer_question(
@@ -103,7 +75,7 @@ impl Leadership {
         // A driver asks right behind its launch, without an answer in between; others when their launch was answered
         // "unknown". What is on its way through the log is neither known nor unknown: an update will tell, or the
         // framework asks again. "Unknown" would make it launch the same work a second time.
-        if self.launching.contains(&(framework_id.clone(), task_id.clone())) {
+        if self.launches.has_task(framework_id, task_id) {
             return None;
         }
         let is_known = |agent_id: &AgentId| self.registry.agent(agent_id).is_some();

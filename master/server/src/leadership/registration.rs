@@ -12,7 +12,6 @@ use proto::internal::{
     MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, ShutdownFrameworkMessage,
     SlaveRegisteredMessage, SlaveReregisteredMessage,
 };
-use tokio::time::Instant;
 
 use super::Leadership;
 use super::proposals::Pending;
@@ -53,7 +52,7 @@ impl Leadership {
 
     pub(super) fn register(&mut self, from: &Upid, message: RegisterSlaveMessage) {
         let pid = from.to_string();
-        if self.registering.contains_key(&pid) {
+        if self.agents.is_registering(from) {
             return;
         }
         if !self.may_register(from) {
@@ -64,8 +63,8 @@ impl Leadership {
             return;
         }
         let facts = decide::facts_of_registration(&message, &pid);
-        if let Some(agent_id) = self.agents_by_pid.get(&pid)
-            && self.agents.get(agent_id).is_some_and(|agent| agent.connected)
+        if let Some(agent_id) = self.agents.at(from)
+            && self.agents.is_connected(agent_id)
             && let Some(agent) = self.registry.agent(agent_id)
             && decide::describes_itself_the_same(agent, &facts)
         {
@@ -75,16 +74,16 @@ impl Leadership {
         match decide::registration(&self.registry, &facts) {
             decide::Registration::Known(agent_id) => {
                 // Admitted before, but never told so.
-                self.registering.insert(pid, Instant::now());
+                self.agents.begin_registration(from);
                 self.confirm(Pending::Admitted(agent_id, from.clone()));
             }
             decide::Registration::Refused(refusal) => {
                 tracing::warn!(%from, refusal, "refusing the registration of an agent");
-                self.registering.insert(pid, Instant::now());
+                self.agents.begin_registration(from);
                 self.confirm(Pending::Refused(from.clone(), refusal));
             }
             decide::Registration::Admit { replaces } => {
-                self.registering.insert(pid, Instant::now());
+                self.agents.begin_registration(from);
                 let command = AdmitAgent { facts, replaces };
                 self.propose(
                     CommandKind::AdmitAgent(command),
@@ -94,14 +93,9 @@ impl Leadership {
         }
     }
 
-    /// What the agent asked for was refused, or cannot be decided now.
-    pub(super) fn registering_no_more(&mut self, pid: &Upid) {
-        self.registering.remove(&pid.to_string());
-    }
-
     /// The agent is in the registry, and does not know it yet.
     pub(super) fn admitted(&mut self, agent_id: &AgentId, pid: &Upid) {
-        self.registering_no_more(pid);
+        self.agents.end_registration(pid);
         tracing::info!(%agent_id, %pid, "agent registered");
         self.context.metrics.event(Event::AgentRegistered);
         self.agent_connected(agent_id, pid);
@@ -118,7 +112,7 @@ impl Leadership {
 
     pub(super) fn reregister(&mut self, from: &Upid, mut message: ReregisterSlaveMessage) {
         let pid = from.to_string();
-        if self.registering.contains_key(&pid) {
+        if self.agents.is_registering(from) {
             return;
         }
         if !self.may_register(from) {
@@ -135,23 +129,23 @@ impl Leadership {
             return;
         }
         self.forget_former(&mut message);
-        let is_disconnected = self.agents.get(&agent_id).is_some_and(|agent| !agent.connected);
+        let is_disconnected = self.agents.get(&agent_id).is_some_and(|agent| !agent.is_connected());
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
         let decision = decide::reregistration(&self.registry, &message, &pid, &master.to_string(), is_disconnected);
         if let Some(refusal) = &decision.refuse {
             tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
-            self.registering.insert(pid, Instant::now());
+            self.agents.begin_registration(from);
             self.confirm(Pending::Refused(from.clone(), refusal.clone()));
             return;
         }
         let command = decision.command.clone();
         let reregistering = Box::new(Reregistering {
-            is_recovered: self.registry.agent(&agent_id).is_some() && !self.agents.contains_key(&agent_id),
+            is_recovered: self.registry.agent(&agent_id).is_some() && !self.agents.contains(&agent_id),
             agent_id,
             pid: from.clone(),
             decision,
         });
-        self.registering.insert(pid, Instant::now());
+        self.agents.begin_registration(from);
         match command {
             Some(command) => self.propose(command, Pending::Reregister(reregistering)),
             None => self.confirm(Pending::Reregister(reregistering)),
@@ -167,12 +161,12 @@ impl Leadership {
             is_recovered,
         } = reregistering;
         decision.bring_up_to_date(&self.registry, &agent_id);
-        self.registering_no_more(&pid);
+        self.agents.end_registration(&pid);
         tracing::info!(%agent_id, %pid, "agent reregistered");
-        let was_here = self.agents.contains_key(&agent_id);
+        let was_here = self.agents.contains(&agent_id);
         if decision.command.is_none() && self.connected_at(&agent_id) == Some(&pid) {
             // Repeated, perhaps because the answer took long: what it is offered and how it is pinged stay as they are.
-            self.pong(&pid);
+            self.agents.pong(&pid);
         } else {
             self.agent_connected(&agent_id, &pid);
         }

@@ -15,30 +15,11 @@ const UNREACHABLE_PER_TURN: usize = 100;
 /// Pause between two such goes.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(250);
 
-/// Lets one removal pass at a time.
-#[derive(Debug, Default)]
-pub(super) struct RemovalPace {
-    next: Option<Instant>,
-}
-
-impl RemovalPace {
-    /// Errors: not now, but then.
-    pub(super) fn take(&mut self, interval: Duration, now: Instant) -> Result<(), Instant> {
-        match self.next {
-            Some(next) if now < next => Err(next),
-            _ => {
-                self.next = Some(now + interval);
-                Ok(())
-            }
-        }
-    }
-}
-
 impl Leadership {
     /// Agents of the registry that have not come back to this leadership in time. If they are more than the limit none is
     /// given up, where a Mesos master ends: whoever led next would find the same.
     pub(super) fn recovered_agents_due(&mut self, now: Instant) {
-        let is_missing = |agent_id: &&AgentId| !self.agents.contains_key(*agent_id);
+        let is_missing = |agent_id: &&AgentId| !self.agents.contains(agent_id);
         let ids = || self.registry.agents().map(|agent| &agent.id);
         let (missing, admitted) = (ids().filter(is_missing).count(), ids().count());
         if missing == 0 {
@@ -77,24 +58,25 @@ fn exceeds(missing: usize, admitted: usize, percent: f64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leadership::state::agents::Agents;
 
     #[test]
     fn removals_pass_one_at_a_time() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
-        let mut rate = RemovalPace::default();
-        assert_eq!(rate.take(second, start), Ok(()));
-        assert_eq!(rate.take(second, start + second / 2), Err(start + second));
-        assert_eq!(rate.take(second, start + second), Ok(()));
-        assert_eq!(rate.take(second, start + second), Err(start + 2 * second));
+        let mut agents = Agents::default();
+        assert_eq!(agents.pace_removal(second, start), Ok(()));
+        assert_eq!(agents.pace_removal(second, start + second / 2), Err(start + second));
+        assert_eq!(agents.pace_removal(second, start + second), Ok(()));
+        assert_eq!(agents.pace_removal(second, start + second), Err(start + 2 * second));
     }
 
     #[test]
     fn without_a_limit_nothing_waits() {
         let now = Instant::now();
-        let mut rate = RemovalPace::default();
-        assert_eq!(rate.take(Duration::ZERO, now), Ok(()));
-        assert_eq!(rate.take(Duration::ZERO, now), Ok(()));
+        let mut agents = Agents::default();
+        assert_eq!(agents.pace_removal(Duration::ZERO, now), Ok(()));
+        assert_eq!(agents.pace_removal(Duration::ZERO, now), Ok(()));
     }
 
     #[test]

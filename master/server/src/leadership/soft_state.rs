@@ -83,7 +83,7 @@ impl Leadership {
         StreamStart {
             state: self.soft_state(),
             applied_index: self.applied_index,
-            leadership: self.ends.subscribe(),
+            leadership: self.tenure.watch_end(),
         }
     }
 
@@ -92,17 +92,17 @@ impl Leadership {
         SoftState {
             registry: self.registry.clone(),
             master_info: self.master_info(),
-            elected_at: self.elected_at,
+            elected_at: self.tenure.elected_at(),
             frameworks: self
                 .frameworks
                 .iter()
                 .map(|(id, connection)| {
                     let soft = FrameworkSoftState {
-                        connected: connection.subscriber.is_some(),
-                        active: connection.subscriber.is_some() && !connection.is_deactivated,
-                        pid: connection.driver.as_ref().map(ToString::to_string),
-                        subscribed_at: connection.subscribed_at,
-                        suppressed_roles: connection.suppressed_roles.iter().cloned().collect(),
+                        connected: connection.is_subscribed(),
+                        active: connection.is_active(),
+                        pid: connection.driver().map(ToString::to_string),
+                        subscribed_at: connection.subscribed_at(),
+                        suppressed_roles: connection.suppressed_roles(),
                     };
                     (id.clone(), soft)
                 })
@@ -112,9 +112,9 @@ impl Leadership {
                 .iter()
                 .map(|(id, agent)| {
                     let soft = AgentSoftState {
-                        pid: agent.pid.to_string(),
-                        connected: agent.connected,
-                        registered_at: agent.registered_at,
+                        pid: agent.pid().to_string(),
+                        connected: agent.is_connected(),
+                        registered_at: agent.registered_at(),
                     };
                     (id.clone(), soft)
                 })
@@ -132,7 +132,7 @@ impl Leadership {
                     (id.clone(), soft)
                 })
                 .collect(),
-            inverse_offer_statuses: self.inverse.statuses(),
+            inverse_offer_statuses: self.inverse_offers.statuses(),
             proposals: self.proposals.len(),
         }
     }

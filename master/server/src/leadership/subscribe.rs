@@ -93,7 +93,7 @@ impl Leadership {
             .map(|id| FrameworkId::from(&id));
         info.id = framework_id.as_ref().map(FrameworkId::to_proto);
         let known = framework_id.as_ref().and_then(|id| self.registry.framework(id));
-        let is_leaving = |id| self.frameworks.get(id).is_some_and(|connection| connection.removing);
+        let is_leaving = |id| self.frameworks.is_removing(id);
         let unchanged = known.is_some_and(|framework| same_info(&framework.info, &info) && !is_leaving(&framework.id));
         let subscription = Box::new(Subscription {
             framework_id,
@@ -129,7 +129,7 @@ impl Leadership {
     /// The subscription is through, or nothing came of it: a driver that repeats it is heard again.
     pub(super) fn is_subscribing_no_more(&mut self, caller: &Caller) {
         if let Caller::Driver { pid, .. } = caller {
-            self.subscribing.remove(pid);
+            self.frameworks.end_subscription(pid);
         }
     }
 
@@ -147,15 +147,12 @@ impl Leadership {
             return;
         }
         self.is_subscribing_no_more(&caller);
-        let is_resubscription = self.frameworks.contains_key(framework_id);
+        let is_resubscription = self.frameworks.contains(framework_id);
         let (subscriber, answer) = self.connect(framework_id, caller);
         let subscriber_id = subscriber.id();
         self.replace_subscriber(framework_id, subscriber);
-        let connection = self.frameworks.entry(framework_id.clone()).or_default();
-        connection.subscribed_at = Some(self.context.seams.clock.now_micros());
-        connection.suppressed_roles = suppressed_roles;
-        connection.offer_constraints = offer_constraints;
-        connection.removing = false;
+        self.frameworks
+            .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.tell_subscribed(framework_id);
         // Also starts the periodic ones.
         self.heartbeat(framework_id, subscriber_id, Instant::now());
@@ -193,8 +190,7 @@ impl Leadership {
             }
             Caller::Driver { pid, force, knows_id } => {
                 let last = self.frameworks.get(framework_id);
-                let is_same =
-                    last.is_some_and(|last| last.subscribed_at.is_some() && last.driver.as_ref() == Some(&pid));
+                let is_same = last.is_some_and(|last| last.subscribed_at().is_some() && last.driver() == Some(&pid));
                 let driver = Driver {
                     id,
                     framework_id: framework_id.clone(),
@@ -236,17 +232,15 @@ impl Leadership {
             return;
         };
         let connection = self.frameworks.get(framework_id);
-        let suppressed: Vec<String> = connection
-            .map(|it| it.suppressed_roles.iter().cloned().collect())
-            .unwrap_or_default();
-        let constraints = connection.and_then(|it| it.offer_constraints.as_ref());
+        let suppressed: Vec<String> = connection.map(|it| it.suppressed_roles()).unwrap_or_default();
+        let constraints = connection.and_then(|it| it.offer_constraints());
         let facts = FrameworkFacts::from_info(&framework.info, &suppressed, constraints);
-        let is_active = connection.is_some_and(|it| it.subscriber.is_some() && !it.is_deactivated);
+        let is_active = connection.is_some_and(|it| it.is_active());
         self.allocator.add_framework(framework_id.clone(), facts, is_active);
     }
 
     pub(super) fn master_info(&self) -> MasterInfo {
-        crate::actor::master_info(&self.context, &self.master_id)
+        crate::actor::master_info(&self.context, self.tenure.master_id())
     }
 
     pub(super) fn update_framework(&mut self, update: call::UpdateFramework, reply: Reply) {
@@ -262,10 +256,8 @@ impl Leadership {
             return;
         };
         let suppressed: BTreeSet<String> = update.suppressed_roles.into_iter().collect();
-        if let Some(connection) = self.frameworks.get_mut(&id) {
-            connection.suppressed_roles = suppressed;
-            connection.offer_constraints = update.offer_constraints;
-        }
+        self.frameworks
+            .set_preferences(&id, suppressed, update.offer_constraints);
         let kind = CommandKind::UpdateFramework(UpdateFramework {
             info: Encoded::new(&update.framework_info),
         });

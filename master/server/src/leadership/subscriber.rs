@@ -14,7 +14,7 @@ use super::stream::{EventStream, NotReading, Sent};
 
 /// Where the events of a framework go.
 #[derive(Debug)]
-pub(super) enum Subscriber {
+pub(crate) enum Subscriber {
     /// A scheduler of the HTTP API.
     Stream(EventStream),
     /// A v0 driver, which is sent libprocess messages.

@@ -6,6 +6,7 @@ use master_core::command::{AcknowledgeStatus, MarkAgentUnreachable, SubscribeFra
 use master_core::fixture::{
     Fixture, agent_facts, framework_info, launch, status, task_info, task_with_executor, uuid_of,
 };
+use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::{Encoded, Outcome, Timestamp};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
@@ -39,7 +40,7 @@ async fn what_took_an_election_to_be_committed_has_no_effect_before_the_lead_is_
             applied: led.log.apply(command()),
         }],
     };
-    let began = led.leadership.started;
+    let began = led.leadership.tenure.started();
     led.leadership.propose(command().into(), Pending::Nobody);
     let proposed = Instant::now();
     let own = batch(&mut led, 1);
@@ -72,7 +73,7 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
     let master = master().await;
     let mut led = Led::new(master.context(), log);
     let grace = master.context().config.total_ping_timeout();
-    let started = led.leadership.started;
+    let started = led.leadership.tenure.started();
     // Its caller gave up before this was committed.
     led.commit([(0, subscribe(0.0).into())]);
     let unseen = led.log.registry.frameworks().next_back().unwrap().id.clone();
@@ -108,8 +109,8 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
         closed: PeerClosed::new(),
     };
     led.leadership.subscribe(again, None, caller, reply);
-    let disconnection = led.leadership.frameworks[&patient].disconnection;
-    led.leadership.failover_timeout(&patient, disconnection, later);
+    let due = led.leadership.frameworks.get(&patient).unwrap().removal_due().unwrap();
+    led.leadership.failover_timeout(&patient, due, later);
     assert!(!led.is_leaving(&patient));
     master.shutdown(false).await;
 }
@@ -120,10 +121,10 @@ async fn a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends() {
     let framework = log.framework(&[]);
     let master = master().await;
     let mut led = Led::new(master.context(), log);
+    let waiting = led.leadership.frameworks.get(&framework).unwrap();
+    let due = waiting.removal_due().unwrap();
     let mut body = led.events_of(&framework, MediaType::Protobuf);
-    let disconnection = led.leadership.frameworks[&framework].disconnection;
-    led.leadership
-        .failover_timeout(&framework, disconnection, Instant::now());
+    led.leadership.failover_timeout(&framework, due, Instant::now());
     assert!(!led.is_leaving(&framework));
     led.leadership.disconnect_framework(&framework);
     assert_eq!(body.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
@@ -153,12 +154,12 @@ async fn a_task_on_its_way_through_the_log_is_not_said_to_be_unknown() {
         agent_id: None,
     };
     let mut answers = || std::iter::from_fn(|| body.try_recv().ok()).count();
-    let launching = (framework.clone(), TaskId::from("t"));
-    led.leadership.launching.insert(launching.clone());
+    let launching = TaskId::from("t");
+    led.leadership.launches.begin_task(&framework, &launching);
     led.leadership
         .reconcile(&framework, std::slice::from_ref(&task), Reply::channel().0);
     assert_eq!(answers(), 0);
-    led.leadership.launching.remove(&launching);
+    led.leadership.launches.end_task(&framework, &launching);
     led.leadership.reconcile(&framework, &[task], Reply::channel().0);
     assert_eq!(answers(), 1);
     master.shutdown(false).await;
@@ -228,7 +229,7 @@ async fn two_launches_under_way_take_the_resources_of_their_executor_once() {
     let free = led.log.registry.agent(&id).unwrap().free();
     assert_eq!(free.scalar("cpus"), 0);
     assert_eq!(led.leadership.allocator.available(&id), Some(&free));
-    let starting = led.leadership.starting.on(&id, &framework);
+    let starting = led.leadership.launches.executors_on(&id, &framework);
     assert_eq!(
         format!("{starting:?}"),
         format!("{:?}", master_core::validate::StartingExecutors::default())
@@ -292,7 +293,7 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
             led.log.registry.task(&framework, &TaskId::from(name)).is_some(),
             is_in_log
         );
-        assert!(led.leadership.launching.is_empty());
+        assert!(led.leadership.launches.is_empty());
         let free = led.log.registry.agent(&id).unwrap().free();
         assert_eq!(
             before.as_ref() == Some(&free),
@@ -320,7 +321,9 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
     let mut led = Led::new(master.context(), log);
     let (stream, mut body) = EventStream::new(Uuid::from_bytes(uuid_of(1)), MediaType::Json, 7);
     let (id, room) = (stream.id, stream.room());
-    led.leadership.frameworks.get_mut(&framework).unwrap().subscriber = Some(Subscriber::Stream(stream));
+    led.leadership
+        .frameworks
+        .connect(&framework, Subscriber::Stream(stream), 0);
     // Asking again while half of the answers wait does not double them.
     led.leadership.reconcile(&framework, &[], Reply::channel().0);
     led.leadership.reconcile(&framework, &[], Reply::channel().0);

@@ -15,8 +15,8 @@ pub(crate) enum Timer {
     Allocate,
     /// Send HEARTBEAT on the stream, if it is still this one.
     Heartbeat(FrameworkId, Uuid),
-    /// A disconnected framework's failover timeout, counted in disconnections of that framework.
-    FailoverTimeout(FrameworkId, u64),
+    /// A disconnected framework's failover timeout, if it still ends at that moment.
+    FailoverTimeout(FrameworkId, Instant),
     /// Ping the agent and count a missing answer; the number names the registration that started the pings.
     Ping(AgentId, u64),
     /// A disconnected agent did not reregister in time; the number names the disconnection.

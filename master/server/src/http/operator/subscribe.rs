@@ -16,11 +16,11 @@ use proto::ext::event_position::EventPosition;
 use proto::recordio;
 use proto::v1::master::Event;
 use proto::v1::master::event::{Subscribed, Type};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::{event_message, reads, writer};
-use crate::actor::{Context, Input};
+use crate::actor::{self, Context};
 use crate::event_log::EventLog;
 use crate::http::service::confirm_lead;
 use crate::http::view::View;
@@ -142,9 +142,7 @@ fn resume_from(request: &HttpRequest) -> Result<Option<ResumeFrom>, HttpResponse
 }
 
 async fn stream_start(context: &Context) -> Option<StreamStart> {
-    let (sender, receiver) = oneshot::channel();
-    context.mailbox.send(Input::OperatorStream(sender)).await.ok()?;
-    receiver.await.ok()
+    actor::ask(context, |leadership| leadership.stream_start()).await
 }
 
 /// Resolves when the leadership has ended.

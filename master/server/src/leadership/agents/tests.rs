@@ -46,16 +46,20 @@ async fn an_agent_admitted_twice_is_one_agent_once_it_is_back() {
     let mut led = Led::new(master.context(), log);
     led.leadership.agent_connected(&phantom, &agent.pid);
     led.leadership.agent_connected(&own, &agent.pid);
-    let is_connected = |led: &Led, id: &AgentId| led.leadership.agents.get(id).is_some_and(|agent| agent.connected);
+    let is_connected = |led: &Led, id: &AgentId| led.leadership.agents.is_connected(id);
     assert!(is_connected(&led, &own) && !is_connected(&led, &phantom));
     let unreachable = MarkAgentUnreachable {
         agent_id: phantom,
         since: Timestamp(1),
     };
     led.commit([(0, unreachable.into())]);
-    led.leadership.agents.get_mut(&own).unwrap().missed = 3;
-    led.leadership.pong(&agent.pid);
-    assert_eq!(led.leadership.agents[&own].missed, 0, "its answers still count");
+    led.leadership.agents.miss_pings(&own, 3);
+    led.leadership.agents.pong(&agent.pid);
+    assert_eq!(
+        led.leadership.agents.get(&own).unwrap().missed_pings(),
+        0,
+        "its answers still count"
+    );
     master.shutdown(false).await;
 }
 
@@ -76,7 +80,7 @@ async fn an_agent_that_repeats_its_registration_is_answered_and_stays_offered() 
     led.leadership.run_timers(Instant::now());
     let offered = led.leadership.offers.of_agent(&id);
     assert_eq!(offered.len(), 1);
-    led.leadership.agents.get_mut(&id).unwrap().missed = 3;
+    led.leadership.agents.miss_pings(&id, 3);
     for number in 2..4 {
         led.leadership.message(&reregistration(&id, &agent.pid));
         led.confirm(number);
@@ -84,7 +88,11 @@ async fn an_agent_that_repeats_its_registration_is_answered_and_stays_offered() 
         led.leadership.run_timers(Instant::now());
     }
     assert_eq!(led.leadership.offers.of_agent(&id), offered);
-    assert_eq!(led.leadership.agents[&id].missed, 0, "it has spoken");
+    assert_eq!(
+        led.leadership.agents.get(&id).unwrap().missed_pings(),
+        0,
+        "it has spoken"
+    );
     let answer = "mesos.internal.SlaveReregisteredMessage";
     let ping = "mesos.internal.PingSlaveMessage";
     for expected in [answer, ping, answer, answer] {
@@ -100,7 +108,7 @@ async fn a_leader_that_may_be_deposed_takes_no_agent_back() {
     let id = admitted(&mut log, &agent, understanding(0));
     let master = master().await;
     let mut led = Led::new(master.context(), log);
-    let is_back = |led: &Led| led.leadership.agents.contains_key(&id);
+    let is_back = |led: &Led| led.leadership.agents.contains(&id);
 
     led.leadership.message(&reregistration(&id, &agent.pid));
     // Repeated by an agent that has no answer yet: one question is enough.

@@ -31,7 +31,7 @@ async fn an_agent_may_come_from_elsewhere_once_it_is_gone_from_where_it_was_and_
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     assert!(agent.ping().await);
     assert_eq!(proposed(&led), 0, "nothing is decided yet");
-    led.leadership.pong(&agent.pid);
+    led.leadership.agents.pong(&agent.pid);
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     led.confirm(1);
     let refusal = ShutdownMessage::decode(other.next().await.body)
@@ -45,8 +45,7 @@ async fn an_agent_may_come_from_elsewhere_once_it_is_gone_from_where_it_was_and_
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     assert_eq!(proposed(&led), 0, "it may be slow");
     let long_ago = Instant::now() - led.leadership.context.config.agent_ping_timeout;
-    let known = led.leadership.agents.get_mut(&id).unwrap();
-    (known.heard_at, known.contested_at) = (long_ago, Some(long_ago));
+    led.leadership.agents.backdate_contest(&id, long_ago);
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     assert_eq!(proposed(&led), 1, "it is taken back from there");
     master.shutdown(false).await;

@@ -70,7 +70,7 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
 
     // It returns. One agent comes back by itself.
     let mut second = leadership(context, 3, &registry);
-    let started = second.started;
+    let started = second.tenure.started();
     second.agent_connected(&ids[1], &back.pid);
     second.run_timers(started + FIRST_NUDGE - Duration::from_millis(1));
     second.run_timers(started + FIRST_NUDGE);

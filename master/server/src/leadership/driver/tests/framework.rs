@@ -8,12 +8,11 @@ use proto::internal::{
 use proto::v0::scheduler::{Call, call::Subscribe};
 use proto::v1::scheduler::call::Type;
 use proto::v1::{self, AgentId, CommandInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo, Uuid};
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::peer::{PATIENCE, Peer, scalar};
 use crate::Master;
-use crate::actor::Input;
+use crate::actor::ask;
 
 pub(super) fn info(failover_timeout: f64) -> FrameworkInfo {
     FrameworkInfo {
@@ -65,9 +64,7 @@ pub(super) async fn heard(peer: &mut Peer) {
 }
 
 pub(super) async fn is_connected(master: &Master, id: &v1::FrameworkId) -> Option<bool> {
-    let (sender, receiver) = oneshot::channel();
-    master.context().mailbox.send(Input::SoftState(sender)).await.unwrap();
-    let state = receiver.await.unwrap();
+    let state = ask(master.context(), |it| it.soft_state()).await.unwrap();
     state.frameworks.get(&FrameworkId::from(id)).map(|it| it.connected)
 }
 

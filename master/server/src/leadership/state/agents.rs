@@ -1,0 +1,280 @@
+//! The agents that registered or reregistered with this leadership, and those that are about to.
+//!
+//! Invariant: an address belongs to one agent at most, the one that connected from there last.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+use libprocess::Upid;
+use master_core::ids::AgentId;
+use tokio::time::Instant;
+
+/// Soft state of one agent.
+#[derive(Debug)]
+pub(crate) struct AgentConnection {
+    pid: Upid,
+    /// Generation of the outbound connection, so that the end of an older one does not count.
+    link: u64,
+    /// Names this registration; pings of an older one stop.
+    registration: u64,
+    /// Names the disconnection that is being timed; `None` while the outbound connection stands.
+    disconnection: Option<u64>,
+    /// Whether the last ping was answered.
+    answered: bool,
+    /// Unanswered pings in a row.
+    missed: u32,
+    heard_at: Instant,
+    /// Since when somebody elsewhere claims to be this agent.
+    contested_at: Option<Instant>,
+    removing: bool,
+    registered_at: u64,
+    /// Number of the first operation that it has not got with the answer to its registration.
+    operations_from: u64,
+}
+
+impl AgentConnection {
+    pub(crate) fn pid(&self) -> &Upid {
+        &self.pid
+    }
+
+    /// Whether the outbound connection stands.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.disconnection.is_none()
+    }
+
+    /// Whether it is connected over this generation of the outbound connection.
+    pub(crate) fn is_behind(&self, link: u64) -> bool {
+        self.is_connected() && self.link == link
+    }
+
+    /// Whether it has stayed away since this disconnection.
+    pub(crate) fn is_away_since(&self, disconnection: u64) -> bool {
+        self.disconnection == Some(disconnection)
+    }
+
+    /// Unanswered pings in a row.
+    pub(crate) fn missed_pings(&self) -> u32 {
+        self.missed
+    }
+
+    /// Whether its unreachability is on its way through the log.
+    pub(crate) fn is_removing(&self) -> bool {
+        self.removing
+    }
+
+    /// When it (re)registered with this leadership, microseconds of the wall clock.
+    pub(crate) fn registered_at(&self) -> u64 {
+        self.registered_at
+    }
+}
+
+/// What came of [`Agents::connect`].
+#[derive(Debug)]
+pub(crate) struct Connected {
+    /// Names this registration, for its pings.
+    pub(crate) registration: u64,
+    /// This leadership did not know the agent.
+    pub(crate) is_new: bool,
+    /// Another agent that was at the address until now.
+    pub(crate) displaced: Option<AgentId>,
+}
+
+/// How a claim stands to be an agent that is connected elsewhere.
+#[derive(Debug)]
+pub(crate) enum Contest {
+    /// It is new: the agent has to be asked whether it is still there.
+    Opened(Upid),
+    /// The agent has answered from there since.
+    Refuted(Upid),
+    /// The agent has not answered for so long.
+    Unanswered(Duration),
+}
+
+/// The connections of all agents.
+#[derive(Debug, Default)]
+pub(crate) struct Agents {
+    by_id: BTreeMap<AgentId, AgentConnection>,
+    by_pid: HashMap<Upid, AgentId>,
+    /// Pids whose registration is on its way through the log.
+    registering: HashSet<Upid>,
+    /// Those whose books in the allocator are made anew before it is asked again.
+    to_recount: BTreeSet<AgentId>,
+    /// When `--agent_removal_rate_limit` lets the next one be given up.
+    next_removal: Option<Instant>,
+    /// Counts registrations and disconnections, so that a late timer knows it is late.
+    generation: u64,
+}
+
+impl Agents {
+    pub(crate) fn get(&self, agent_id: &AgentId) -> Option<&AgentConnection> {
+        self.by_id.get(agent_id)
+    }
+
+    /// In order of their ids.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&AgentId, &AgentConnection)> {
+        self.by_id.iter()
+    }
+
+    /// In order of their ids.
+    pub(crate) fn pids(&self) -> impl Iterator<Item = &Upid> {
+        self.by_id.values().map(AgentConnection::pid)
+    }
+
+    pub(crate) fn contains(&self, agent_id: &AgentId) -> bool {
+        self.by_id.contains_key(agent_id)
+    }
+
+    pub(crate) fn is_connected(&self, agent_id: &AgentId) -> bool {
+        self.get(agent_id).is_some_and(AgentConnection::is_connected)
+    }
+
+    /// The agent that has this address.
+    pub(crate) fn at(&self, pid: &Upid) -> Option<&AgentId> {
+        self.by_pid.get(pid)
+    }
+
+    /// The agent's address, unless another one has taken it since.
+    pub(crate) fn own_pid(&self, agent_id: &AgentId) -> Option<&Upid> {
+        let pid = self.get(agent_id)?.pid();
+        (self.at(pid) == Some(agent_id)).then_some(pid)
+    }
+
+    pub(crate) fn is_registering(&self, pid: &Upid) -> bool {
+        self.registering.contains(pid)
+    }
+
+    pub(crate) fn begin_registration(&mut self, pid: &Upid) {
+        self.registering.insert(pid.clone());
+    }
+
+    /// It is through, refused, or cannot be decided now: the agent is heard when it asks again.
+    pub(crate) fn end_registration(&mut self, pid: &Upid) {
+        self.registering.remove(pid);
+    }
+
+    /// The agent is registered at `pid` behind `link`; `registered_at` is in microseconds of the wall clock.
+    pub(crate) fn connect(&mut self, agent_id: &AgentId, pid: &Upid, link: u64, registered_at: u64) -> Connected {
+        self.generation += 1;
+        let is_new = self.remove(agent_id).is_none();
+        let connection = AgentConnection {
+            pid: pid.clone(),
+            link,
+            registration: self.generation,
+            disconnection: None,
+            answered: true,
+            missed: 0,
+            heard_at: Instant::now(),
+            contested_at: None,
+            removing: false,
+            registered_at,
+            operations_from: 0,
+        };
+        self.by_id.insert(agent_id.clone(), connection);
+        Connected {
+            registration: self.generation,
+            is_new,
+            displaced: self.by_pid.insert(pid.clone(), agent_id.clone()),
+        }
+    }
+
+    /// Returns the number of this disconnection and where the agent was.
+    pub(crate) fn disconnect(&mut self, agent_id: &AgentId) -> Option<(u64, &Upid)> {
+        let agent = self.by_id.get_mut(agent_id)?;
+        self.generation += 1;
+        agent.disconnection = Some(self.generation);
+        Some((self.generation, &agent.pid))
+    }
+
+    pub(crate) fn remove(&mut self, agent_id: &AgentId) -> Option<AgentConnection> {
+        let agent = self.by_id.remove(agent_id)?;
+        if self.at(&agent.pid) == Some(agent_id) {
+            self.by_pid.remove(&agent.pid);
+        }
+        Some(agent)
+    }
+
+    /// Counts a ping that is about to be sent. `None` if that registration is over.
+    pub(crate) fn ping(&mut self, agent_id: &AgentId, registration: u64) -> Option<&AgentConnection> {
+        let agent = self.by_id.get_mut(agent_id);
+        let agent = agent.filter(|agent| agent.registration == registration)?;
+        agent.missed = if agent.answered { 0 } else { agent.missed + 1 };
+        agent.answered = false;
+        Some(agent)
+    }
+
+    /// The agent at this address has answered.
+    pub(crate) fn pong(&mut self, pid: &Upid) {
+        if let Some(agent) = self.by_pid.get(pid).and_then(|id| self.by_id.get_mut(id)) {
+            agent.answered = true;
+            agent.heard_at = Instant::now();
+            agent.missed = 0;
+        }
+    }
+
+    /// Somebody elsewhere claims to be this agent. `None` if it is not connected, so that nothing speaks against that.
+    pub(crate) fn contest(&mut self, agent_id: &AgentId, now: Instant) -> Option<Contest> {
+        let agent = self.by_id.get_mut(agent_id).filter(|agent| agent.is_connected())?;
+        Some(match agent.contested_at {
+            None => {
+                agent.contested_at = Some(now);
+                Contest::Opened(agent.pid.clone())
+            }
+            Some(since) if agent.heard_at > since => {
+                agent.contested_at = None;
+                Contest::Refuted(agent.pid.clone())
+            }
+            Some(since) => Contest::Unanswered(now - since),
+        })
+    }
+
+    /// Lets one removal pass in each `interval`. Errors: not now, but then.
+    pub(crate) fn pace_removal(&mut self, interval: Duration, now: Instant) -> Result<(), Instant> {
+        if let Some(next) = self.next_removal.filter(|next| now < *next) {
+            return Err(next);
+        }
+        self.next_removal = Some(now + interval);
+        Ok(())
+    }
+
+    /// Notes whether its unreachability is on its way through the log.
+    pub(crate) fn set_removing(&mut self, agent_id: &AgentId, removing: bool) {
+        if let Some(agent) = self.by_id.get_mut(agent_id) {
+            agent.removing = removing;
+        }
+    }
+
+    /// The agent got the operations up to this one, inclusive, with the answer to its registration.
+    pub(crate) fn sent_operations_upto(&mut self, agent_id: &AgentId, number: u64) {
+        if let Some(agent) = self.by_id.get_mut(agent_id) {
+            agent.operations_from = number + 1;
+        }
+    }
+
+    /// Whether this operation, sent now, would reach the agent once and behind all earlier ones.
+    pub(crate) fn awaits_operation(&self, agent_id: &AgentId, number: u64) -> bool {
+        self.get(agent_id).is_some_and(|agent| {
+            agent.is_connected() && number >= agent.operations_from && !self.is_registering(&agent.pid)
+        })
+    }
+
+    /// The allocator's books of this agent are out of date.
+    pub(crate) fn recount_later(&mut self, agent_id: &AgentId) {
+        self.to_recount.insert(agent_id.clone());
+    }
+
+    pub(crate) fn next_to_recount(&mut self) -> Option<AgentId> {
+        self.to_recount.pop_first()
+    }
+}
+
+#[cfg(test)]
+impl Agents {
+    pub(crate) fn miss_pings(&mut self, agent_id: &AgentId, count: u32) {
+        self.by_id.get_mut(agent_id).unwrap().missed = count;
+    }
+
+    pub(crate) fn backdate_contest(&mut self, agent_id: &AgentId, since: Instant) {
+        let agent = self.by_id.get_mut(agent_id).unwrap();
+        (agent.heard_at, agent.contested_at) = (since, Some(since));
+    }
+}

@@ -1,0 +1,246 @@
+//! The frameworks of the registry as this leadership knows them: their schedulers, and what those have asked for.
+//!
+//! Invariant: questions are those of the current scheduler; they go with it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddrV4;
+
+use libprocess::Upid;
+use master_core::ids::{AgentId, FrameworkId, TaskId};
+use proto::v1::scheduler::OfferConstraints;
+use tokio::time::Instant;
+
+use crate::leadership::subscriber::Subscriber;
+
+/// Questions that may wait for one framework: as many as the largest has tasks. It asks again what was not answered.
+const QUESTIONS_MAX: usize = 1_000_000;
+
+/// A task that a framework has asked about.
+#[derive(Debug)]
+pub(crate) struct Question {
+    pub(crate) task_id: TaskId,
+    /// Where the framework believes the task to be.
+    pub(crate) agent_id: Option<AgentId>,
+    /// It asked about all its tasks, and needs no answer for one that has ended meanwhile.
+    pub(crate) is_implicit: bool,
+}
+
+/// Soft state of one framework.
+#[derive(Debug, Default)]
+pub(crate) struct FrameworkConnection {
+    subscriber: Option<Subscriber>,
+    driver: Option<Upid>,
+    /// The driver has aborted: it is sent everything but offers until it subscribes again.
+    is_deactivated: bool,
+    removal_due: Option<Instant>,
+    subscribed_at: Option<u64>,
+    suppressed_roles: BTreeSet<String>,
+    offer_constraints: Option<OfferConstraints>,
+    /// Tasks that its scheduler asked about and has not heard of, because it has to read other events first.
+    questions: VecDeque<Question>,
+    removing: bool,
+}
+
+impl FrameworkConnection {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscriber.is_some()
+    }
+
+    /// Whether it is offered anything.
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_subscribed() && !self.is_deactivated
+    }
+
+    /// The address of its last scheduler, if that was a driver: only from there it may call, and agents are told of it.
+    pub(crate) fn driver(&self) -> Option<&Upid> {
+        self.driver.as_ref()
+    }
+
+    /// When it subscribed with this leadership, microseconds of the wall clock.
+    pub(crate) fn subscribed_at(&self) -> Option<u64> {
+        self.subscribed_at
+    }
+
+    /// When its failover timeout ends. `None` while it is subscribed, and for a timeout that never ends.
+    pub(crate) fn removal_due(&self) -> Option<Instant> {
+        self.removal_due
+    }
+
+    /// Roles it wants no offers for.
+    pub(crate) fn suppressed_roles(&self) -> Vec<String> {
+        self.suppressed_roles.iter().cloned().collect()
+    }
+
+    /// Which agents it wants, by role.
+    pub(crate) fn offer_constraints(&self) -> Option<&OfferConstraints> {
+        self.offer_constraints.as_ref()
+    }
+}
+
+/// The connections of all frameworks. A change of a framework that is not here does nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Frameworks {
+    by_id: BTreeMap<FrameworkId, FrameworkConnection>,
+    /// Drivers whose SUBSCRIBE is on its way through the log: they repeat it.
+    subscribing: BTreeSet<Upid>,
+}
+
+impl Frameworks {
+    pub(crate) fn get(&self, framework_id: &FrameworkId) -> Option<&FrameworkConnection> {
+        self.by_id.get(framework_id)
+    }
+
+    /// In order of their ids.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&FrameworkId, &FrameworkConnection)> {
+        self.by_id.iter()
+    }
+
+    pub(crate) fn contains(&self, framework_id: &FrameworkId) -> bool {
+        self.by_id.contains_key(framework_id)
+    }
+
+    /// The scheduler of a framework, while it is subscribed.
+    pub(crate) fn subscriber(&self, framework_id: &FrameworkId) -> Option<&Subscriber> {
+        self.get(framework_id)?.subscriber.as_ref()
+    }
+
+    /// The same, to send to it.
+    pub(crate) fn subscriber_mut(&mut self, framework_id: &FrameworkId) -> Option<&mut Subscriber> {
+        self.by_id.get_mut(framework_id)?.subscriber.as_mut()
+    }
+
+    /// In order of their frameworks' ids.
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = (&FrameworkId, &Subscriber)> {
+        self.iter().filter_map(|(id, it)| Some((id, it.subscriber.as_ref()?)))
+    }
+
+    /// The connected framework whose driver is there.
+    pub(crate) fn at(&self, pid: &Upid) -> Option<&FrameworkId> {
+        let found = self.subscribers().find(|(_, subscriber)| subscriber.pid() == Some(pid));
+        found.map(|(id, _)| id)
+    }
+
+    /// Where the connected drivers are.
+    pub(crate) fn linked_addresses(&self) -> impl Iterator<Item = SocketAddrV4> {
+        self.subscribers()
+            .filter_map(|(_, subscriber)| subscriber.linked_address())
+    }
+
+    pub(crate) fn is_subscribing(&self, driver: &Upid) -> bool {
+        self.subscribing.contains(driver)
+    }
+
+    pub(crate) fn begin_subscription(&mut self, driver: &Upid) {
+        self.subscribing.insert(driver.clone());
+    }
+
+    pub(crate) fn end_subscription(&mut self, driver: &Upid) {
+        self.subscribing.remove(driver);
+    }
+
+    /// Makes `subscriber` the framework's scheduler, at that microsecond of the wall clock. Returns the one it replaces.
+    pub(crate) fn connect(
+        &mut self,
+        framework_id: &FrameworkId,
+        subscriber: Subscriber,
+        at: u64,
+    ) -> Option<Subscriber> {
+        let connection = FrameworkConnection {
+            driver: subscriber.pid().cloned(),
+            subscriber: Some(subscriber),
+            subscribed_at: Some(at),
+            ..FrameworkConnection::default()
+        };
+        self.by_id.insert(framework_id.clone(), connection)?.subscriber
+    }
+
+    /// Takes the framework's scheduler away.
+    pub(crate) fn disconnect(&mut self, framework_id: &FrameworkId) -> Option<Subscriber> {
+        let connection = self.by_id.get_mut(framework_id)?;
+        connection.questions.clear();
+        connection.removal_due = None;
+        connection.subscriber.take()
+    }
+
+    /// Waits for a scheduler of the framework, which is added if it is not here, until then or for ever.
+    pub(crate) fn await_scheduler(&mut self, framework_id: &FrameworkId, until: Option<Instant>) {
+        self.by_id.entry(framework_id.clone()).or_default().removal_due = until;
+    }
+
+    /// Its driver has aborted.
+    pub(crate) fn deactivate(&mut self, framework_id: &FrameworkId) {
+        self.change(framework_id, |it| it.is_deactivated = true);
+    }
+
+    /// Its removal is proposed.
+    pub(crate) fn begin_removal(&mut self, framework_id: &FrameworkId) {
+        self.change(framework_id, |it| it.removing = true);
+    }
+
+    /// Whether its removal may be on its way through the log: whoever subscribes now has to come behind it there.
+    pub(crate) fn is_removing(&self, framework_id: &FrameworkId) -> bool {
+        self.get(framework_id).is_some_and(|it| it.removing)
+    }
+
+    /// Returns its scheduler, if it had one.
+    pub(crate) fn remove(&mut self, framework_id: &FrameworkId) -> Option<Subscriber> {
+        self.by_id.remove(framework_id)?.subscriber
+    }
+
+    /// Replaces what the scheduler has said about the offers it wants.
+    pub(crate) fn set_preferences(
+        &mut self,
+        framework_id: &FrameworkId,
+        suppressed_roles: BTreeSet<String>,
+        offer_constraints: Option<OfferConstraints>,
+    ) {
+        self.change(framework_id, |it| {
+            it.suppressed_roles = suppressed_roles;
+            it.offer_constraints = offer_constraints;
+        });
+    }
+
+    pub(crate) fn suppress(&mut self, framework_id: &FrameworkId, roles: Vec<String>) {
+        self.change(framework_id, |it| it.suppressed_roles.extend(roles));
+    }
+
+    /// Without roles, all are revived.
+    pub(crate) fn revive(&mut self, framework_id: &FrameworkId, roles: &[String]) {
+        let stays = |role: &String| !roles.is_empty() && !roles.contains(role);
+        self.change(framework_id, |it| it.suppressed_roles.retain(stays));
+    }
+
+    /// Drops what is left of its last question about all its tasks.
+    pub(crate) fn drop_implicit_questions(&mut self, framework_id: &FrameworkId) {
+        self.change(framework_id, |it| it.questions.retain(|question| !question.is_implicit));
+    }
+
+    /// Puts questions behind those that wait.
+    pub(crate) fn ask(&mut self, framework_id: &FrameworkId, questions: impl Iterator<Item = Question>) {
+        self.change(framework_id, |it| {
+            it.questions.extend(questions);
+            if it.questions.len() > QUESTIONS_MAX {
+                tracing::warn!(
+                    %framework_id,
+                    questions = it.questions.len(),
+                    limit = QUESTIONS_MAX,
+                    "dropping questions of a framework that does not read the answers"
+                );
+                it.questions.truncate(QUESTIONS_MAX);
+            }
+        });
+    }
+
+    /// The oldest question, if the scheduler has room for its answer.
+    pub(crate) fn next_question(&mut self, framework_id: &FrameworkId) -> Option<Question> {
+        let connection = self.by_id.get_mut(framework_id)?;
+        connection.subscriber.as_ref().filter(|it| it.has_room())?;
+        connection.questions.pop_front()
+    }
+
+    fn change(&mut self, framework_id: &FrameworkId, change: impl FnOnce(&mut FrameworkConnection)) {
+        if let Some(connection) = self.by_id.get_mut(framework_id) {
+            change(connection);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The parts of a leadership's soft state. Each keeps its fields private and knows neither the leadership nor another part:
+//! whatever concerns two of them is done by the handlers in the folder above.
+
+pub(super) mod agents;
+pub(super) mod frameworks;
+pub(super) mod inverse_offers;
+pub(super) mod launches;
+pub(super) mod offers;
+pub(super) mod proposals;
+pub(super) mod remainders;
+pub(super) mod tenure;

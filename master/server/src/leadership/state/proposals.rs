@@ -1,0 +1,174 @@
+//! The table of commands and reads on their way through the log, and who waits for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use master_core::Timestamp;
+use master_core::ids::{FrameworkId, TaskId};
+use tokio::time::Instant;
+
+use crate::leadership::{Pending, unknown_outcome};
+use crate::state_machine::ProposalId;
+
+/// Proposals of one leadership under way at once; above it calls are answered 503 so that memory stays bounded.
+pub(crate) const PROPOSALS_IN_FLIGHT: usize = 65_536;
+
+#[derive(Debug)]
+struct Waiting {
+    since: Instant,
+    pending: Pending,
+}
+
+/// The table of proposals under way.
+#[derive(Debug)]
+pub(crate) struct Proposals {
+    term: u64,
+    next: u64,
+    waiting: BTreeMap<ProposalId, Waiting>,
+    /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
+    doubtful: BTreeMap<ProposalId, Pending>,
+    /// Status updates under way, so that a resent one is not proposed twice.
+    updates: BTreeSet<(FrameworkId, TaskId, Vec<u8>)>,
+    /// Of the last command that was proposed.
+    latest_time: Timestamp,
+}
+
+impl Proposals {
+    pub(crate) fn new(term: u64) -> Proposals {
+        Proposals {
+            term,
+            next: 0,
+            waiting: BTreeMap::new(),
+            doubtful: BTreeMap::new(),
+            updates: BTreeSet::new(),
+            latest_time: Timestamp::default(),
+        }
+    }
+
+    /// Errors: too many are under way.
+    pub(crate) fn insert(&mut self, pending: Pending) -> Result<ProposalId, Pending> {
+        if self.waiting.len() >= PROPOSALS_IN_FLIGHT {
+            return Err(pending);
+        }
+        self.next += 1;
+        let id = ProposalId {
+            term: self.term,
+            number: self.next,
+        };
+        self.waiting.insert(
+            id,
+            Waiting {
+                since: Instant::now(),
+                pending,
+            },
+        );
+        Ok(id)
+    }
+
+    /// When this was proposed or asked, if it is waited for.
+    pub(crate) fn made_at(&self, id: ProposalId) -> Option<Instant> {
+        self.waiting.get(&id).map(|waiting| waiting.since)
+    }
+
+    pub(crate) fn take(&mut self, id: ProposalId) -> Option<Pending> {
+        let waiting = self.waiting.remove(&id).map(|waiting| waiting.pending);
+        waiting.or_else(|| self.doubtful.remove(&id))
+    }
+
+    /// The time of the next command. Later than that of every other command in the log, of which `applied` is the latest, also when
+    /// another leader's clock was ahead: two launches of one task id differ by it.
+    pub(crate) fn next_time(&mut self, now: Timestamp, applied: Timestamp) -> Timestamp {
+        let latest = self.latest_time.max(applied);
+        self.latest_time = now.max(Timestamp(latest.0.saturating_add(1)));
+        self.latest_time
+    }
+
+    /// False if this status update is under way already.
+    pub(crate) fn begin_update(&mut self, framework_id: &FrameworkId, task_id: &TaskId, uuid: &[u8]) -> bool {
+        self.updates
+            .insert((framework_id.clone(), task_id.clone(), uuid.to_vec()))
+    }
+
+    /// It is committed, or nothing came of it.
+    pub(crate) fn end_update(&mut self, framework_id: &FrameworkId, task_id: &TaskId, uuid: &[u8]) {
+        self.updates
+            .remove(&(framework_id.clone(), task_id.clone(), uuid.to_vec()));
+    }
+
+    /// Keeps a launch that the log gave up waiting for, until its fate is known.
+    pub(crate) fn doubt(&mut self, id: ProposalId, launch: Pending) {
+        self.doubtful.insert(id, launch);
+    }
+
+    /// The doubtful launches before a command that has been applied. The log keeps the order of proposals: they are not in it.
+    pub(crate) fn overtaken_by(&mut self, applied: ProposalId) -> impl Iterator<Item = Pending> + use<> {
+        let later = self.doubtful.split_off(&applied);
+        std::mem::replace(&mut self.doubtful, later).into_values()
+    }
+
+    /// A doubtful launch behind which nothing is on its way that would settle it.
+    pub(crate) fn unsettled(&self) -> Option<&Pending> {
+        let (doubtful, pending) = self.doubtful.last_key_value()?;
+        let latest = self.waiting.last_key_value();
+        latest.is_none_or(|(latest, _)| latest < doubtful).then_some(pending)
+    }
+
+    /// Everything that is still waited for, when the leadership ends.
+    pub(crate) fn retire(&mut self) -> impl Iterator<Item = (ProposalId, Pending)> + use<> {
+        let waiting = std::mem::take(&mut self.waiting);
+        waiting.into_iter().map(|(id, waiting)| (id, waiting.pending))
+    }
+
+    /// Whether a scheduler that subscribes as this framework waits for its answer.
+    pub(crate) fn subscribes(&self, framework_id: &FrameworkId) -> bool {
+        let mut waiting = self.waiting.values();
+        waiting.any(|waiting| match &waiting.pending {
+            Pending::Subscribe(subscription) => subscription.framework_id.as_ref() == Some(framework_id),
+            _ => false,
+        })
+    }
+
+    /// How many are under way.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Tells callers that have waited longer than `limit` that the outcome is unknown. Their entries stay: the command
+    /// may still be applied.
+    pub(crate) fn sweep(&mut self, now: Instant, limit: Duration) {
+        for waiting in self.waiting.values_mut() {
+            if now.duration_since(waiting.since) < limit {
+                // Ordered by age: the rest is younger.
+                break;
+            }
+            match &mut waiting.pending {
+                Pending::Launch { reply, .. } => reply.fail(unknown_outcome()),
+                Pending::Operation(operation) => operation.reply.fail(unknown_outcome()),
+                Pending::OperatorOperation(operation) => operation.give_up(),
+                // A driver waits for as long as it takes.
+                Pending::Subscribe(subscription) if !subscription.reply.is_heard() => {}
+                Pending::Call(_)
+                | Pending::Answered(..)
+                | Pending::Reconcile(..)
+                | Pending::ReconcileOperations(..)
+                | Pending::Subscribe(_) => match std::mem::replace(&mut waiting.pending, Pending::Nobody) {
+                    Pending::Call(reply)
+                    | Pending::Answered(reply, _)
+                    | Pending::Reconcile(_, _, reply)
+                    | Pending::ReconcileOperations(_, _, reply) => {
+                        reply.send(unknown_outcome());
+                    }
+                    Pending::Subscribe(subscription) => subscription.reply.send(unknown_outcome()),
+                    other => waiting.pending = other,
+                },
+                Pending::Register { .. }
+                | Pending::Admitted(..)
+                | Pending::Refused(..)
+                | Pending::Reregister(_)
+                | Pending::Unreachable(_)
+                | Pending::StatusUpdate(..)
+                | Pending::Nobody => {}
+            }
+        }
+    }
+}
