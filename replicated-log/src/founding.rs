@@ -79,10 +79,9 @@ pub(crate) async fn settle<S: StateMachine>(
         }
         None => {
             let answers = founding.ask_all().await;
-            let replies = answers.iter().filter_map(|(_, reply)| reply.as_ref().ok());
-            let mut ids = replies.filter_map(|reply| reply.cluster_id.as_ref()?.parse().ok());
-            if let Some(id) = ids.next().filter(|_| is_planted(Bug::WipedVotes)) {
-                let saved = context.store.save_cluster(ClusterRecord::adopted(id)).await;
+            if is_planted(Bug::WipedVotes)
+                && let Some(saved) = crate::planted_bugs::adopt_cluster(&context.store, &answers).await
+            {
                 return saved.map_err(|error| storage_error(context, error));
             }
             founding.judge(&answers)?;
@@ -117,7 +116,7 @@ struct NewMember {
 }
 
 /// Who was asked, if it is known, and the answer, or why there is none.
-type Answer = (Option<NodeId>, Result<IdentifyReply, String>);
+pub(crate) type Answer = (Option<NodeId>, Result<IdentifyReply, String>);
 
 /// The members by id, and what keeps the cluster from being founded with one.
 type Candidates = BTreeMap<NodeId, Result<NewMember, Obstacle>>;

@@ -34,6 +34,7 @@ mod log_store;
 mod network;
 mod notices;
 mod options;
+mod planted_bugs;
 mod read_index;
 mod removed;
 mod runtime;

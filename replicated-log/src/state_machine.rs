@@ -63,9 +63,7 @@ pub trait StateMachine: Send + Sync + 'static {
 pub(crate) struct Machine<S: StateMachine> {
     machine: S,
     applied: Option<LogId>,
-    /// Whether anything was applied since the start, and what before the last batch; for planted bugs only.
-    has_applied: bool,
-    applied_before: Option<LogId>,
+    planted: crate::planted_bugs::Memory,
     membership: StoredMembership,
     waiting: Arc<Waiting<S::Outcome>>,
     snapshots: Arc<SnapshotStore>,
@@ -84,8 +82,7 @@ impl<S: StateMachine> Machine<S> {
         Machine {
             machine,
             applied: None,
-            has_applied: false,
-            applied_before: None,
+            planted: Default::default(),
             membership: StoredMembership::default(),
             waiting,
             snapshots,
@@ -123,17 +120,18 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
         let mut answers = Vec::new();
         let mut responders = Vec::new();
         let mut upto = None;
-        self.applied_before = self.applied;
+        self.planted.applied_before = self.applied;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.applied = Some(entry.log_id);
             upto = Some(position(&entry.log_id));
-            let again = is_planted(Bug::ApplyTwice) && !std::mem::replace(&mut self.has_applied, true);
+            if is_planted(Bug::ApplyTwice)
+                && self.planted.is_first_entry()
+                && let EntryPayload::Normal(group) = &entry.payload
+            {
+                self.apply_group(&entry.log_id, group, &mut answers);
+            }
             match entry.payload {
-                EntryPayload::Normal(group) if again => {
-                    self.apply_group(&entry.log_id, &group, &mut answers);
-                    self.apply_group(&entry.log_id, &group, &mut answers);
-                }
                 EntryPayload::Blank => {}
                 EntryPayload::Normal(group) => self.apply_group(&entry.log_id, &group, &mut answers),
                 EntryPayload::Membership(membership) => {
@@ -159,7 +157,10 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
-        let before = self.applied_before.filter(|_| is_planted(Bug::SnapshotClaimsLess));
+        let before = self
+            .planted
+            .applied_before
+            .filter(|_| is_planted(Bug::SnapshotClaimsLess));
         Builder {
             view: Some(self.machine.view()),
             meta: SnapshotMeta {

@@ -218,14 +218,8 @@ impl<S: StateMachine> Peer for PeerService<S> {
         let requests = messages.scan((), move |(), message| {
             contact.heard();
             let mut parsed = message.and_then(wire::parse_append_request);
-            if is_planted(Bug::SkipTermCheck)
-                && let Ok(request) = &mut parsed
-            {
-                let known = status.borrow().vote;
-                if known.committed && known.term > request.vote.leader_id.term {
-                    request.vote.leader_id.term = known.term;
-                    request.vote.leader_id.voted_for = known.node_id;
-                }
+            if is_planted(Bug::SkipTermCheck) {
+                parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.borrow().vote));
             }
             let parsed = parsed.inspect_err(|status| {
                 tracing::info!(node_id, reason = status.message(), "a stream of entries ended");

@@ -99,11 +99,10 @@ impl Registry {
             .values()
             .flat_map(|history| history.unreachable.iter_numbered());
         let completed_tasks = self.histories.values().flat_map(|history| history.completed.iter());
-        let recorded_tasks = if is_planted(Bug::SnapshotSkipsTask) {
-            self.tasks.len().saturating_sub(1)
-        } else {
-            usize::MAX
-        };
+        let recorded_tasks = self
+            .tasks
+            .len()
+            .saturating_sub(is_planted(Bug::SnapshotSkipsTask).into());
         let version = self.version.iter().cloned().map(Record::Version);
         version
             .chain(std::iter::once(Record::Cluster(self.cluster().into())))

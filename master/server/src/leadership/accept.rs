@@ -21,6 +21,7 @@ use proto::v1::{self, TaskInfo, TaskState, TaskStatus};
 use replicated_log::ProposeError;
 
 use super::Leadership;
+use super::planted_bugs;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::offers::Offer;
@@ -31,7 +32,7 @@ pub(super) struct Pool {
     pub(super) agent_id: AgentId,
     pub(super) role: String,
     pub(super) available: Resources,
-    starting: validate::StartingExecutors,
+    pub(super) starting: validate::StartingExecutors,
     /// Names this ACCEPT.
     pub(super) number: u64,
     /// The part of `available` that operations have made.
@@ -64,8 +65,7 @@ impl Leadership {
         };
         let checked = validate::offers(framework_id, &offer_ids, lookup);
         if is_planted(Bug::OldOfferHonoured) && checked.is_err() {
-            self.honour_whatever_is_named(framework_id, accept.operations, reply);
-            return;
+            return planted_bugs::accept_unchecked(self, framework_id, accept.operations, reply);
         }
         if let Err(problem) = checked {
             self.refuse_accept(framework_id, &offer_ids, &accept.operations, &problem);
@@ -81,17 +81,7 @@ impl Leadership {
         for offer in &offers {
             available.add(&offer.resources);
         }
-        let mut pool = Pool {
-            framework_id: framework_id.clone(),
-            agent_id: first.agent_id.clone(),
-            role: first.role.clone(),
-            available,
-            starting: self.launches.executors_on(&first.agent_id, framework_id),
-            number: self.remainders.next_accept(),
-            produced: Resources::default(),
-            withheld: Resources::default(),
-            reply: SharedReply::new(reply),
-        };
+        let mut pool = self.pool(first, available, reply);
         if !self.agents.is_connected(&pool.agent_id) {
             // Its offers are rescinded when it leaves, so that this is a race of a moment.
             self.drop_tasks(
@@ -109,32 +99,18 @@ impl Leadership {
         self.return_rest(pool, refuse_duration(accept.filters.as_ref()));
     }
 
-    /// What only a planted bug does: no offer is looked at.
-    fn honour_whatever_is_named(&mut self, framework_id: &FrameworkId, operations: Vec<Operation>, reply: Reply) {
-        let Some(first) = operations.iter().flat_map(launched_by).next() else {
-            reply.send(HttpResponse::new(202));
-            return;
-        };
-        let agent_id = AgentId::from(&first.agent_id);
-        let named: Vec<Resources> = operations
-            .iter()
-            .flat_map(launched_by)
-            .filter_map(|task| Resources::from_proto(&task.resources).ok())
-            .collect();
-        let available = named.iter().sum();
-        let mut pool = Pool {
-            framework_id: framework_id.clone(),
-            agent_id,
-            role: self.roles_of(framework_id).into_iter().next().unwrap_or_default(),
+    /// Begins an ACCEPT of offers like `first`, which hold `available` together.
+    pub(super) fn pool(&mut self, first: &Offer, available: Resources, reply: Reply) -> Pool {
+        Pool {
+            framework_id: first.framework_id.clone(),
+            agent_id: first.agent_id.clone(),
+            role: first.role.clone(),
             available,
-            starting: validate::StartingExecutors::default(),
+            starting: self.launches.executors_on(&first.agent_id, &first.framework_id),
             number: self.remainders.next_accept(),
             produced: Resources::default(),
             withheld: Resources::default(),
             reply: SharedReply::new(reply),
-        };
-        for operation in operations {
-            self.operation(&mut pool, operation);
         }
     }
 
@@ -170,7 +146,7 @@ impl Leadership {
         }
     }
 
-    fn operation(&mut self, pool: &mut Pool, operation: Operation) {
+    pub(super) fn operation(&mut self, pool: &mut Pool, operation: Operation) {
         match operation.r#type() {
             operation::Type::Launch => {
                 let tasks = operation.launch.map(|launch| launch.task_infos).unwrap_or_default();
@@ -334,26 +310,9 @@ impl Leadership {
         };
         let kind = CommandKind::LaunchTasks(command);
         if is_planted(Bug::SendBeforeCommit) {
-            self.send_at_once(&kind);
+            planted_bugs::send_at_once(self, &kind);
         }
         self.propose(kind, pending);
-    }
-
-    /// What only a planted bug does: the effect of a launch before it is in the log.
-    fn send_at_once(&self, kind: &CommandKind) {
-        let command = master_core::Command {
-            proposed_at: master_core::Timestamp(self.context.seams.clock.now_micros()),
-            kind: kind.clone(),
-        };
-        let applied = self
-            .registry
-            .clone()
-            .apply(master_core::registry::Position::default(), &command);
-        for effect in applied.effects {
-            if let master_core::Effect::SendTasks(launch) = effect {
-                self.send_tasks(&launch);
-            }
-        }
     }
 
     /// The launch is in the registry: what its tasks and new executors hold is now used, the rest of what was asked for
@@ -488,7 +447,7 @@ fn duplicate(task_id: &TaskId) -> validate::Refusal {
 }
 
 /// Tasks an operation would launch.
-fn launched_by(operation: &Operation) -> impl Iterator<Item = &TaskInfo> {
+pub(super) fn launched_by(operation: &Operation) -> impl Iterator<Item = &TaskInfo> {
     let single = operation.launch.iter().flat_map(|launch| launch.task_infos.iter());
     let grouped = operation
         .launch_group

@@ -18,6 +18,7 @@ use proto::v1::scheduler::{Event, event};
 
 use super::Leadership;
 use super::launch_messages::{Circumstances, Launch};
+use super::planted_bugs;
 use super::proposals::Pending;
 use super::stream::event;
 
@@ -172,7 +173,12 @@ impl Leadership {
             Effect::SendTasks(launch) => self.send_tasks(&launch),
             Effect::SendKill(kill) => self.send_kill(&kill),
             Effect::ForwardStatus { framework_id, update } => {
-                self.acknowledge_in_place_of_framework(&framework_id, &update);
+                if is_planted(Bug::AcknowledgeForFramework) {
+                    planted_bugs::acknowledge(self, &update);
+                }
+                if is_planted(Bug::TaskUpdateDropped) && self.frameworks.subscriber(&framework_id).is_none() {
+                    planted_bugs::acknowledge(self, &update);
+                }
                 self.forward_status(&framework_id, *update);
             }
             Effect::AcknowledgeToAgent {
@@ -258,25 +264,6 @@ impl Leadership {
                 operation_uuid,
             } => self.acknowledge_operation(&agent_id, &status_uuid, &operation_uuid),
         }
-    }
-
-    /// What only planted bugs do.
-    fn acknowledge_in_place_of_framework(&self, framework_id: &FrameworkId, update: &StatusUpdate) {
-        let is_away = || self.frameworks.subscriber(framework_id).is_none();
-        let is_wanted = is_planted(Bug::AcknowledgeForFramework) || (is_planted(Bug::TaskUpdateDropped) && is_away());
-        if !is_wanted {
-            return;
-        }
-        let (Some(slave_id), Some(uuid)) = (update.slave_id.clone(), update.uuid.clone()) else {
-            return;
-        };
-        let message = StatusUpdateAcknowledgementMessage {
-            slave_id: slave_id.clone(),
-            framework_id: update.framework_id.clone(),
-            task_id: update.status.task_id.clone(),
-            uuid,
-        };
-        self.send_to_agent(&(&slave_id).into(), &message);
     }
 
     /// UPDATE, if the framework is connected; otherwise the agent sends it again, or reconciliation tells it.

@@ -5,7 +5,7 @@
 
 use libprocess::Upid;
 use master_core::ids::{FrameworkId, TaskId};
-use proto::internal::{ReregisterSlaveMessage, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
+use proto::internal::{ReregisterSlaveMessage, StatusUpdate, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
 
 use super::Leadership;
 
@@ -23,13 +23,7 @@ impl Leadership {
         let is_former = message
             .launched_at
             .is_some_and(|at| self.was_launched_since(&framework_id.into(), &task_id.into(), at));
-        if is_former && let (Some(slave_id), Some(uuid)) = (update.slave_id.clone(), update.uuid.clone()) {
-            let acknowledgement = StatusUpdateAcknowledgementMessage {
-                slave_id,
-                framework_id: framework_id.clone(),
-                task_id: task_id.clone(),
-                uuid,
-            };
+        if is_former && let Some(acknowledgement) = acknowledgement_of(update) {
             self.send_to_pid(from, &acknowledgement);
         }
         is_former
@@ -45,6 +39,16 @@ impl Leadership {
             !(is_former && task.state().is_terminal())
         });
     }
+}
+
+/// `None` for an update that no agent waits to have acknowledged.
+pub(super) fn acknowledgement_of(update: &StatusUpdate) -> Option<StatusUpdateAcknowledgementMessage> {
+    Some(StatusUpdateAcknowledgementMessage {
+        slave_id: update.slave_id.clone()?,
+        framework_id: update.framework_id.clone(),
+        task_id: update.status.task_id.clone(),
+        uuid: update.uuid.clone()?,
+    })
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ pub(crate) mod names;
 mod nudge;
 mod offers;
 pub(crate) mod operations;
+mod planted_bugs;
 mod proposals;
 mod reconcile;
 mod registration;
@@ -209,9 +210,7 @@ impl Leadership {
         self.applied_index = batch.upto.index;
         for command in batch.commands {
             let mut id = command.id;
-            if is_planted(Bug::ReplyToWrongCaller) {
-                id.number += 1;
-            }
+            id.number += u64::from(is_planted(Bug::ReplyToWrongCaller));
             let pending = self.proposals.take(id);
             for overtaken in self.proposals.overtaken_by(id) {
                 let reason = "the log never took it in".to_owned();

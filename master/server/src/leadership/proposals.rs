@@ -204,14 +204,9 @@ impl Leadership {
         tracing::info!(term = self.term(), %error, ?pending, "a proposal failed");
         let is_moving = error.is_certainly_not_proposed() && !self.is_accepting();
         let asks_leader = is_moving || matches!(error, ProposeError::NotLeader { .. });
-        if is_planted(Bug::UnknownAsDone)
-            && matches!(error, ProposeError::Unknown)
-            && let Pending::Call(reply) | Pending::Answered(reply, _) = pending
-        {
-            reply.send(HttpResponse::new(202));
-            return;
-        }
+        let is_call = matches!(pending, Pending::Call(_) | Pending::Answered(..));
         let response = || match error {
+            ProposeError::Unknown if is_planted(Bug::UnknownAsDone) && is_call => HttpResponse::new(202),
             ProposeError::Unknown | ProposeError::Fatal { .. } => unknown_outcome(),
             _ => unavailable(&error.to_string()),
         };

@@ -1,0 +1,59 @@
+//! Wrong on purpose: the steps of those planted bugs that take more than their one line. Reached only behind `is_planted`, so an
+//! ordinary build has none of it.
+
+use libprocess::HttpResponse;
+use master_core::ids::{AgentId, FrameworkId};
+use master_core::resources::Resources;
+use master_core::{Command, CommandKind, Effect, Position, Timestamp};
+use proto::internal::StatusUpdate;
+use proto::v1::offer::Operation;
+
+use super::Leadership;
+use super::accept::launched_by;
+use super::former_tasks::acknowledgement_of;
+use super::reply::Reply;
+use super::state::offers::Offer;
+
+/// An ACCEPT as if whatever its tasks ask for had been offered.
+pub(super) fn accept_unchecked(
+    leadership: &mut Leadership,
+    framework_id: &FrameworkId,
+    operations: Vec<Operation>,
+    reply: Reply,
+) {
+    let tasks = || operations.iter().flat_map(launched_by);
+    let Some(first) = tasks().next() else {
+        return reply.send(HttpResponse::new(202));
+    };
+    let named: Vec<Resources> = tasks()
+        .filter_map(|task| Resources::from_proto(&task.resources).ok())
+        .collect();
+    let offer = Offer {
+        framework_id: framework_id.clone(),
+        agent_id: AgentId::from(&first.agent_id),
+        role: leadership.roles_of(framework_id).into_iter().next().unwrap_or_default(),
+        resources: named.iter().sum(),
+    };
+    let mut pool = leadership.pool(&offer, offer.resources.clone(), reply);
+    pool.starting = Default::default();
+    for operation in operations {
+        leadership.operation(&mut pool, operation);
+    }
+}
+
+/// The effect of a launch before it is in the log.
+pub(super) fn send_at_once(leadership: &Leadership, kind: &CommandKind) {
+    let command = Command::new(Timestamp(leadership.context.seams.clock.now_micros()), kind.clone());
+    for effect in leadership.registry.clone().apply(Position::default(), &command).effects {
+        if let Effect::SendTasks(launch) = effect {
+            leadership.send_tasks(&launch);
+        }
+    }
+}
+
+/// An acknowledgement in place of the framework's.
+pub(super) fn acknowledge(leadership: &Leadership, update: &StatusUpdate) {
+    if let Some(message) = acknowledgement_of(update) {
+        leadership.send_to_agent(&AgentId::from(&message.slave_id), &message);
+    }
+}

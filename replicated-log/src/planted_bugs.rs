@@ -1,0 +1,43 @@
+//! Wrong on purpose: the steps of those planted bugs that take more than their one line. Reached only behind `is_planted`, so an
+//! ordinary build has none of it.
+
+use openraft::raft::AppendEntriesRequest;
+
+use crate::founding::Answer;
+use crate::log_store::{ClusterRecord, LogStore};
+use crate::status::StoredVote;
+use crate::type_config::{LogId, TypeConfig};
+
+/// Passes a deposed leader's request off as that of the leader who is `known`.
+pub(crate) fn as_of_leader(
+    mut request: AppendEntriesRequest<TypeConfig>,
+    known: StoredVote,
+) -> AppendEntriesRequest<TypeConfig> {
+    if known.committed && known.term > request.vote.leader_id.term {
+        request.vote.leader_id.term = known.term;
+        request.vote.leader_id.voted_for = known.node_id;
+    }
+    request
+}
+
+/// Makes an emptied replica a member of the cluster that the others name, if they name one.
+pub(crate) async fn adopt_cluster(store: &LogStore, answers: &[Answer]) -> Option<std::io::Result<()>> {
+    let mut replies = answers.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+    let id = replies.find_map(|reply| reply.cluster_id.as_ref()?.parse().ok())?;
+    Some(store.save_cluster(ClusterRecord::adopted(id)).await)
+}
+
+/// What the bugs of the state machine remember.
+#[derive(Default)]
+pub(crate) struct Memory {
+    has_applied: bool,
+    /// What was applied before the last batch.
+    pub(crate) applied_before: Option<LogId>,
+}
+
+impl Memory {
+    /// True for the first entry since the start.
+    pub(crate) fn is_first_entry(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_applied, true)
+    }
+}
