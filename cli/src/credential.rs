@@ -1,4 +1,4 @@
-//! Which masters client commands speak to, and the credential that these are shown.
+//! Which masters client commands speak to, over which network, and the credential that these are shown.
 
 use std::path::PathBuf;
 
@@ -7,21 +7,28 @@ use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
 use seams::Seams;
 
-/// One flag, the same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
+use crate::tls_flags::{self, ClientTlsFlags};
+
+/// The same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CredentialFlag {
     /// File with a principal and its secret, for masters that demand them: {"principal":"ops","secret":"…"} or the two words
     /// on one line
     #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE", global = true)]
     credential: Option<PathBuf>,
+
+    #[command(flatten)]
+    tls: ClientTlsFlags,
 }
 
 impl CredentialFlag {
-    /// The masters, to be shown the credential.
+    /// The masters, to be shown the credential and to be reached with [`MasterList::seams`].
     ///
-    /// Errors: the file cannot be used.
+    /// Errors: a file cannot be used.
     pub(crate) fn for_masters(&self, masters: MasterList) -> anyhow::Result<MasterList> {
         let credential = self.credential.as_deref().map(Credential::read).transpose();
+        let seams = tls_flags::secured(Seams::real(), self.tls.settings(masters.asks_for_tls())?)?;
+        let masters = masters.with_network(seams.network);
         Ok(masters.with_credential(credential.context("--credential")?))
     }
 }
@@ -55,6 +62,7 @@ impl MasterFlags {
     ///
     /// Errors: the credential's file cannot be used.
     pub(crate) fn operator(self) -> anyhow::Result<Operator> {
-        Ok(Operator::new(&self.masters()?, Encoding::Protobuf, Seams::real()))
+        let masters = self.masters()?;
+        Ok(Operator::new(&masters, Encoding::Protobuf, masters.seams()))
     }
 }

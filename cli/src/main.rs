@@ -17,6 +17,7 @@ mod question;
 mod removal;
 mod shutdown;
 mod size;
+mod tls_flags;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -58,6 +59,8 @@ enum Command {
     Events(commands::events::Args),
     /// Show and change the members of the replicated log
     Members(commands::members::Args),
+    /// Make authorities and certificates for TLS
+    Certs(commands::certs::Args),
     /// Show the agents, and drain, deactivate or give them up
     Agents(commands::agents::Args),
     /// Plan when machines are taken down, take them down and up again
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Command::Status(args) => commands::status::main(args),
         Command::Events(args) => commands::events::main(args),
         Command::Members(args) => commands::members::main(args),
+        Command::Certs(args) => commands::certs::main(args),
         Command::Agents(args) => commands::agents::main(args),
         Command::Maintenance(args) => commands::maintenance::main(args),
         Command::Quota(args) => commands::quota::main(args),

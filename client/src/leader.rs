@@ -123,6 +123,9 @@ impl LeaderFinder {
             }
             Err(_) => return Err("no answer".to_owned()),
         };
+        if response.status == 426 {
+            return Err("speaks TLS only".to_owned());
+        }
         let target = redirect_target(&response);
         let address = target
             .ok_or_else(|| format!("names no leader ({})", response.status))?

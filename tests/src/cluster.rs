@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use test_ports::free_port;
 
 use crate::node::Node;
+use crate::pki::Pki;
 use crate::wait::{wait_for, wait_until};
 use crate::{http, master, processes};
 
@@ -37,6 +38,7 @@ pub struct Builder {
     agent_ip: String,
     patient: bool,
     detection: bool,
+    tls: bool,
 }
 
 impl Builder {
@@ -67,6 +69,13 @@ impl Builder {
     #[must_use]
     pub fn detection(mut self) -> Self {
         self.detection = true;
+        self
+    }
+
+    /// Gives masters and agents `--tls_dir`; requests of this thread use TLS then.
+    #[must_use]
+    pub fn tls(mut self) -> Self {
+        self.tls = true;
         self
     }
 
@@ -106,13 +115,19 @@ impl Builder {
     }
 
     /// Prepares folders and command lines without starting anything.
-    pub fn lay_out(self) -> Result<Cluster> {
+    pub fn lay_out(mut self) -> Result<Cluster> {
         let binary = binary()?;
         let folder = tempfile::Builder::new()
             .prefix("mesoraft-test-")
             .tempdir()
             .context("no temporary folder")?;
         let folder = folder.keep();
+        let pki = self.tls.then(|| Pki::new(&folder.join("pki"))).transpose()?;
+        if let Some(pki) = &pki {
+            self.master_flags.push(pki.flag("master"));
+            self.agent_flags.push(pki.flag("agent"));
+            http::trust(Some(&pki.path("ca.pem")))?;
+        }
         let name = folder
             .file_name()
             .and_then(|name| name.to_str())
@@ -180,6 +195,7 @@ impl Builder {
             zk_ports,
             agents,
             agent_ports,
+            pki,
             passed: false,
         })
     }
@@ -239,6 +255,7 @@ pub struct Cluster {
     /// The agents.
     pub agents: Vec<Node>,
     agent_ports: Vec<u16>,
+    pki: Option<Pki>,
     passed: bool,
 }
 
@@ -253,12 +270,18 @@ impl Cluster {
             agent_ip: "127.0.0.1".to_owned(),
             patient: true,
             detection: false,
+            tls: false,
         }
     }
 
     /// The folder that holds everything of this cluster.
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// The certificates of a cluster with [`Builder::tls`].
+    pub fn pki(&self) -> Option<&Pki> {
+        self.pki.as_ref()
     }
 
     /// The HTTP port of a master.

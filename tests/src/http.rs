@@ -8,6 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use openssl::ssl::{SslConnector, SslMethod, SslStream};
 
 /// How long a request may take altogether.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,6 +86,18 @@ pub fn request(
 thread_local! {
     /// Value of the `Authorization` header.
     static AUTHORIZATION: RefCell<Option<String>> = const { RefCell::new(None) };
+    /// What requests are sent through, if they use TLS.
+    static TLS: RefCell<Option<SslConnector>> = const { RefCell::new(None) };
+}
+
+/// Every request of this thread uses TLS from now on, and trusts the authorities in this file; `None`: none does.
+pub fn trust(ca_file: Option<&str>) -> Result<()> {
+    let connector = ca_file.map(|file| {
+        let mut connector = SslConnector::builder(SslMethod::tls())?;
+        connector.set_ca_file(file).map(|()| connector.build())
+    });
+    TLS.set(connector.transpose()?);
+    Ok(())
 }
 
 /// Every request of this thread shows the credential from now on, as `Basic <base64>`; `None`: none does.
@@ -108,9 +121,20 @@ pub fn head(port: u16, method: &str, path: &str, headers: &[(&str, &str)]) -> Ve
 pub fn exchange(port: u16, bytes: &[u8], without_body: bool, timeout: Duration) -> Result<Response> {
     let deadline = Instant::now() + timeout;
     let mut stream = connect(port, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    let mut tls = match TLS.with_borrow(Clone::clone) {
+        Some(connector) => Some(connector.connect("127.0.0.1", stream.try_clone()?)?),
+        None => None,
+    };
     // A server that refuses early may close before it has read everything: its answer counts all the same.
-    let sent = stream.write_all(bytes);
-    let mut reader = Reader::new(stream, deadline);
+    let sent = match &mut tls {
+        Some(tls) => tls.write_all(bytes),
+        None => stream.write_all(bytes),
+    };
+    let mut reader = Reader {
+        tls,
+        ..Reader::new(stream, deadline)
+    };
     match reader.response(without_body) {
         Ok(response) => Ok(response),
         Err(error) => {
@@ -161,6 +185,8 @@ pub fn connect(port: u16, timeout: Duration) -> Result<TcpStream> {
 /// Reads answers from a connection.
 pub struct Reader {
     stream: TcpStream,
+    /// On the same socket.
+    tls: Option<SslStream<TcpStream>>,
     deadline: Instant,
     buffer: Vec<u8>,
 }
@@ -170,6 +196,7 @@ impl Reader {
     pub fn new(stream: TcpStream, deadline: Instant) -> Self {
         Self {
             stream,
+            tls: None,
             deadline,
             buffer: Vec::new(),
         }
@@ -191,7 +218,11 @@ impl Reader {
         }
         self.stream.set_read_timeout(Some(left))?;
         let mut block = vec![0; BLOCK];
-        match self.stream.read(&mut block) {
+        let read = match &mut self.tls {
+            Some(tls) => tls.read(&mut block),
+            None => self.stream.read(&mut block),
+        };
+        match read {
             Ok(0) => Ok(false),
             Ok(count) => {
                 self.buffer.extend_from_slice(&block[..count]);

@@ -16,6 +16,7 @@ pub mod kube;
 pub mod master;
 pub mod network;
 pub mod node;
+pub mod pki;
 pub mod processes;
 pub mod replay;
 pub mod subscriber;

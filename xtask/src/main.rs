@@ -64,6 +64,10 @@ fn run(arguments: &[String]) -> Result<bool> {
         Some((verb, rest)) => (verb.as_str(), rest),
         None => ("help", arguments),
     };
+    let builds_the_program = ["verify", "fix", "test", "bench", "chaos", "conformance", "package"].contains(&verb);
+    if builds_the_program {
+        packages::ensure(packages::OPENSSL)?;
+    }
     match verb {
         "verify" => verify::verify(),
         "fix" => verify::fix(),

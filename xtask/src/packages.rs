@@ -80,6 +80,20 @@ pub(crate) const CURL: &[Need] = &[Need {
     present: || has("curl"),
 }];
 
+/// What the program is built against, and the command with which tests look at its TLS.
+pub(crate) const OPENSSL: &[Need] = &[
+    Need {
+        what: "OpenSSL's headers",
+        packages: &["libssl-dev", "pkg-config"],
+        present: || shell::quietly(Command::new("pkg-config").args(["--exists", "openssl"])),
+    },
+    Need {
+        what: "openssl",
+        packages: &["openssl"],
+        present: || shell::quietly(Command::new("openssl").arg("version")),
+    },
+];
+
 /// The rival of the write benchmark.
 pub(crate) const ETCD: &[Need] = &[Need {
     what: "etcd",

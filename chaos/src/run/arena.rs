@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use client::{Encoding, MasterList, Operator};
 use futures_util::future::join_all;
-use seams::Seams;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -89,7 +88,7 @@ impl Arena {
             None => cluster.master_list().parse()?,
         };
         Ok(Arena {
-            direct: Operator::new(&masters, Encoding::Json, Seams::real()).with_limit(LOOK_LIMIT),
+            direct: Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(LOOK_LIMIT),
             masters,
             config,
             cluster,

@@ -31,8 +31,13 @@ pub(crate) struct Load {
 }
 
 /// The network of a host that lives in this process, and the address at which it is there.
-fn seams(network: NetworkKind, switchboard: &Arc<Switchboard>, host: Host) -> (Seams, Ipv4Addr) {
-    let (network, ip): (Arc<dyn Network>, _) = match network {
+fn seams(config: &Config, switchboard: &Arc<Switchboard>, host: Host) -> (Seams, Ipv4Addr) {
+    // Somebody else's cluster with TLS: its network is not ours to hurt.
+    let given = config.cluster.as_ref().map(MasterList::seams);
+    if let Some(seams) = given.filter(|seams| seams.network.unencrypted().is_some()) {
+        return (seams, Ipv4Addr::LOCALHOST);
+    }
+    let (network, ip): (Arc<dyn Network>, _) = match config.network {
         NetworkKind::Proxies => {
             let network = HostNetwork::new(Arc::clone(switchboard), host);
             (Arc::new(network), Ipv4Addr::LOCALHOST)
@@ -62,7 +67,7 @@ impl Load {
             0 => None,
             agents => {
                 let resources = Resources::parse_flag(RESOURCES, "*")?.to_proto();
-                let (seams, ip) = seams(config.network, switchboard, Host::Hollow);
+                let (seams, ip) = seams(config, switchboard, Host::Hollow);
                 let config = FleetConfig {
                     ip,
                     ports: test_ports::free_port,
@@ -77,7 +82,7 @@ impl Load {
             }
         };
         let stop = CancellationToken::new();
-        let (clients, ip) = seams(config.network, switchboard, Host::Clients);
+        let (clients, ip) = seams(config, switchboard, Host::Clients);
         let mut dice = Dice::new(config.seed);
         let mut workloads = JoinSet::new();
         for workload in config.chosen_workloads() {

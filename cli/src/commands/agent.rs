@@ -9,12 +9,14 @@ use anyhow::Context;
 use clap::builder::BoolishValueParser;
 use client::MasterList;
 use credentials::{Credential, Credentials};
+use seams::Seams;
 use tracing::info;
 
 use crate::duration::MesosDuration;
 use crate::logging::LogFlags;
 use crate::patient_network;
 use crate::shutdown::StopSignals;
+use crate::tls_flags::{self, ServerTlsFlags};
 
 /// Flags of an agent. Flags that Mesos has too keep their names; every flag is also read from the environment
 /// variable MESOS_NAME in capitals.
@@ -133,6 +135,9 @@ pub(crate) struct Args {
     /// Images for containers: NAME:TAG.tar (made by `docker save`) or NAME:TAG/ (an OCI image layout)
     #[arg(long = "image_dir", env = "MESOS_IMAGE_DIR", value_name = "DIR")]
     image_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    tls: ServerTlsFlags,
 
     #[command(flatten)]
     log: LogFlags,
@@ -268,17 +273,16 @@ struct HistoryFlags {
 /// Runs the agent until SIGTERM or SIGINT. Its tasks go on running; the next agent with this work directory finds them.
 pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
+        let seams = args.seams()?;
         let config = args.into_config()?;
         config.validate()?;
-        Ok(serve(config))
+        Ok(serve(config, seams))
     })
 }
 
-async fn serve(config: Config) -> anyhow::Result<ExitCode> {
+async fn serve(config: Config, seams: Seams) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
-    let agent = Agent::start(config, patient_network::seams())
-        .await
-        .context("cannot start the agent")?;
+    let agent = Agent::start(config, seams).await.context("cannot start the agent")?;
     info!(pid = %agent.pid(), "agent started");
     let stopped = async {
         let signal = stop.next().await;
@@ -289,6 +293,16 @@ async fn serve(config: Config) -> anyhow::Result<ExitCode> {
 }
 
 impl Args {
+    fn seams(&self) -> anyhow::Result<Seams> {
+        let mut settings = self.tls.settings(self.master.asks_for_tls())?;
+        if let Some(settings) = &mut settings {
+            // What executors say does not leave the host, and most of them cannot speak TLS.
+            let own = [Ipv4Addr::LOCALHOST, self.ip].into_iter().chain(self.advertise_ip);
+            settings.plain_from = own.map(Into::into).collect();
+        }
+        tls_flags::secured(patient_network::seams(), settings)
+    }
+
     fn into_config(self) -> anyhow::Result<Config> {
         let work_dir =
             std::path::absolute(&self.work_dir).with_context(|| format!("--work_dir={}", self.work_dir.display()))?;

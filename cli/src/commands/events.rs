@@ -10,7 +10,6 @@ use proto::v1::master::event::{Subscribed, Type};
 use proto::v1::master::response::GetState;
 use proto::v1::master::{Event, event};
 use proto::v1::{AgentInfo, FrameworkInfo, TaskState};
-use seams::Seams;
 
 use crate::credential::CredentialFlag;
 use crate::output::{Form, complain};
@@ -46,7 +45,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn follow(args: Args) -> anyhow::Result<ExitCode> {
     let masters = args.credential.for_masters(args.master)?;
-    let operator = Operator::new(&masters, Encoding::Protobuf, Seams::real());
+    let operator = Operator::new(&masters, Encoding::Protobuf, masters.seams());
     let mut events = operator.subscribe(args.after);
     while let Some(notice) = events.next().await {
         let line = match (notice, args.output) {

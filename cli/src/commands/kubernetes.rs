@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use kubernetes::{Config, KubeletTls};
-use seams::Seams;
 use tracing::info;
 
 use crate::credential::MasterFlags;
@@ -94,6 +93,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     logging::start(&args.log)?;
     process::die_with_local()?;
     let masters = args.masters.masters()?;
+    let seams = masters.seams();
     let config = Config {
         kubeconfig: args.kubeconfig,
         namespace: args.namespace,
@@ -118,7 +118,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             let signal = signals.next().await;
             info!(signal, "stopping; pods run on");
         };
-        kubernetes::run(config, Seams::real(), stop).await?;
+        kubernetes::run(config, seams, stop).await?;
         Ok(ExitCode::SUCCESS)
     })
 }

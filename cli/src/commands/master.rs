@@ -1,6 +1,7 @@
 //! `mesoraft master`: one master replica. Its flags are the fields of [`master_server::Config`].
 
 mod authentication;
+mod encryption;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,9 +15,11 @@ use detection::ZnodePath;
 use master_server::{
     Config, DetectionConfig, FollowerMode, InitialState, InitialStateError, LogControl, Master, RemovalRate,
 };
+use seams::Seams;
 use tracing::info;
 
 use self::authentication::AuthenticationFlags;
+use self::encryption::EncryptionFlags;
 use crate::duration::MesosDuration;
 use crate::logging::LogFlags;
 use crate::output;
@@ -129,6 +132,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     raft: RaftFlags,
+
+    #[command(flatten)]
+    encryption: EncryptionFlags,
 
     #[command(flatten)]
     log: LogFlags,
@@ -380,7 +386,9 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     };
     let detection_threads = detection_runtime.as_ref().map(|runtime| runtime.handle().clone());
     let code = super::run_member(&args.log.clone(), notes, || {
+        let (seams, encryption) = args.encryption.clone().apply(patient_network::seams())?;
         let mut config = args.into_config()?;
+        config.encryption = encryption;
         config.validate()?;
         config.log_runtime = Some(log_threads);
         let mut open_files = process::raise_open_files()?;
@@ -391,7 +399,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
             open_files -= open_files / DETECTION_SHARE;
         }
         config.max_connections = connections(open_files).min(config.max_connections);
-        Ok(serve(config))
+        Ok(serve(config, seams))
     });
     log_runtime.shutdown_background();
     if let Some(runtime) = detection_runtime {
@@ -419,12 +427,10 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
         .with_context(|| format!("cannot start the threads of {name}"))
 }
 
-async fn serve(config: Config) -> anyhow::Result<ExitCode> {
+async fn serve(config: Config, seams: Seams) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let node_id = config.node_id;
-    let master = Master::start(config, patient_network::seams())
-        .await
-        .context("cannot start the master")?;
+    let master = Master::start(config, seams).await.context("cannot start the master")?;
     info!(node_id, address = %master.local_addr(), "master started");
     tokio::select! {
         signal = stop.next() => {

@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod agent_executor;
 pub(crate) mod agents;
+pub(crate) mod certs;
 pub(crate) mod chaos;
 pub(crate) mod events;
 pub(crate) mod import;

@@ -93,6 +93,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let deadline = args.timeout.map(|limit| Instant::now() + limit.0);
     let masters = args.credential.for_masters(args.master.clone())?;
     let credential = masters.credential().cloned();
+    let seams = masters.seams();
     let mut framework = Framework::start(masters, &args.name)?;
     for number in 1..=args.instances {
         let id = if args.instances == 1 {
@@ -110,6 +111,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut run = Run {
         args,
         credential,
+        seams,
         framework,
         outputs: BTreeMap::new(),
         ended: BTreeSet::new(),
@@ -140,6 +142,7 @@ struct Run {
     args: Args,
     /// Shown to masters and agents.
     credential: Option<Credential>,
+    seams: Seams,
     framework: Framework,
     /// By task.
     outputs: BTreeMap<String, Printed>,
@@ -251,7 +254,7 @@ impl Run {
         let Some(task) = self.framework.tasks().get(id) else {
             return;
         };
-        let agent = AgentClient::new(task.agent_address.clone(), Encoding::Protobuf, &Seams::real());
+        let agent = AgentClient::new(task.agent_address.clone(), Encoding::Protobuf, &self.seams);
         let agent = agent.with_credential(self.credential.as_ref());
         let task_id = task.task_id.clone();
         let printed = self.outputs.entry(id.to_owned()).or_default();

@@ -13,8 +13,6 @@ use super::{spelling, table};
 
 /// Before the names of flags in the environment.
 const PREFIX: &str = "MESOS_";
-/// Variables that turn on TLS; the first that is there decides.
-const TLS: [&str; 2] = ["LIBPROCESS_SSL_ENABLED", "SSL_ENABLED"];
 /// Variables that Mesos heeds where a flag says nothing, with that flag and what holds here.
 const LIBPROCESS: [(&str, &str, &str); 4] = [
     ("LIBPROCESS_IP", "ip", "the address to listen on is `--ip`"),
@@ -236,13 +234,6 @@ impl Reader<'_> {
     }
 
     fn finish(mut self, environment: &BTreeMap<String, String>) -> Result<Settings, String> {
-        let tls = TLS.iter().find_map(|variable| environment.get_key_value(*variable));
-        if let Some((variable, value)) = tls
-            && !["false", "0"].contains(&value.as_str())
-        {
-            let reason = "there is no TLS: put a proxy in front of the APIs";
-            self.refused.entry(reason).or_default().push(variable.clone());
-        }
         for (variable, flag, reason) in LIBPROCESS {
             if environment.contains_key(variable) && !self.is_given(flag) {
                 self.ignored.entry(reason).or_default().push(variable.to_owned());

@@ -169,12 +169,6 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
             "--require_agent_domain: agents are taken whatever",
         ),
         (
-            "master",
-            &[("LIBPROCESS_SSL_ENABLED", "1")],
-            "LIBPROCESS_SSL_ENABLED: there is no TLS",
-        ),
-        ("agent", &[("SSL_ENABLED", "yes")], "SSL_ENABLED: there is no TLS"),
-        (
             "agent --authorizer=org_example",
             &[],
             "--authorizer=org_example: there is no authorization",

@@ -18,7 +18,6 @@ use proto::v1::{
     AgentId, CommandInfo, ContainerInfo, Filters, FrameworkInfo, Image, Offer, TaskId, TaskInfo, TaskState, TaskStatus,
     container_info, framework_info, image,
 };
-use seams::Seams;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
@@ -137,7 +136,8 @@ impl Framework {
                 .to_vec(),
             ..FrameworkInfo::default()
         };
-        let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, info), Seams::real())?;
+        let seams = masters.seams();
+        let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, info), seams)?;
         Ok(Framework {
             scheduler,
             notices,

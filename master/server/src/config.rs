@@ -12,6 +12,7 @@ use detection::ZnodePath;
 use replicated_log::{MemoryStore, Support};
 use thiserror::Error;
 
+use crate::exposure::Encryption;
 use crate::initial_state::InitialState;
 use crate::logging_level::LogControl;
 use crate::version::{self, VERSION};
@@ -93,6 +94,8 @@ pub struct Config {
     pub hostname: Option<String>,
     /// `--raft_port`: tonic, peers and cluster administration.
     pub raft_port: u16,
+    /// `--tls_dir` and its kind: how the two ports are protected.
+    pub encryption: Encryption,
     /// `--work_dir`: holds the replicated log; `None` keeps the log in memory (simulation only).
     pub work_dir: Option<PathBuf>,
     /// With `work_dir: None`, what stands in for the disk: a master started again with the same one finds its log.
@@ -195,6 +198,7 @@ impl Default for Config {
             advertise_port: None,
             hostname: None,
             raft_port: 5150,
+            encryption: Encryption::default(),
             work_dir: None,
             memory_store: None,
             supported_version: version::supported(),

@@ -11,6 +11,7 @@ mod config;
 mod deadline;
 mod detection;
 mod event_log;
+mod exposure;
 mod http;
 mod in_doubt;
 mod initial_state;
@@ -25,6 +26,7 @@ mod state_machine;
 mod version;
 
 pub use config::{Config, ConfigError, DetectionConfig, FollowerMode, RemovalRate};
+pub use exposure::{Encryption, Protection};
 pub use initial_state::{InitialState, InitialStateError};
 pub use logging_level::LogControl;
 pub use master::{Master, StartError};

@@ -107,6 +107,9 @@ impl Master {
     ///
     /// Errors: a wrong flag, a port in use, or a data directory that must not be used; each says what to do.
     pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Master, StartError>> {
+        for warning in crate::exposure::warnings(&config) {
+            tracing::warn!("{warning}");
+        }
         // The body of an `async fn` is compiled anew in every program that awaits it, and with this one all of Raft. Behind a
         // pointer it is compiled here.
         Box::pin(Self::open(config, seams))
@@ -339,6 +342,10 @@ async fn start_log(
     seams: Seams,
     machine: ReplicatedRegistry,
 ) -> Result<ReplicatedLog<ReplicatedRegistry>, replicated_log::StartError> {
+    let seams = match &config.encryption.raft_network {
+        Some(network) => seams.with_network(network.clone()),
+        None => seams.unencrypted(),
+    };
     let starting = ReplicatedLog::start(log_config(config), seams, machine);
     match &config.log_runtime {
         None => starting.await,

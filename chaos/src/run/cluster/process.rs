@@ -80,7 +80,10 @@ impl Launch {
 pub(crate) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("MESOS_")) {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("MESOS_") || name.ends_with("SSL_ENABLED"))
+        {
             command.env_remove(name);
         }
     }

@@ -224,7 +224,7 @@ fn tell(progress: Progress) {
 async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
-        let operator = Operator::new(cluster, Encoding::Protobuf, Seams::real()).with_limit(CLUSTER_LIMIT);
+        let operator = Operator::new(cluster, Encoding::Protobuf, cluster.seams()).with_limit(CLUSTER_LIMIT);
         if let Err(error) = operator.get_master().await {
             let cluster = cluster.addresses().join(",");
             return Err(Failure::BadInput(format!(

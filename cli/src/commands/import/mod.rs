@@ -10,7 +10,6 @@ use anyhow::{Context, bail};
 use client::{Encoding, MasterList, Operator};
 use master_server::InitialState;
 use proto::v1::master::{Call, Response, call};
-use seams::Seams;
 
 use self::inventory::{Difference, Inventory};
 use crate::credential::CredentialFlag;
@@ -112,7 +111,7 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
 
 fn operator(args: &Args, masters: MasterList) -> anyhow::Result<Operator> {
     let masters = args.credential.for_masters(masters)?;
-    Ok(Operator::new(&masters, Encoding::Json, Seams::real()))
+    Ok(Operator::new(&masters, Encoding::Json, masters.seams()))
 }
 
 /// Everything that is taken over, and who said it.

@@ -193,7 +193,10 @@ impl Keeper {
             .kill_on_drop(true);
         // Flags meant for another cluster must not reach this one.
         for (name, _) in std::env::vars_os() {
-            if name.to_str().is_some_and(|name| name.starts_with("MESOS_")) {
+            if name
+                .to_str()
+                .is_some_and(|name| name.starts_with("MESOS_") || name.ends_with("SSL_ENABLED"))
+            {
                 command.env_remove(name);
             }
         }

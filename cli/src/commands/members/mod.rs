@@ -9,7 +9,8 @@ use replicated_log::{Admin, AdminError};
 use seams::Seams;
 
 use crate::output::{Form, say};
-use crate::ports::{self, Port};
+use crate::ports::{self, Found, Port};
+use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 
 /// Flags of `members`.
 #[derive(Debug, clap::Args)]
@@ -26,6 +27,12 @@ pub(crate) struct Args {
         global = true
     )]
     raft: Vec<String>,
+
+    #[command(flatten)]
+    folder: TlsDir,
+
+    #[command(flatten)]
+    tls: RaftTlsFlags,
 
     #[command(subcommand)]
     action: Action,
@@ -68,22 +75,25 @@ enum Action {
 /// Does what is asked; exit code 0 when it is done.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
-        let admin = Admin::new(args.raft.clone(), Seams::real());
+        let seams = tls_flags::secured(Seams::real(), args.tls.settings(&args.folder)?)?;
+        let admin = Admin::new(args.raft.clone(), seams.clone());
         match run(&admin, args.action).await {
             Ok(()) => Ok(ExitCode::SUCCESS),
-            Err(error) => Err(with_port(error, &args.raft).await),
+            Err(error) => Err(with_port(error, &args.raft, &seams).await),
         }
     })
 }
 
-/// Says so if somebody was asked at the port for something else.
-async fn with_port(error: anyhow::Error, addresses: &[String]) -> anyhow::Error {
+/// Says so if somebody was asked at the port for something else, or if TLS is in the way.
+async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) -> anyhow::Error {
     if !matches!(error.downcast_ref(), Some(AdminError::NoLeader { .. })) {
         return error;
     }
     for address in addresses {
-        if ports::recognize(address, &Seams::real()).await == Some(Port::Http) {
-            return anyhow::anyhow!("{address}: {}", Port::Http.instead_of("--raft"));
+        match ports::recognize(address, seams).await {
+            Found::Port(Port::Http) => return anyhow::anyhow!("{address}: {}", Port::Http.instead_of("--raft")),
+            Found::TlsMismatch(problem) => return anyhow::anyhow!("{address}: {problem}"),
+            Found::Port(Port::Raft) | Found::Nothing => {}
         }
     }
     error

@@ -5,13 +5,13 @@ mod quorum;
 mod replica;
 mod report;
 mod upgrade;
+mod warnings;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use client::{Encoding, MasterList, Operator};
 use futures_util::future::join_all;
-use seams::Seams;
 use tokio::time::timeout;
 
 use self::quorum::{Quorum, leader};
@@ -69,13 +69,13 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Asks every replica, then the leader.
 async fn look(masters: &MasterList) -> Report {
-    let operator = Operator::new(masters, Encoding::Protobuf, Seams::real()).with_limit(REPLICA_TIMEOUT);
+    let operator = Operator::new(masters, Encoding::Protobuf, masters.seams()).with_limit(REPLICA_TIMEOUT);
     let mut addresses = masters.addresses().to_vec();
     if addresses.is_empty() {
         // They are named in a directory, and there only the leader.
         addresses.extend(timeout(DIRECTORY_TIMEOUT, operator.finder().find(None)).await.ok());
     }
-    let mut replicas = ask(&operator, addresses).await;
+    let mut replicas = ask(&operator, masters, addresses).await;
     let mut named = None;
     if !replicas.iter().any(Replica::leads) {
         named = named_leader(&operator, &replicas).await;
@@ -83,7 +83,7 @@ async fn look(masters: &MasterList) -> Report {
             .clone()
             .filter(|named| replicas.iter().all(|replica| replica.address != *named))
         {
-            replicas.extend(ask(&operator, vec![leader]).await);
+            replicas.extend(ask(&operator, masters, vec![leader]).await);
         }
     }
     let fleet = match leader(&replicas) {
@@ -97,8 +97,14 @@ async fn look(masters: &MasterList) -> Report {
     Report::new(replicas, fleet, named)
 }
 
-async fn ask(operator: &Operator, addresses: Vec<String>) -> Vec<Replica> {
-    join_all(addresses.into_iter().map(|address| Replica::ask(operator, address))).await
+async fn ask(operator: &Operator, masters: &MasterList, addresses: Vec<String>) -> Vec<Replica> {
+    let seams = masters.seams();
+    join_all(
+        addresses
+            .into_iter()
+            .map(|address| Replica::ask(operator, &seams, address)),
+    )
+    .await
 }
 
 /// The leader that the replicas name, to whoever asks.

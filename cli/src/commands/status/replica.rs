@@ -7,7 +7,7 @@ use seams::Seams;
 use serde::{Deserialize, Serialize};
 
 use super::began_with::BeganWith;
-use crate::ports::{self, Port};
+use crate::ports::{self, Found, Port};
 
 /// A follower this many log entries behind would take noticeable time to take part in a decision again.
 pub(super) const LAG_MAX: u64 = 10_000;
@@ -30,6 +30,7 @@ pub(super) struct RaftStatus {
     disk_full: bool,
     fatal: Option<String>,
     notices: Vec<String>,
+    warnings: Vec<String>,
     state_hash: StateHash,
     versions: Versions,
     began_with: Option<BeganWith>,
@@ -76,7 +77,7 @@ pub(super) struct Replica {
     /// Raft node id; 0 when unknown.
     pub(super) node_id: u64,
     /// `leader`, `follower`, `candidate`, `learner`; `removed` when it is no member any more; `refuses` when it demands another
-    /// credential; `absent` when it does not answer; `not asked` when its HTTP address is not known.
+    /// credential or certificate; `absent` when it does not answer; `not asked` when its HTTP address is not known.
     pub(super) role: String,
     /// The node it follows.
     pub(super) leader_id: Option<u64>,
@@ -99,6 +100,8 @@ pub(super) struct Replica {
     pub(super) began_with: Option<BeganWith>,
     /// What else it has to say, a sentence each.
     pub(super) notices: Vec<String>,
+    /// Its open ports and certificates that need attention, a sentence each.
+    pub(super) warnings: Vec<String>,
     #[serde(skip)]
     pub(super) voters: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -111,7 +114,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) async fn ask(operator: &Operator, address: String) -> Replica {
+    pub(super) async fn ask(operator: &Operator, seams: &Seams, address: String) -> Replica {
         let (role, error) = match operator.get_from(&address, "/raft/status").await {
             Ok(body) => match serde_json::from_slice::<RaftStatus>(&body) {
                 Ok(status) => return Replica::read(address, status),
@@ -124,10 +127,11 @@ impl Replica {
             Err(OperatorError::Refused { status: 403, .. }) => {
                 ("refuses", "the principal of --credential may not read".to_owned())
             }
-            Err(_) if ports::recognize(&address, &Seams::real()).await == Some(Port::Raft) => {
-                ("absent", Port::Raft.instead_of("--master"))
-            }
-            Err(error) => ("absent", error.to_string()),
+            Err(error) => match ports::recognize(&address, seams).await {
+                Found::Port(Port::Raft) => ("absent", Port::Raft.instead_of("--master")),
+                Found::TlsMismatch(problem) => ("refuses", problem),
+                Found::Port(Port::Http) | Found::Nothing => ("absent", error.to_string()),
+            },
         };
         Replica {
             address,
@@ -153,6 +157,7 @@ impl Replica {
             error: status.fatal.or(disk_full),
             began_with: status.began_with,
             notices: status.notices,
+            warnings: status.warnings,
             voters: status.voters,
             learners: status.learners,
             matched: status.matched,

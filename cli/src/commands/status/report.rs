@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{LAG_MAX, Replica, not_asked};
-use super::{began_with, upgrade};
+use super::{began_with, upgrade, warnings};
 use crate::output::table;
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
@@ -126,7 +126,7 @@ impl Report {
     /// `named` is the leader that masters name which say nothing else.
     pub(super) fn new(mut replicas: Vec<Replica>, fleet: Result<Fleet, Unseen>, named: Option<String>) -> Report {
         let leader = leader(&replicas).cloned();
-        let mut notes = Vec::new();
+        let mut notes = warnings::notes(&replicas);
         if let Some(leader) = &leader {
             notes.extend(mark_removed(leader, &mut replicas));
             for replica in replicas.iter_mut().filter(|replica| replica.state_hash.is_some()) {

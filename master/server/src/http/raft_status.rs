@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::answer::{json, parameters};
 use crate::actor::Context;
+use crate::exposure;
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -108,6 +109,9 @@ struct StatusJson<'a> {
     fatal: Option<&'a str>,
     /// What else an operator has to know, a sentence each.
     notices: &'a [String],
+    /// Open ports and certificates that need attention, a sentence each. The cluster works all the same.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     state_hash: StateHash,
     versions: VersionsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,6 +178,7 @@ fn status_json<'a>(
         running: status.running,
         fatal: status.fatal.as_deref(),
         notices: &status.notices,
+        warnings: Vec::new(),
         state_hash: StateHash {
             applied_index,
             hash: format!("{hash:032x}"),
@@ -192,7 +197,10 @@ pub(super) fn status(context: &Context, request: &HttpRequest) -> HttpResponse {
     let versions = versions_json(published.registry.version(), &own, &survey, &status);
     let applied = (published.applied.index, published.registry.state_hash());
     let began_with = published.registry.restoration();
+    let mut warnings = exposure::warnings(&context.config);
+    warnings.extend((context.config.encryption.certificate_warnings)());
     let answer = StatusJson {
+        warnings,
         began_with: began_with.map(|restoration| BeganWithJson::from(&**restoration)),
         ..status_json(&status, applied, versions)
     };

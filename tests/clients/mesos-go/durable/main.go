@@ -21,7 +21,7 @@ type options struct {
 	long, agents                     int
 	shorts                           bool
 	failoverTimeout                  float64
-	credential                       string
+	access                           access
 }
 
 func main() {
@@ -35,7 +35,8 @@ func main() {
 	flag.IntVar(&o.agents, "agents", 3, "agents to spread the long tasks over")
 	flag.BoolVar(&o.shorts, "shorts", false, "keep a stream of short tasks going")
 	flag.Float64Var(&o.failoverTimeout, "failover_timeout", 600, "seconds")
-	flag.StringVar(&o.credential, "credential", "", "file with principal and secret on one line (v0)")
+	flag.Func("credential", "file with principal and secret on one line", o.access.readCredential)
+	flag.Func("ca_file", "speak TLS and trust these authorities (v1)", o.access.readAuthorities)
 	// Read by the logger of the v0 driver.
 	if err := flag.Set("logtostderr", "true"); err != nil {
 		log.Fatal(err)

@@ -24,8 +24,8 @@ func (l leader) address() string {
 }
 
 // findLeader asks one master after the other; those that do not lead send the question on.
-func findLeader(masters string) (found leader, ok bool) {
-	client := http.Client{Timeout: 700 * time.Millisecond}
+func findLeader(masters string, a access) (found leader, ok bool) {
+	client := http.Client{Timeout: 700 * time.Millisecond, Transport: a}
 	for _, address := range strings.Split(masters, ",") {
 		answer, err := client.Get("http://" + address + "/master/state")
 		if err != nil {
@@ -63,7 +63,7 @@ func (m *masterList) Detect(listener detector.MasterChanged) error {
 				return
 			case <-time.After(100 * time.Millisecond):
 			}
-			found, ok := findLeader(m.masters)
+			found, ok := findLeader(m.masters, access{})
 			// A driver whose connection broke forgets its master, also when that one goes on leading.
 			isLost := !m.isConnected() && time.Since(told) > 5*time.Second
 			if ok && (found != last || isLost) {

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net"
-	"os"
 	"strings"
 
 	"github.com/gogo/protobuf/proto"
@@ -49,10 +47,8 @@ func startV0(f *framework) (master, error) {
 			return list, nil
 		},
 	}
-	if f.options.credential != "" {
-		if err := authenticate(&config, f.options.credential); err != nil {
-			return nil, err
-		}
+	if f.options.access.principal != "" {
+		authenticate(&config, f.options.access)
 	}
 	// Callbacks may come before this function has returned.
 	f.mu.Lock()
@@ -67,21 +63,12 @@ func startV0(f *framework) (master, error) {
 }
 
 // authenticate has the driver prove a principal to each leading master before it subscribes.
-func authenticate(config *sched.DriverConfig, file string) error {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return err
-	}
-	words := strings.Fields(string(text))
-	if len(words) != 2 {
-		return fmt.Errorf("%s: expected a principal and a secret", file)
-	}
-	config.Credential = &mesos.Credential{Principal: &words[0], Secret: &words[1]}
-	config.Framework.Principal = &words[0]
+func authenticate(config *sched.DriverConfig, a access) {
+	config.Credential = &mesos.Credential{Principal: &a.principal, Secret: &a.secret}
+	config.Framework.Principal = &a.principal
 	config.WithAuthContext = func(ctx context.Context) context.Context {
 		return sasl.WithBindingAddress(auth.WithLoginProvider(ctx, sasl.ProviderName), config.BindingAddress)
 	}
-	return nil
 }
 
 func (v0 *libprocess) connected() bool { return v0.driver.Connected() }

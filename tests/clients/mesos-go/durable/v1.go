@@ -31,9 +31,10 @@ func startV1(f *framework) (master, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	v1 := &httpAPI{framework: f, cancel: cancel}
 	v1.isUp.Store(false)
+	do := httpcli.With(httpcli.Timeout(5*time.Second), httpcli.TLSConfig(f.options.access.tls))
 	client := httpcli.New(
 		httpcli.Endpoint("http://"+f.options.masters+"/api/v1/scheduler"),
-		httpcli.Do(toLeader(f.options.masters, httpcli.With(httpcli.Timeout(5*time.Second)))),
+		httpcli.Do(toLeader(f.options.masters, f.options.access, do)),
 	)
 	frameworkID := func() string {
 		f.mu.Lock()
@@ -69,18 +70,18 @@ func startV1(f *framework) (master, error) {
 
 // toLeader sends every request to the master that led when the framework subscribed. The client of mesos-go follows a
 // redirect for SUBSCRIBE only, and goes on calling the address it was given first.
-func toLeader(masters string, do httpcli.DoFunc) httpcli.DoFunc {
+func toLeader(masters string, a access, do httpcli.DoFunc) httpcli.DoFunc {
 	var current atomic.Value
 	current.Store("")
 	return func(request *http.Request) (*http.Response, error) {
 		if request.Header.Get("Mesos-Stream-Id") == "" {
-			if found, ok := findLeader(masters); ok {
+			if found, ok := findLeader(masters, a); ok {
 				current.Store(found.address())
 			}
 		}
 		request.URL.Host = current.Load().(string)
 		request.Host = request.URL.Host
-		return do(request)
+		return do(a.apply(request))
 	}
 }
 

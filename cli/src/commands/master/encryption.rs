@@ -1,0 +1,71 @@
+//! TLS of the two ports of a master.
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use master_server::{Encryption, Protection};
+use seams::{Network, Seams};
+use tls::{Purpose, Settings, TlsNetwork};
+
+use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
+
+/// All flags of TLS that a master has.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct EncryptionFlags {
+    #[command(flatten)]
+    api: ServerTlsFlags,
+
+    #[command(flatten)]
+    raft: RaftTlsFlags,
+
+    /// Only certificates with one of these names or addresses count on the Raft port; needed if its authority also signs for
+    /// others than masters and operators
+    #[arg(long = "raft_allowed_names", env = "MESOS_RAFT_ALLOWED_NAMES", value_name = "NAMES", value_delimiter = ',',
+          help_heading = HEADING)]
+    raft_allowed_names: Vec<String>,
+}
+
+impl EncryptionFlags {
+    /// `seams` with the TLS of the APIs, and what else the master has to know.
+    ///
+    /// Errors: flags that make no sense, or a file that cannot be used.
+    pub(super) fn apply(self, mut seams: Seams) -> anyhow::Result<(Seams, Encryption)> {
+        let api = self.api.settings(false)?.map(|settings| Settings {
+            handshake_threads: std::thread::available_parallelism().ok(),
+            ..settings
+        });
+        let raft = self.raft.settings(self.api.folder())?;
+        ensure!(
+            raft.is_some() || self.raft_allowed_names.is_empty(),
+            "--raft_allowed_names needs TLS on the Raft port: set --tls_dir or --raft_cert_file"
+        );
+        let api_files = api
+            .iter()
+            .flat_map(|api| [api.identity.clone().map(|own| own.cert_file), api.ca_file.clone()]);
+        let purpose = Purpose::Raft {
+            allowed_names: self.raft_allowed_names,
+            api_files: api_files.flatten().collect(),
+        };
+        let api = tls_flags::network(&seams, api)?;
+        let raft = tls_flags::network(&seams, raft.map(|settings| Settings { purpose, ..settings }))?;
+        if let Some(api) = &api {
+            seams.network = api.clone();
+        }
+        let encryption = Encryption {
+            api: protection(api.as_deref()),
+            raft: protection(raft.as_deref()),
+            raft_network: raft.clone().map(|network| network as Arc<dyn Network>),
+            certificate_warnings: Arc::new(move || api.iter().chain(&raft).flat_map(|port| port.warnings()).collect()),
+        };
+        Ok((seams, encryption))
+    }
+}
+
+fn protection(network: Option<&TlsNetwork>) -> Protection {
+    match network.map(TlsNetwork::settings) {
+        None => Protection::Plain,
+        Some(settings) if settings.support_downgrade => Protection::Optional,
+        Some(settings) if settings.require_client_cert => Protection::Mutual,
+        Some(_) => Protection::Required,
+    }
+}

@@ -1,0 +1,206 @@
+//! The flags of TLS. `--ssl_NAME` stands for `LIBPROCESS_SSL_NAME` and wins over it; `--tls_dir` stands for several of them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use clap::builder::BoolishValueParser;
+use seams::Seams;
+use tls::pki::Authority;
+use tls::{Identity, Settings, Side, TlsNetwork, Variables};
+
+/// Of these flags in the help.
+pub(crate) const HEADING: &str = "TLS";
+
+/// `seams` with TLS, if there are settings for it.
+///
+/// Errors: a file cannot be used.
+pub(crate) fn secured(seams: Seams, settings: Option<Settings>) -> anyhow::Result<Seams> {
+    Ok(match network(&seams, settings)? {
+        Some(network) => seams.with_network(network),
+        None => seams,
+    })
+}
+
+/// The network of [`secured`].
+pub(crate) fn network(seams: &Seams, settings: Option<Settings>) -> anyhow::Result<Option<Arc<TlsNetwork>>> {
+    let network = settings.map(|settings| TlsNetwork::new(seams.network.clone(), settings));
+    Ok(network.transpose().context("cannot set up TLS")?.map(Arc::new))
+}
+
+/// The one flag that is enough with the certificates of `mesoraft certs`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct TlsDir {
+    /// Folder of certificates as `mesoraft certs issue` writes it: speak TLS only, and verify servers
+    #[arg(long = "tls_dir", env = "MESOS_TLS_DIR", value_name = "DIR", global = true, help_heading = HEADING)]
+    tls_dir: Option<PathBuf>,
+}
+
+/// TLS of whoever speaks to the APIs.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ClientTlsFlags {
+    #[command(flatten)]
+    folder: TlsDir,
+
+    /// Speak TLS [default: if one of these flags names a file, or a master begins with https://]
+    #[arg(long = "ssl_enabled", env = "MESOS_SSL_ENABLED", value_name = "BOOL", global = true,
+          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    ssl_enabled: Option<bool>,
+
+    /// Authorities to trust (PEM) [default: those of the system]
+    #[arg(long = "ssl_ca_file", env = "MESOS_SSL_CA_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    ssl_ca_file: Option<PathBuf>,
+
+    /// Certificate to show (PEM), followed by its chain
+    #[arg(long = "ssl_cert_file", env = "MESOS_SSL_CERT_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    ssl_cert_file: Option<PathBuf>,
+
+    /// Its private key (PEM, without a passphrase)
+    #[arg(long = "ssl_key_file", env = "MESOS_SSL_KEY_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    ssl_key_file: Option<PathBuf>,
+
+    /// Servers need a trusted certificate for their address [default: true; for masters and agents only with --tls_dir or
+    /// --ssl_ca_file]
+    #[arg(long = "ssl_verify_server_cert", env = "MESOS_SSL_VERIFY_SERVER_CERT", value_name = "BOOL", global = true,
+          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    ssl_verify_server_cert: Option<bool>,
+
+    /// Speak plain text as well, with whoever TLS fails; for the time of the change to TLS
+    #[arg(long = "ssl_support_downgrade", env = "MESOS_SSL_SUPPORT_DOWNGRADE", value_name = "BOOL", global = true,
+          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    ssl_support_downgrade: Option<bool>,
+}
+
+impl ClientTlsFlags {
+    /// Those of a command; `is_https` if its masters were named so.
+    ///
+    /// Errors: flags or variables that make no sense.
+    pub(crate) fn settings(&self, is_https: bool) -> anyhow::Result<Option<Settings>> {
+        Ok(self.variables(Side::Client, is_https)?.settings()?)
+    }
+
+    fn variables(&self, side: Side, is_https: bool) -> anyhow::Result<Variables> {
+        ensure!(
+            !is_https || self.ssl_enabled != Some(false),
+            "a master begins with https://, but --ssl_enabled is false"
+        );
+        let mut variables = Variables::from_environment(side);
+        let folder = &self.folder.tls_dir;
+        if let Some(folder) = folder {
+            variables.set("ca_file", Some(Authority::Api.ca_file(folder).display()));
+            variables.set("hostname_validation_scheme", Some("openssl"));
+            let own = Authority::Api.identity(folder);
+            if side == Side::Server || own.cert_file.exists() {
+                variables.set("cert_file", Some(own.cert_file.display()));
+                variables.set("key_file", Some(own.key_file.display()));
+            }
+        }
+        // Who names a file by a flag means it to be used. The variables of Mesos imply nothing, as there.
+        let names_authority = folder.is_some() || self.ssl_ca_file.is_some();
+        let is_meant = is_https || names_authority || self.ssl_cert_file.is_some() || self.ssl_key_file.is_some();
+        variables.set("enabled", self.ssl_enabled.or(is_meant.then_some(true)));
+        variables.set(
+            "verify_server_cert",
+            self.ssl_verify_server_cert.or(names_authority.then_some(true)),
+        );
+        variables.set("ca_file", self.ssl_ca_file.as_deref().map(Path::display));
+        variables.set("cert_file", self.ssl_cert_file.as_deref().map(Path::display));
+        variables.set("key_file", self.ssl_key_file.as_deref().map(Path::display));
+        variables.set("support_downgrade", self.ssl_support_downgrade);
+        Ok(variables)
+    }
+}
+
+/// TLS of the HTTP port of a master or an agent, and of its connections to others.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ServerTlsFlags {
+    #[command(flatten)]
+    client: ClientTlsFlags,
+
+    /// Clients need a trusted certificate, browsers too
+    #[arg(long = "ssl_require_client_cert", env = "MESOS_SSL_REQUIRE_CLIENT_CERT", value_name = "BOOL",
+          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    ssl_require_client_cert: Option<bool>,
+
+    /// What a certificate has to be for: the dialled name or address (openssl), or the peer's name in reverse DNS (legacy)
+    /// [default: openssl with --tls_dir, else legacy]
+    #[arg(long = "ssl_hostname_validation_scheme", env = "MESOS_SSL_HOSTNAME_VALIDATION_SCHEME", value_name = "SCHEME",
+          help_heading = HEADING)]
+    ssl_hostname_validation_scheme: Option<String>,
+
+    /// Suites of TLS 1.2 in OpenSSL's syntax [default: ECDHE with GCM or ChaCha20, then the two that Apache Mesos needs]
+    #[arg(long = "ssl_ciphers", env = "MESOS_SSL_CIPHERS", value_name = "LIST", help_heading = HEADING)]
+    ssl_ciphers: Option<String>,
+}
+
+impl ServerTlsFlags {
+    pub(crate) fn folder(&self) -> &TlsDir {
+        &self.client.folder
+    }
+
+    /// As [`ClientTlsFlags::settings`].
+    pub(crate) fn settings(&self, is_https: bool) -> anyhow::Result<Option<Settings>> {
+        let mut variables = self.client.variables(Side::Server, is_https)?;
+        variables.set("require_client_cert", self.ssl_require_client_cert);
+        variables.set(
+            "hostname_validation_scheme",
+            self.ssl_hostname_validation_scheme.as_ref(),
+        );
+        variables.set("ciphers", self.ssl_ciphers.as_ref());
+        let settings = variables.settings()?;
+        ensure!(
+            settings.is_some() || self.ssl_require_client_cert != Some(true),
+            "--ssl_require_client_cert needs TLS: set --tls_dir, or --ssl_cert_file and --ssl_key_file"
+        );
+        Ok(settings)
+    }
+}
+
+/// TLS of whoever speaks to the Raft port.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RaftTlsFlags {
+    /// Authorities of the Raft port (PEM) [default: raft-ca.pem in --tls_dir]
+    #[arg(long = "raft_ca_file", env = "MESOS_RAFT_CA_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    raft_ca_file: Option<PathBuf>,
+
+    /// Certificate for the Raft port (PEM) [default: raft-cert.pem in --tls_dir]
+    #[arg(long = "raft_cert_file", env = "MESOS_RAFT_CERT_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    raft_cert_file: Option<PathBuf>,
+
+    /// Its private key (PEM) [default: raft-key.pem in --tls_dir]
+    #[arg(long = "raft_key_file", env = "MESOS_RAFT_KEY_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    raft_key_file: Option<PathBuf>,
+
+    /// Speak plain text on the Raft port as well, which lets everybody in; for the time of the change to TLS
+    #[arg(long = "raft_support_downgrade", env = "MESOS_RAFT_SUPPORT_DOWNGRADE", value_name = "BOOL", global = true,
+          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    raft_support_downgrade: Option<bool>,
+}
+
+impl RaftTlsFlags {
+    /// What they ask for; `None` without TLS.
+    ///
+    /// Errors: only some of the files are named.
+    pub(crate) fn settings(self, folder: &TlsDir) -> anyhow::Result<Option<Settings>> {
+        let files = (self.raft_ca_file, self.raft_cert_file, self.raft_key_file);
+        let (ca_file, cert_file, key_file) = match (files, &folder.tls_dir) {
+            ((Some(ca), Some(cert), Some(key)), _) => (ca, cert, key),
+            ((ca, cert, key), Some(folder)) => {
+                let own = Authority::Raft.identity(folder);
+                ensure!(
+                    cert.is_some() || !folder.is_dir() || own.cert_file.try_exists().unwrap_or(true),
+                    "{} is missing: only masters and operators have a certificate for the Raft port",
+                    own.cert_file.display()
+                );
+                let ca = ca.unwrap_or_else(|| Authority::Raft.ca_file(folder));
+                (ca, cert.unwrap_or(own.cert_file), key.unwrap_or(own.key_file))
+            }
+            ((None, None, None), None) => return Ok(None),
+            _ => bail!("TLS on the Raft port needs all of --raft_ca_file, --raft_cert_file and --raft_key_file"),
+        };
+        Ok(Some(Settings {
+            support_downgrade: self.raft_support_downgrade == Some(true),
+            ..Settings::raft(Identity { cert_file, key_file }, ca_file)
+        }))
+    }
+}

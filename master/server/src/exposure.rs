@@ -1,0 +1,82 @@
+//! How the ports of a master are protected, and what it tells its operator where they are not.
+//!
+//! TLS itself is part of the networks that a master is given.
+
+use std::fmt;
+use std::sync::Arc;
+
+use seams::Network;
+
+use crate::config::Config;
+
+/// What a port asks of connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protection {
+    /// It has no TLS.
+    Plain,
+    /// It takes TLS and plain text.
+    Optional,
+    /// It takes TLS only.
+    Required,
+    /// It takes TLS only, from clients with a trusted certificate.
+    Mutual,
+}
+
+/// The TLS of a master; none by default.
+#[derive(Clone)]
+pub struct Encryption {
+    /// Of the network in the master's seams, which carries the APIs.
+    pub api: Protection,
+    /// Of `raft_network`.
+    pub raft: Protection,
+    /// What replicas speak over; `None` is the network of the seams without its TLS.
+    pub raft_network: Option<Arc<dyn Network>>,
+    /// What is wrong with the certificates at the moment, a sentence each.
+    pub certificate_warnings: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+}
+
+impl Default for Encryption {
+    fn default() -> Self {
+        Encryption {
+            api: Protection::Plain,
+            raft: Protection::Plain,
+            raft_network: None,
+            certificate_warnings: Arc::new(Vec::new),
+        }
+    }
+}
+
+impl fmt::Debug for Encryption {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Encryption")
+            .field("api", &self.api)
+            .field("raft", &self.raft)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What other machines can do to this master without proving anything, a sentence each.
+pub(crate) fn warnings(config: &Config) -> Vec<String> {
+    if config.ip.is_loopback() {
+        return Vec::new();
+    }
+    let lack = |protection| match protection {
+        Protection::Plain => Some("has no TLS"),
+        Protection::Optional => Some("still accepts plain text"),
+        Protection::Required | Protection::Mutual => None,
+    };
+    let Encryption { api, raft, .. } = config.encryption;
+    let unset = config.authentication_flags().filter(|(_, is_set)| !is_set);
+    let unset: Vec<String> = unset.map(|(flag, _)| format!("--{flag}")).collect();
+    let open = [
+        lack(raft).map(|lack| format!("the Raft port {lack}: whoever reaches it can take over the cluster")),
+        lack(api).map(|lack| format!("the HTTP port {lack}: credentials and tasks can be read on the network")),
+        (!unset.is_empty() && api != Protection::Mutual)
+            .then(|| format!("callers need not prove who they are without {}", unset.join(", "))),
+    ];
+    open.into_iter()
+        .flatten()
+        .map(|open| format!("{open} (see docs/security.md)"))
+        .collect()
+}

@@ -1,0 +1,224 @@
+//! A port with TLS: hands a connection on when its handshake is done, so that strangers take none of the places behind it.
+//!
+//! Handshakes are bounded in number and in time, and none waits for another.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use recurring::RecurringBy;
+use seams::{BoxStream, Listener, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_openssl::SslStream;
+use tracing::{debug, warn};
+
+use crate::reload::Current;
+use crate::stream::{Connection, explain_handshake, refusal};
+use crate::{Purpose, names};
+
+/// Longest time from a connection's arrival to the end of its handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for a refused peer to close. Closing first, with unread input, would make the kernel throw the reason away.
+const LINGER: Duration = Duration::from_millis(500);
+/// The first byte of every TLS client: the record type "handshake".
+const TLS_HANDSHAKE: u8 = 0x16;
+/// For whoever speaks plain HTTP where it is not accepted.
+const TLS_ONLY: &str = "This port speaks TLS only: use https://, --tls_dir or LIBPROCESS_SSL_ENABLED";
+
+/// How many handshakes a port has under way, and when the oldest gives way to a further one.
+#[derive(Debug)]
+struct Room {
+    places: usize,
+    kept_for: Duration,
+}
+
+/// A whole fleet arrives at once after a failover: it waits in the kernel's backlog instead of pushing each other out.
+const API_ROOM: Room = Room {
+    places: 1024,
+    kept_for: Duration::from_secs(3),
+};
+/// Replicas are few and cannot wait.
+const RAFT_ROOM: Room = Room {
+    places: 256,
+    kept_for: Duration::ZERO,
+};
+
+/// `None` for a connection on which nothing came: a port check, or a replica that watches whether this one lives.
+type Opened = io::Result<Option<BoxStream>>;
+
+#[derive(Debug)]
+pub(crate) struct TlsListener {
+    below: Box<dyn Listener>,
+    current: Arc<Current>,
+    room: Room,
+    handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
+    /// By their arrival. Dropping a sender ends its handshake.
+    under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
+    threads: Option<Runtime>,
+    refused: RecurringBy<(IpAddr, String)>,
+}
+
+impl TlsListener {
+    pub(crate) fn new(below: Box<dyn Listener>, current: Arc<Current>) -> io::Result<Self> {
+        let threads = current.settings.handshake_threads.map(|count| {
+            Builder::new_multi_thread()
+                .worker_threads(count.get())
+                .thread_name("handshakes")
+                .enable_time()
+                .build()
+        });
+        Ok(TlsListener {
+            below,
+            room: match current.settings.purpose {
+                Purpose::Api => API_ROOM,
+                Purpose::Raft { .. } => RAFT_ROOM,
+            },
+            current,
+            handshakes: JoinSet::new(),
+            under_way: BTreeMap::new(),
+            threads: threads.transpose()?,
+            refused: RecurringBy::default(),
+        })
+    }
+
+    async fn next(&mut self) -> io::Result<(BoxStream, SocketAddr)> {
+        loop {
+            let oldest = self
+                .under_way
+                .keys()
+                .next()
+                .filter(|_| self.under_way.len() >= self.room.places);
+            let free_at = oldest.map(|(arrived, _)| *arrived + self.room.kept_for);
+            let arrival = async {
+                if let Some(free_at) = free_at {
+                    sleep_until(free_at).await;
+                }
+                self.below.accept().await
+            };
+            tokio::select! {
+                biased;
+                Some(done) = self.handshakes.join_next() => {
+                    let ((arrived, peer), opened) = done?;
+                    self.under_way.remove(&(arrived, peer));
+                    match opened {
+                        Ok(Some(stream)) => return Ok((stream, peer)),
+                        Ok(None) => {}
+                        Err(error) => self.report(peer, &error),
+                    }
+                }
+                // One that had to give way counts until it has ended.
+                accepted = arrival, if self.handshakes.len() <= self.room.places => self.begin(accepted?),
+            }
+        }
+    }
+
+    fn begin(&mut self, (stream, peer): (BoxStream, SocketAddr)) {
+        if self.under_way.len() >= self.room.places {
+            self.under_way.pop_first();
+        }
+        let key = (Instant::now(), peer);
+        let (place, displaced) = oneshot::channel();
+        self.under_way.insert(key, place);
+        let current = self.current.clone();
+        let threads = self
+            .threads
+            .as_ref()
+            .map_or_else(Handle::current, |own| own.handle().clone());
+        let opening = async move { (key, open(&current, stream, peer.ip(), displaced).await) };
+        self.handshakes.spawn_on(opening, &threads);
+    }
+
+    fn report(&mut self, peer: SocketAddr, error: &io::Error) {
+        if error.kind() == ErrorKind::InvalidData && self.refused.is_due_at_once(&(peer.ip(), error.to_string())) {
+            let port = self.below.local_addr().ok().map(|address| address.port());
+            warn!(%peer, port, %error, "refused a connection");
+        } else {
+            debug!(%peer, %error, "a handshake failed");
+        }
+    }
+}
+
+impl Listener for TlsListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxStream, SocketAddr)>> {
+        Box::pin(self.next())
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.below.local_addr()
+    }
+}
+
+impl Drop for TlsListener {
+    fn drop(&mut self) {
+        if let Some(threads) = self.threads.take() {
+            threads.shutdown_background();
+        }
+    }
+}
+
+async fn open(current: &Current, mut stream: BoxStream, peer: IpAddr, displaced: oneshot::Receiver<()>) -> Opened {
+    let mut ended = pin!(timeout(HANDSHAKE_TIMEOUT, displaced));
+    let accepts_plain = current.settings.accepts_plain(peer);
+    let first = tokio::select! {
+        biased;
+        first = stream.read_u8() => first,
+        // A TLS client speaks at once. A plain agent may connect long before it has something to say.
+        _ = &mut ended => return Ok(accepts_plain.then_some(stream)),
+    };
+    let Ok(first) = first else { return Ok(None) };
+    let mut stream = Connection::new(Some(first), stream);
+    if first != TLS_HANDSHAKE && accepts_plain {
+        return Ok(Some(Box::new(stream)));
+    }
+    let opening = async {
+        if first == TLS_HANDSHAKE {
+            return handshake(current, stream, peer).await.map(Some);
+        }
+        let length = TLS_ONLY.len();
+        let answer =
+            format!("HTTP/1.1 426 Upgrade Required\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{TLS_ONLY}");
+        close(&mut stream, answer.as_bytes()).await;
+        Err(refusal("the peer speaks plain text"))
+    };
+    tokio::select! {
+        biased;
+        ended = ended => Err(match ended {
+            Ok(_) => refusal("too many handshakes are under way, and this was the oldest"),
+            Err(_) => refusal(format!("the handshake did not end within {HANDSHAKE_TIMEOUT:?}")),
+        }),
+        opened = opening => opened,
+    }
+}
+
+async fn handshake(current: &Current, stream: impl Stream, peer: IpAddr) -> io::Result<BoxStream> {
+    let settings = &current.settings;
+    let mut stream = SslStream::new(current.session(settings.require_client_cert)?, stream)?;
+    if let Err(error) = Pin::new(&mut stream).accept().await {
+        close(stream.get_mut(), &[]).await;
+        return Err(explain_handshake(&error, stream.ssl()));
+    }
+    if settings.require_client_cert {
+        names::check(settings, stream.ssl().peer_certificate(), &peer.to_string()).await?;
+    }
+    Ok(Box::new(Connection::new(None, stream)))
+}
+
+/// Ends a refused connection so that the reason arrives.
+async fn close(stream: &mut impl Stream, last_words: &[u8]) {
+    let closing = async {
+        stream.write_all(last_words).await?;
+        stream.shutdown().await?;
+        tokio::io::copy(stream, &mut tokio::io::sink()).await
+    };
+    if !matches!(timeout(LINGER, closing).await, Ok(Ok(_))) {
+        debug!("a refused peer may not have heard why");
+    }
+}

@@ -1,0 +1,114 @@
+//! The network with TLS, and its outgoing connections.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::future::BoxFuture;
+use openssl::x509::verify::X509CheckFlags;
+use recurring::RecurringBy;
+use seams::{BoxStream, Listener, Network};
+use tokio_openssl::SslStream;
+
+use crate::listener::TlsListener;
+use crate::reload::Current;
+use crate::stream::{Connection, explain_handshake};
+use crate::{Error, NameCheck, Settings, names};
+
+/// Adds TLS to another network. Changed certificates and authorities count for new connections within seconds.
+///
+/// Where one side refuses the other, the error is of the kind [`ErrorKind::InvalidData`].
+#[derive(Debug)]
+pub struct TlsNetwork {
+    below: Arc<dyn Network>,
+    current: Arc<Current>,
+    /// Peers that speak TLS and were spoken to in plain text all the same.
+    downgraded: Mutex<RecurringBy<String>>,
+}
+
+impl TlsNetwork {
+    /// Reads the files that `settings` name.
+    ///
+    /// Errors: a setting or a file that cannot be used.
+    pub fn new(below: Arc<dyn Network>, settings: Settings) -> Result<Self, Error> {
+        Ok(TlsNetwork {
+            below,
+            current: Current::start(settings)?,
+            downgraded: Mutex::default(),
+        })
+    }
+
+    /// What it was made with.
+    pub fn settings(&self) -> &Settings {
+        &self.current.settings
+    }
+
+    /// Certificates that expire soon and changed files that cannot be used, a sentence each. They are logged, too.
+    pub fn warnings(&self) -> Vec<String> {
+        self.current.warnings()
+    }
+
+    async fn handshake(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
+        let settings = self.settings();
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let host = host.trim_matches(['[', ']']);
+        let ip = host.parse::<IpAddr>().ok();
+        let mut session = self.current.session(settings.verify_server_cert)?;
+        if ip.is_none() {
+            session.set_hostname(host)?;
+        }
+        if settings.name_check == NameCheck::Dialled {
+            let expected = session.param_mut();
+            expected.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS);
+            match ip {
+                Some(ip) => expected.set_ip(ip)?,
+                None => expected.set_host(host)?,
+            }
+        }
+        let mut stream = SslStream::new(session, stream)?;
+        let done = Pin::new(&mut stream).connect().await;
+        done.map_err(|error| explain_handshake(&error, stream.ssl()))?;
+        if settings.verify_server_cert {
+            names::check(settings, stream.ssl().peer_certificate(), host).await?;
+        }
+        Ok(Box::new(Connection::new(None, stream)))
+    }
+
+    /// A peer without TLS is expected during the change to it. One with a wrong certificate will be cut off at its end.
+    fn note_downgrade(&self, address: &str, error: &io::Error) {
+        let mut downgraded = self.downgraded.lock().unwrap_or_else(PoisonError::into_inner);
+        if error.kind() == ErrorKind::InvalidData && downgraded.is_due_at_once(&address.to_owned()) {
+            tracing::warn!(address, %error, "going on in plain text");
+        }
+    }
+}
+
+impl Network for TlsNetwork {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            if self.settings().identity.is_none() {
+                return Err(io::Error::other("a port with TLS needs a certificate"));
+            }
+            let listener = TlsListener::new(self.below.listen(address).await?, self.current.clone())?;
+            Ok(Box::new(listener) as Box<dyn Listener>)
+        })
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            let stream = self.below.connect(address).await?;
+            match self.handshake(stream, address).await {
+                Err(error) if self.settings().support_downgrade => {
+                    self.note_downgrade(address, &error);
+                    self.below.connect(address).await
+                }
+                done => done,
+            }
+        })
+    }
+
+    fn unencrypted(&self) -> Option<Arc<dyn Network>> {
+        Some(self.below.clone())
+    }
+}

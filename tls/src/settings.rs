@@ -1,0 +1,121 @@
+//! What a process asks of TLS, for one of its ports and for its connections to such ports of others.
+
+use std::net::IpAddr;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+/// Suites of TLS 1.2 with forward secrecy and authenticated encryption.
+const MODERN_CIPHERS: &str = "ECDHE+AESGCM:ECDHE+CHACHA20";
+/// The two of its default suites that Apache Mesos can use both as client and as server. They need RSA certificates.
+const MESOS_CIPHERS: &str = "AES128-SHA:AES256-SHA";
+
+/// What a process shows to others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// PEM: its certificate, then intermediate authorities.
+    pub cert_file: PathBuf,
+    /// PEM, without a passphrase.
+    pub key_file: PathBuf,
+}
+
+/// Which port the settings are for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The HTTP APIs and libprocess messages.
+    Api,
+    /// Replicas among themselves: whoever gets in can do everything.
+    Raft {
+        /// A peer's certificate needs one of these names; if there are none, any of the authority will do.
+        allowed_names: Vec<String>,
+        /// Certificates and authorities of the APIs. Without `allowed_names`, the authority of this port must not be theirs.
+        api_files: Vec<PathBuf>,
+    },
+}
+
+/// How a verified certificate has to fit its peer: the hostname validation schemes of Mesos.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameCheck {
+    /// `openssl`: a server's is for the name or address that was dialled; a client's may be for any.
+    Dialled,
+    /// `legacy`: that of a server or a client is for the name which reverse DNS gives its address.
+    ReverseLookup {
+        /// The address itself will do, too.
+        or_address: bool,
+    },
+}
+
+/// The settings of a [`TlsNetwork`](crate::TlsNetwork).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Which port they are for.
+    pub purpose: Purpose,
+    /// Needed to listen, and to connect to servers that require it.
+    pub identity: Option<Identity>,
+    /// Trusted authorities (PEM). Without this and `ca_dir`, those of the system.
+    pub ca_file: Option<PathBuf>,
+    /// Trusted authorities under the names that `openssl rehash` gives them.
+    pub ca_dir: Option<PathBuf>,
+    /// Whether servers need a trusted certificate.
+    pub verify_server_cert: bool,
+    /// Whether clients need one.
+    pub require_client_cert: bool,
+    /// How it has to fit.
+    pub name_check: NameCheck,
+    /// Most intermediate authorities in a chain.
+    pub verification_depth: u32,
+    /// Accepts plain connections too, and connects in plain text where TLS fails.
+    pub support_downgrade: bool,
+    /// Addresses that may connect in plain text, unless clients need certificates.
+    pub plain_from: Vec<IpAddr>,
+    /// Suites of TLS 1.2 in OpenSSL's syntax, the preferred first.
+    pub ciphers: String,
+    /// Curves, separated by colons; `None` leaves them to OpenSSL.
+    pub ecdh_curves: Option<String>,
+    /// Whether TLS 1.2 is spoken.
+    pub tls_v1_2: bool,
+    /// Whether TLS 1.3 is spoken.
+    pub tls_v1_3: bool,
+    /// Threads of its own for the handshakes of each port, so that a rush of them delays no open connection.
+    pub handshake_threads: Option<NonZeroUsize>,
+}
+
+impl Settings {
+    /// For the APIs: TLS only, and servers are verified.
+    pub fn api(identity: Option<Identity>, ca_file: Option<PathBuf>) -> Self {
+        Settings {
+            purpose: Purpose::Api,
+            identity,
+            ca_file,
+            ca_dir: None,
+            verify_server_cert: true,
+            require_client_cert: false,
+            name_check: NameCheck::Dialled,
+            verification_depth: 4,
+            support_downgrade: false,
+            plain_from: Vec::new(),
+            ciphers: format!("{MODERN_CIPHERS}:{MESOS_CIPHERS}"),
+            ecdh_curves: None,
+            tls_v1_2: true,
+            tls_v1_3: true,
+            handshake_threads: None,
+        }
+    }
+
+    /// For the Raft port: TLS 1.3 only, and both sides are verified.
+    pub fn raft(identity: Identity, ca_file: PathBuf) -> Self {
+        Settings {
+            purpose: Purpose::Raft {
+                allowed_names: Vec::new(),
+                api_files: Vec::new(),
+            },
+            require_client_cert: true,
+            tls_v1_2: false,
+            handshake_threads: Some(NonZeroUsize::MIN),
+            ..Settings::api(Some(identity), Some(ca_file))
+        }
+    }
+
+    pub(crate) fn accepts_plain(&self, peer: IpAddr) -> bool {
+        self.support_downgrade || (!self.require_client_cert && self.plain_from.contains(&peer))
+    }
+}

@@ -1,0 +1,93 @@
+//! A connection as it is handed on, and its errors in words that an operator can act on.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use openssl::ssl::{self, SslRef};
+use openssl::x509::X509VerifyResult;
+use seams::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::context::reason;
+
+/// A stream that gives back the byte which was read to tell TLS from plain text, and explains OpenSSL's errors.
+pub(crate) struct Connection<S> {
+    first: Option<u8>,
+    stream: S,
+}
+
+impl<S> Connection<S> {
+    pub(crate) fn new(first: Option<u8>, stream: S) -> Self {
+        Connection { first, stream }
+    }
+}
+
+impl<S: Stream> AsyncRead for Connection<S> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(first) = self.first.take_if(|_| out.remaining() > 0) {
+            out.put_slice(&[first]);
+            return Poll::Ready(Ok(()));
+        }
+        // In TLS 1.3 a client learns only here that its certificate was refused.
+        Pin::new(&mut self.stream).poll_read(context, out).map_err(|error| {
+            let of_tls = error.get_ref().and_then(|inner| inner.downcast_ref());
+            of_tls.map(explain).unwrap_or(error)
+        })
+    }
+}
+
+impl<S: Stream> AsyncWrite for Connection<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// Both sides are there, and one does not accept the other: [`ErrorKind::InvalidData`].
+pub(crate) fn refusal(why: impl Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("TLS: {why}"))
+}
+
+/// Why a handshake failed.
+pub(crate) fn explain_handshake(error: &ssl::Error, session: &SslRef) -> io::Error {
+    let verdict = session.verify_result();
+    if verdict != X509VerifyResult::OK && !session.verify_mode().is_empty() {
+        return refusal(format!("the peer's certificate is refused ({verdict})"));
+    }
+    explain(error)
+}
+
+fn explain(error: &ssl::Error) -> io::Error {
+    let broken = |text| io::Error::new(ErrorKind::ConnectionAborted, text);
+    match error.ssl_error().map(reason).as_deref() {
+        None | Some("unexpected eof while reading") => {
+            broken("TLS: the peer closed the connection; it may not speak TLS")
+        }
+        Some("wrong version number" | "packet length too long") => broken("TLS: the peer does not speak TLS"),
+        Some(reason) => match reason.split_once("alert ") {
+            Some((_, alert)) => refusal(format!("the peer refuses the handshake ({alert})")),
+            None => refusal(reason),
+        },
+    }
+}
