@@ -7,20 +7,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use chaos::hollow::{Fleet, FleetConfig};
 use chaos::launcher::{Launcher, LauncherConfig};
-use client::MasterList;
-use cluster_tests::cluster::Cluster;
+use cluster_tests::cluster::{Builder, Cluster};
 use master_core::resources::Resources;
-use seams::Seams;
 use tokio::runtime::Runtime;
 
-use crate::masters;
+use crate::{masters, secured};
 
 /// Resources of a hollow agent.
 const AGENT_RESOURCES: &str = "cpus:16;mem:65536;disk:100000;ports:[31000-32000]";
 /// Resources of a task.
 const TASK_RESOURCES: &str = "cpus:0.1;mem:16";
 /// Hollow agents that share a port.
-const AGENTS_PER_PORT: usize = 1_000;
+pub const AGENTS_PER_PORT: usize = 1_000;
 /// Longest wait for registration, launches or reregistration.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Pause between two looks at the counts.
@@ -41,11 +39,21 @@ pub struct FilledCluster {
 impl FilledCluster {
     /// Starts three masters, the fleet and the frameworks, and waits until every task runs.
     pub fn start(agents: usize, tasks: u64, frameworks: usize) -> Result<FilledCluster> {
+        Self::start_with(Cluster::builder(), (agents, AGENTS_PER_PORT), tasks, frameworks)
+    }
+
+    /// The same with other masters, and another number of agents that share a port.
+    pub fn start_with(
+        builder: Builder,
+        (agents, agents_per_port): (usize, usize),
+        tasks: u64,
+        frameworks: usize,
+    ) -> Result<FilledCluster> {
         // With patient election timers: on a busy machine nobody else is to be elected while the cluster is being filled. A
         // killed leader is noticed by its broken connections all the same.
-        let mut cluster = Cluster::builder().start()?;
+        let mut cluster = builder.start()?;
         let runtime = Runtime::new()?;
-        let fleet = start_agents(&runtime, &cluster, agents, AGENTS_PER_PORT)?;
+        let fleet = start_agents(&runtime, &cluster, agents, agents_per_port)?;
         let launcher = start_launcher(&runtime, &cluster, &fleet, tasks, frameworks)?;
         masters::settle(&mut cluster)?;
         Ok(FilledCluster {
@@ -74,7 +82,7 @@ fn start_launcher(
 ) -> Result<Launcher> {
     let before = fleet.counts().snapshot();
     let config = LauncherConfig {
-        masters: cluster.addresses().parse()?,
+        masters: secured::masters(cluster)?,
         frameworks,
         tasks,
         task_resources: resources(TASK_RESOURCES)?,
@@ -82,7 +90,7 @@ fn start_launcher(
         command: "sleep 100000".to_owned(),
     };
     let begin = Instant::now();
-    let launcher = runtime.block_on(async { Launcher::start(&config, &Seams::real()) })?;
+    let launcher = runtime.block_on(async { Launcher::start(&config, &config.masters.seams()) })?;
     let counts = launcher.counts().clone();
     let unknown = || counts.unknown.load(Ordering::Relaxed);
     let is_full = || {
@@ -104,14 +112,15 @@ fn start_launcher(
 
 /// Starts hollow agents and waits until all are registered. So many of them share a port and a connection to the master.
 pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_per_port: usize) -> Result<Fleet> {
-    let masters: MasterList = cluster.addresses().parse()?;
+    let masters = secured::masters(cluster)?;
+    let seams = masters.seams();
     let config = FleetConfig {
         starting_updates: false,
         agents_per_port,
         ..FleetConfig::new(masters, agents, resources(AGENT_RESOURCES)?.to_proto())
     };
     let begin = Instant::now();
-    let fleet = runtime.block_on(Fleet::start(config, Seams::real()))?;
+    let fleet = runtime.block_on(Fleet::start(config, seams))?;
     wait_for("the agents register", || {
         fleet.counts().snapshot().registered >= agents as u64
     })?;

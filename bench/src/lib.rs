@@ -16,6 +16,7 @@ pub mod machine;
 pub mod masters;
 pub mod picture;
 pub mod prefilled;
+pub mod secured;
 pub mod spread;
 pub mod table;
 pub mod watchers;

@@ -11,13 +11,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cluster_tests::node::Node;
+use cluster_tests::pki::Pki;
 use libprocess::{HttpClient, Request};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 use test_ports::free_port;
+use tls::pki::Authority;
 use tokio::time::{Instant, sleep};
 
 use crate::load::{Client, Length};
+use crate::secured;
 
 pub use server::{Arguments, run};
 
@@ -62,11 +65,21 @@ pub struct LogCluster {
     addresses: Vec<String>,
     leader: String,
     http: HttpClient,
+    seams: Seams,
 }
 
 impl LogCluster {
     /// Starts three processes of this very program and waits until one leads.
     pub async fn start(folder: &Path) -> Result<LogCluster> {
+        Self::launch(folder, None).await
+    }
+
+    /// The same with TLS between the replicas and towards their clients.
+    pub async fn start_with_tls(folder: &Path) -> Result<LogCluster> {
+        Self::launch(folder, Some(&Pki::new(&folder.join("pki"))?.path("master"))).await
+    }
+
+    async fn launch(folder: &Path, tls_dir: Option<&str>) -> Result<LogCluster> {
         let program = std::env::current_exe().context("this program has no path")?;
         let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
         let members: Vec<String> = ports
@@ -86,17 +99,22 @@ impl LogCluster {
             ];
             let log = folder.join(format!("replica-{id}.log"));
             let mut replica = Node::new(format!("replica-{id}"), &program, arguments, log);
+            if let Some(tls_dir) = tls_dir {
+                replica.set_flag("tls_dir", tls_dir);
+            }
             replica.start()?;
             replicas.push(replica);
         }
         let addresses: Vec<String> = ports.iter().map(|(http, _)| format!("127.0.0.1:{http}")).collect();
-        let http = HttpClient::new(Seams::real());
+        let seams = secured::seams(tls_dir, Authority::Api)?;
+        let http = HttpClient::new(seams.clone());
         let leader = find_leader(&http, &addresses).await?;
         Ok(LogCluster {
             replicas,
             addresses,
             leader,
             http,
+            seams,
         })
     }
 
@@ -109,7 +127,7 @@ impl LogCluster {
     /// `count` clients that send one HTTP request per write to the leader, each on a connection of its own.
     pub fn clients(&self, count: usize, value_bytes: usize) -> Vec<HttpWriter> {
         let writer = |_| HttpWriter {
-            http: HttpClient::new(Seams::real()),
+            http: HttpClient::new(self.seams.clone()),
             leader: self.leader.clone(),
             value: Bytes::from(vec![0x61; value_bytes]),
         };

@@ -12,9 +12,8 @@ use bench::failover::writer::Writer;
 use bench::picture::{self, Goal};
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict, verdict_on_time};
-use bench::{machine, masters};
+use bench::{machine, masters, secured};
 use clap::{Parser, ValueEnum};
-use client::MasterList;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::wait::wait_until;
 use tokio::runtime::Runtime;
@@ -60,6 +59,9 @@ struct Arguments {
     /// Print every trial
     #[arg(long = "verbose")]
     verbose: bool,
+    /// TLS on every connection, mutual between replicas
+    #[arg(long = "tls")]
+    tls: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -151,7 +153,7 @@ struct Figures {
 
 impl Run {
     fn start(arguments: &Arguments) -> Result<Run> {
-        let mut cluster = Cluster::builder().own_timers().agents(1).start()?;
+        let mut cluster = secured::cluster(arguments.tls).own_timers().agents(1).start()?;
         let addresses: Vec<String> = cluster.addresses().split(',').map(str::to_owned).collect();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -159,7 +161,8 @@ impl Run {
             .build()?;
         let journal = Arc::new(Journal::default());
         let board = Board::default();
-        let list: MasterList = cluster.addresses().parse()?;
+        let list = secured::masters(&cluster)?;
+        let seams = list.seams();
         let (wanted, at) = (arguments.tasks, board.clone());
         runtime.spawn(async move {
             if let Err(error) = tasks::run(list, wanted, at).await {
@@ -170,7 +173,8 @@ impl Run {
         let roaming = (0..arguments.writers).map(|number| (number % addresses.len(), false));
         for (number, (at, is_pinned)) in pinned.chain(roaming).enumerate() {
             let name = format!("writer-{number}");
-            runtime.spawn(Writer::new(name, addresses.clone(), at, is_pinned, Arc::clone(&journal)).run());
+            let writer = Writer::new(name, addresses.clone(), at, is_pinned, Arc::clone(&journal));
+            runtime.spawn(writer.over(seams.clone()).run());
         }
         wait_until("the long tasks run", TASKS_RUN_MAX, || {
             Ok(board.long_running() == arguments.tasks)

@@ -4,12 +4,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bench::fleet::{FilledCluster, wait_for};
+use bench::fleet::{AGENTS_PER_PORT, FilledCluster, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
-use bench::{machine, masters};
+use bench::{machine, masters, secured};
 use chaos::hollow::Fleet;
 use clap::Parser;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// The goal: this long for [`GOAL_AGENTS`].
 const GOAL: Duration = Duration::from_secs(4);
@@ -32,11 +33,25 @@ struct Arguments {
     /// Frameworks that own the tasks
     #[arg(long = "frameworks", default_value_t = 10)]
     frameworks: usize,
+    /// Agents that share a port and a connection; with 1 each has its own handshakes, as real ones do
+    #[arg(long = "agents_per_port", default_value_t = AGENTS_PER_PORT)]
+    agents_per_port: usize,
+    /// TLS on every connection, mutual between replicas
+    #[arg(long = "tls")]
+    tls: bool,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let mut run = FilledCluster::start(arguments.agents, arguments.tasks, arguments.frameworks)?;
+    let (_, open_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, open_files, open_files)?;
+    let agents = (arguments.agents, arguments.agents_per_port);
+    let mut run = FilledCluster::start_with(
+        secured::cluster(arguments.tls),
+        agents,
+        arguments.tasks,
+        arguments.frameworks,
+    )?;
     let mut all = Spread::default();
     let mut first = Spread::default();
     let launches = run.fleet.counts().snapshot().launches;

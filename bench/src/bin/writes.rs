@@ -46,6 +46,9 @@ struct Arguments {
     /// Leave etcd out
     #[arg(long = "without_etcd")]
     without_etcd: bool,
+    /// TLS on every connection, mutual between replicas; leaves out etcd, which would run without
+    #[arg(long = "tls")]
+    tls: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -76,7 +79,8 @@ impl Arguments {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+    let mut arguments = Arguments::parse();
+    arguments.without_etcd |= arguments.tls;
     if let Some(Role::Replica(replica)) = arguments.role {
         tracing_subscriber::fmt()
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
@@ -143,7 +147,10 @@ struct Bench {
 
 impl Bench {
     async fn measure(arguments: &Arguments, folder: &Path) -> Result<Bench> {
-        let mut log = LogCluster::start(folder).await?;
+        let mut log = match arguments.tls {
+            true => LogCluster::start_with_tls(folder).await?,
+            false => LogCluster::start(folder).await?,
+        };
         let mut etcd = match arguments.without_etcd {
             true => None,
             false => Some(Etcd::start(folder).await?),

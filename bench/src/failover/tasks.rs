@@ -12,7 +12,6 @@ use proto::v1::task_status::Reason;
 use proto::v1::{
     AgentId, CommandInfo, FrameworkInfo, Offer, Resource, TaskId, TaskInfo, TaskState, TaskStatus, framework_info,
 };
-use seams::Seams;
 use tokio::time::sleep;
 
 /// Share of a CPU per task.
@@ -112,7 +111,8 @@ pub async fn run(masters: MasterList, wanted: usize, board: Board) -> Result<()>
         }],
         ..FrameworkInfo::default()
     };
-    let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, framework), Seams::real())?;
+    let seams = masters.seams();
+    let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, framework), seams)?;
     let tasks = Tasks {
         scheduler,
         board,

@@ -88,6 +88,13 @@ impl Writer {
         }
     }
 
+    /// The writer on another network.
+    #[must_use]
+    pub fn over(mut self, seams: Seams) -> Self {
+        self.http = HttpClient::new(seams);
+        self
+    }
+
     /// The writer, content to wait long for each answer.
     #[must_use]
     pub fn patient(mut self) -> Self {

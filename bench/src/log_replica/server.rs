@@ -15,11 +15,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Message, Server, Service};
 use replicated_log::{Config, LogPosition, ProposeError, ReplicatedLog, StateMachine, Timers};
-use seams::Seams;
+use tls::pki::Authority;
 use tokio::time::sleep;
 
 use super::{InsideFigures, InsideLoad};
 use crate::load::{Client, Length, closed_loop};
+use crate::secured;
 
 /// Those of an etcd with default settings, so that a busy machine changes neither leader in the middle of a load.
 const TIMERS: Timers = Timers {
@@ -47,6 +48,9 @@ pub struct Arguments {
     /// Where the log lies
     #[arg(long = "data_dir")]
     data_dir: PathBuf,
+    /// Its certificates, if it speaks TLS
+    #[arg(long = "tls_dir")]
+    tls_dir: Option<String>,
 }
 
 /// Runs a replica until the process is killed.
@@ -66,11 +70,11 @@ pub async fn run(arguments: Arguments) -> Result<()> {
     config.data_dir = Some(arguments.data_dir);
     config.initial_members = members;
     config.timers = TIMERS;
-    let seams = Seams::real();
-    let log = ReplicatedLog::start(config, seams.clone(), Counter::default()).await?;
+    let seams = |port| secured::seams(arguments.tls_dir.as_deref(), port);
+    let log = ReplicatedLog::start(config, seams(Authority::Raft)?, Counter::default()).await?;
     let http = SocketAddr::from((Ipv4Addr::LOCALHOST, arguments.port));
     let port = Arc::new(Port { log });
-    let _server = Server::start(seams, http, Limits::default(), port).await?;
+    let _server = Server::start(seams(Authority::Api)?, http, Limits::default(), port).await?;
     std::future::pending().await
 }
 
