@@ -17,7 +17,8 @@ const SILENCE_ELECTIONS: u32 = 5;
 /// Shared by those who hear and those who ask.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderContact {
-    last: Arc<Mutex<Instant>>,
+    started: Instant,
+    last: Arc<Mutex<Option<Instant>>>,
     limit: Duration,
 }
 
@@ -25,19 +26,26 @@ impl LeaderContact {
     /// Counts from now.
     pub(crate) fn new(timers: Timers) -> Self {
         LeaderContact {
-            last: Arc::new(Mutex::new(Instant::now())),
+            started: Instant::now(),
+            last: Arc::default(),
             limit: timers.election_max * SILENCE_ELECTIONS,
         }
     }
 
     /// Something came from a leader.
     pub(crate) fn heard(&self) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// For how long nothing has come; `None` if nothing ever has.
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.map(|last| last.elapsed())
     }
 
     /// Whether nothing has come for so long that the last leader is not to be named any more.
     pub(crate) fn is_lost(&self) -> bool {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > self.limit
+        self.silence().unwrap_or_else(|| self.started.elapsed()) > self.limit
     }
 
     /// How long a silence has to last.

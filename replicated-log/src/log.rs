@@ -232,6 +232,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.0.peers.versions().survey()
     }
 
+    /// How long ago this replica last heard from another one that led; `None` if it has not since it was started.
+    pub fn leader_silence(&self) -> Option<std::time::Duration> {
+        self.0.peers.contact().silence()
+    }
+
     /// What this replica has done since it was started.
     pub fn counters(&self) -> &Counters {
         self.0.store.counters()

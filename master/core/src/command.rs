@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use crate::registry::{Quota, Weight};
+use crate::registry::{Quota, Recovery, Weight};
 use crate::timestamp::Timestamp;
 use crate::version::{ClusterVersion, Feature};
 
@@ -83,6 +83,7 @@ pub enum CommandKind {
     ImportState(ImportState),
     RaiseVersion(RaiseVersion),
     RestoreState(RestoreState),
+    RecordRecovery(RecordRecovery),
     // New kinds go here, each with its feature in `CommandKind::feature`.
     #[cfg(debug_assertions)]
     Rehearse(Rehearse),
@@ -418,6 +419,15 @@ pub struct RaiseVersion {
     pub to: ClusterVersion,
 }
 
+/// A leader reports how far the cluster has come back to it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RecordRecovery {
+    /// Raft term of its leadership.
+    pub term: u64,
+    /// Replaces its earlier reports.
+    pub recovery: Recovery,
+}
+
 /// The new command of the release that tests take for the next one; see [`REHEARSAL`](crate::version::REHEARSAL).
 #[cfg(debug_assertions)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -462,6 +472,7 @@ impl CommandKind {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             CommandKind::RestoreState(_) => Some(crate::version::RESTORATION),
+            CommandKind::RecordRecovery(_) => Some(crate::version::LEADERSHIP_HISTORY),
             #[cfg(debug_assertions)]
             CommandKind::Rehearse(_) => Some(crate::version::REHEARSAL),
             _ => None,
@@ -544,7 +555,7 @@ into_kind! {
     RemoveAgent MarkAgentGone UpdateAgent LaunchTasks UpdateTaskStatus LoseTasks AcknowledgeStatus KillTask RemoveExecutor
     UpdateQuota SetQuota RemoveQuota UpdateWeights ApplyOperation UpdateOperationStatus AcknowledgeOperationStatus
     DeactivateAgent DrainAgent ReactivateAgent UpdateMaintenanceSchedule StartMaintenance StopMaintenance ResizeVolume
-    ImportState RaiseVersion RestoreState #[cfg(debug_assertions)] Rehearse
+    ImportState RaiseVersion RestoreState RecordRecovery #[cfg(debug_assertions)] Rehearse
 }
 
 #[cfg(test)]

@@ -142,6 +142,8 @@ pub enum Outcome {
     StateImported,
     /// RaiseVersion.
     VersionRaised,
+    /// RecordRecovery.
+    RecoveryRecorded,
     /// Rehearse.
     #[cfg(debug_assertions)]
     Rehearsed,

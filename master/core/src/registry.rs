@@ -24,6 +24,7 @@ mod executor;
 mod framework;
 mod history;
 mod invariants;
+mod leaderships;
 mod maintenance;
 mod operation;
 mod pid;
@@ -50,6 +51,7 @@ pub use deactivation::{Deactivation, Drain};
 pub use executor::Executor;
 pub use framework::{CompletedFramework, Framework};
 pub use history::History;
+pub use leaderships::{Comeback, LEADERSHIPS_MAX, LeadershipRecord, Recovery};
 pub use maintenance::{Machine, MachineName};
 pub use operation::{Operation, Settlement};
 pub use quota::{Amounts, Quota, Weight, amounts_text};
@@ -118,6 +120,8 @@ pub struct Registry {
     rehearsal: Option<Arc<Rehearsal>>,
     /// The snapshot this cluster began with, if it did.
     restoration: Option<Arc<Restoration>>,
+    /// By term, the latest ones.
+    leaderships: OrdMap<u64, Arc<LeadershipRecord>>,
     /// Sum over the hashes of all records but the cluster's; see `record.rs`.
     records_hash: u128,
 }

@@ -20,12 +20,18 @@ pub struct Feature {
 
 /// Every feature, each with a version of its own: the first has 1, the next one more than the last. Append-only. Version 0 is
 /// what commit 8f52d2f can do.
-pub const FEATURES: &[Feature] = &[RESTORATION];
+pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
 pub const RESTORATION: Feature = Feature {
     since: 1,
     name: "beginning with a snapshot",
+};
+
+/// Leaderships are remembered: a rule of `AnnounceLeader` and `RaiseVersion`, the command `RecordRecovery`, and their record.
+pub const LEADERSHIP_HISTORY: Feature = Feature {
+    since: 2,
+    name: "the history of leaderships",
 };
 
 /// The version up to which this program can do everything.

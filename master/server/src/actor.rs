@@ -66,6 +66,8 @@ pub(crate) struct Context {
     /// Failed proposals and confirmed reads; bounded by the proposals in flight.
     pub(crate) completions: mpsc::UnboundedSender<Completion>,
     pub(crate) mailbox: mpsc::Sender<Input>,
+    /// Held by whoever has the actor look at some agents for an explanation: one at a time.
+    pub(crate) explaining: tokio::sync::Mutex<()>,
     /// Who leads, for the HTTP edge.
     pub(crate) leader: watch::Sender<LeaderView>,
     /// The newest leader that could be named to anybody; stays while the next one is elected.

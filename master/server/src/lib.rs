@@ -11,7 +11,10 @@ mod config;
 mod deadline;
 mod detection;
 mod event_log;
+#[allow(dead_code)]
+pub mod explain;
 mod exposure;
+pub mod failovers;
 mod http;
 mod in_doubt;
 mod initial_state;

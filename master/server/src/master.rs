@@ -184,6 +184,7 @@ impl Master {
             metrics,
             completions: completions_sender,
             mailbox: mailbox_sender,
+            explaining: Default::default(),
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),
             detection: detection_port.as_ref().map(Port::statistics),

@@ -9,9 +9,9 @@ use super::headroom::{Cut, Cuts, Headroom, Stage};
 use super::quantities::Names;
 use super::role_tree::RoleTree;
 use super::shuffle::SplitMix;
-use super::{Allocation, Allocator, SlotOwner, constraints, filters};
+use super::{Allocation, Allocator, Finding, SlotOwner, constraints, filters};
 use crate::ids::{AgentId, FrameworkId};
-use crate::resources::{Resources, is_strict_subrole};
+use crate::resources::{Kind, Resources, is_strict_subrole};
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,14 +68,14 @@ impl Allocator {
 
     fn is_candidate(&self, agent: u32) -> bool {
         self.agents.get(agent).is_some_and(|agent| {
-            agent.active
-                && !agent.available.is_empty()
-                && !agent.blocked.covers(self.listing)
-                && self
-                    .whitelist
-                    .as_ref()
-                    .is_none_or(|hosts| hosts.contains(&agent.facts.hostname))
+            !agent.available.is_empty() && !agent.blocked.covers(self.listing) && self.is_in_use(agent)
         })
+    }
+
+    /// Whether the agent may be offered to anybody.
+    pub(super) fn is_in_use(&self, agent: &Agent) -> bool {
+        let whitelist = self.whitelist.as_ref();
+        agent.active && whitelist.is_none_or(|hosts| hosts.contains(&agent.facts.hostname))
     }
 
     /// Who gets what of one agent. The order of the clients is that at the start; takes from `available`, books nothing.
@@ -191,7 +191,7 @@ impl Allocator {
         })
     }
 
-    fn expire_filters(&mut self, now: u64) {
+    pub(super) fn expire_filters(&mut self, now: u64) {
         for (agent, slot) in self.expiries.take_due(now) {
             if let Some(agent) = self.agents.get_mut(agent) {
                 filters::expire(&mut agent.filters, slot, now);
@@ -216,12 +216,12 @@ pub(super) struct Visibility<'a> {
 }
 
 /// One agent as one client may see it.
-struct View<'a> {
-    agent: &'a Agent,
-    facts: &'a FrameworkFacts,
-    owner: &'a SlotOwner,
-    slot: u32,
-    shared_given: &'a Resources,
+pub(super) struct View<'a> {
+    pub(super) agent: &'a Agent,
+    pub(super) facts: &'a FrameworkFacts,
+    pub(super) owner: &'a SlotOwner,
+    pub(super) slot: u32,
+    pub(super) shared_given: &'a Resources,
 }
 
 impl View<'_> {
@@ -231,7 +231,7 @@ impl View<'_> {
         if self.agent.plain && own_least.is_none() && !meets_global {
             return None;
         }
-        if !self.agent_is_visible(visibility) {
+        if self.hidden(visibility).is_some() {
             return None;
         }
         let candidate = if self.agent.plain {
@@ -260,7 +260,7 @@ impl View<'_> {
             Cut::Whole => Some(offer),
             Cut::Nothing => None,
             Cut::Part(part) => {
-                let least = self.facts.min_allocatable.get(&*self.owner.role).unwrap_or(least);
+                let least = self.least(least);
                 let is_offered =
                     !part.is_empty() && meets(least, &part) && !self.agent.filters.refuses(self.slot, &part);
                 is_offered.then_some(part)
@@ -268,35 +268,52 @@ impl View<'_> {
         }
     }
 
-    fn agent_is_visible(&self, visibility: &Visibility<'_>) -> bool {
+    /// The smallest offer that the client gets.
+    pub(super) fn least<'a>(&'a self, of_all: &'a MinAllocatable) -> &'a MinAllocatable {
+        self.facts.min_allocatable.get(&*self.owner.role).unwrap_or(of_all)
+    }
+
+    /// What hides the whole agent from the client.
+    pub(super) fn hidden(&self, visibility: &Visibility<'_>) -> Option<Finding> {
         let (agent, facts) = (&self.agent.facts, self.facts);
         let gpus_hidden = visibility.filter_gpu_resources && self.agent.has_gpus && !facts.gpu_resources;
         let remote = agent.region.is_some() && agent.region.as_deref() != visibility.master_region;
-        !(gpus_hidden
-            || (remote && !facts.region_aware)
-            || (facts.multi_role && !agent.multi_role)
-            || (self.owner.role.contains('/') && !agent.hierarchical_role))
-            && facts
-                .constraints
-                .get(&*self.owner.role)
-                .is_none_or(|wanted| constraints::accepts(wanted, agent))
+        if gpus_hidden {
+            Some(Finding::FrameworkLacks("GPU_RESOURCES"))
+        } else if remote && !facts.region_aware {
+            Some(Finding::FrameworkLacks("REGION_AWARE"))
+        } else if facts.multi_role && !agent.multi_role {
+            Some(Finding::AgentLacks("MULTI_ROLE"))
+        } else if self.owner.role.contains('/') && !agent.hierarchical_role {
+            Some(Finding::AgentLacks("HIERARCHICAL_ROLE"))
+        } else {
+            let wanted = facts.constraints.get(&*self.owner.role)?;
+            (!constraints::accepts(wanted, agent)).then_some(Finding::Constraints)
+        }
     }
 
     /// What of the available resources the role may have and the framework understands.
-    fn usable(&self) -> Resources {
+    pub(super) fn usable(&self) -> Resources {
         let role = &*self.owner.role;
         self.agent.available.filter(|entry| {
             let kind = entry.kind();
-            kind.reservation_role()
-                .is_none_or(|reserved| reserved == role || is_strict_subrole(reserved, role))
-                && (!kind.is_revocable() || self.facts.revocable_resources)
-                && (!kind.is_refined() || self.facts.reservation_refinement)
-                && (!kind.is_shared() || (self.facts.shared_resources && !self.was_given(entry.kind())))
+            is_for_role(kind, role) && self.lacks_for(kind).is_none() && !(kind.is_shared() && self.was_given(kind))
         })
     }
 
+    /// The capability that the framework would need for such a resource.
+    pub(super) fn lacks_for(&self, kind: &Kind) -> Option<&'static str> {
+        if kind.is_revocable() && !self.facts.revocable_resources {
+            Some("REVOCABLE_RESOURCES")
+        } else if kind.is_refined() && !self.facts.reservation_refinement {
+            Some("RESERVATION_REFINEMENT")
+        } else {
+            (kind.is_shared() && !self.facts.shared_resources).then_some("SHARED_RESOURCES")
+        }
+    }
+
     /// Shared volumes are offered at most once per run and agent.
-    fn was_given(&self, kind: &crate::resources::Kind) -> bool {
+    fn was_given(&self, kind: &Kind) -> bool {
         self.shared_given.scalar_entry(kind).is_some()
     }
 }
@@ -322,6 +339,12 @@ fn merged(allocations: Vec<Allocation>) -> Vec<Allocation> {
     merged
 }
 
-fn meets(least: &MinAllocatable, resources: &Resources) -> bool {
+/// Whether such a resource is unreserved, or reserved for the role or one above it.
+pub(super) fn is_for_role(kind: &Kind, role: &str) -> bool {
+    kind.reservation_role()
+        .is_none_or(|reserved| reserved == role || is_strict_subrole(reserved, role))
+}
+
+pub(super) fn meets(least: &MinAllocatable, resources: &Resources) -> bool {
     least.is_met(|name| resources.scalar(name))
 }

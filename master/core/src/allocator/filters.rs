@@ -46,10 +46,20 @@ impl AgentFilters {
         refusals.push(Refusal { refused, until });
     }
 
+    /// What the slot refuses, and until when.
+    pub(super) fn of(&self, slot: u32) -> impl Iterator<Item = (&Resources, u64)> {
+        let refusals = self.0.get(&slot).into_iter().flatten();
+        refusals.map(|refusal| (&refusal.refused, refusal.until))
+    }
+
+    /// When the last refusal ends that suppresses this offer.
+    pub(super) fn refused_until(&self, slot: u32, offer: &Resources) -> Option<u64> {
+        let suppressing = self.of(slot).filter(|(refused, _)| refused.contains(offer));
+        suppressing.map(|(_, until)| until).max()
+    }
+
     pub(super) fn refuses(&self, slot: u32, offer: &Resources) -> bool {
-        self.0
-            .get(&slot)
-            .is_some_and(|refusals| refusals.iter().any(|refusal| refusal.refused.contains(offer)))
+        self.refused_until(slot, offer).is_some()
     }
 
     pub(super) fn remove(&mut self, slot: u32) -> bool {

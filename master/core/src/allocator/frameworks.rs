@@ -1,7 +1,7 @@
 //! Frameworks: their roles (slots of the role tree), suppression, refusals, and what is counted for them.
 
 use super::facts::FrameworkFacts;
-use super::{Allocator, Requested, SlotOwner};
+use super::{Allocator, Finding, Requested, SlotOwner};
 use crate::ids::{AgentId, FrameworkId};
 use crate::resources::Resources;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,15 @@ impl Framework {
             active: false,
             slots: BTreeMap::new(),
             agents: BTreeSet::new(),
+        }
+    }
+
+    /// Why it is offered nothing at all for the role.
+    pub(super) fn unlisted(&self, role: &str) -> Option<Finding> {
+        match self.facts.as_ref().filter(|facts| facts.roles.contains(role)) {
+            None => Some(Finding::NotSubscribed),
+            Some(_) if !self.active => Some(Finding::FrameworkInactive),
+            Some(facts) => facts.suppressed.contains(role).then_some(Finding::Suppressed),
         }
     }
 }
@@ -225,10 +234,7 @@ impl Allocator {
             return;
         };
         for (role, slot) in &framework.slots {
-            let wanted = framework.facts.as_ref().is_some_and(|facts| {
-                framework.active && facts.roles.contains(role) && !facts.suppressed.contains(role)
-            });
-            self.tree.set_listed(*slot, wanted);
+            self.tree.set_listed(*slot, framework.unlisted(role).is_none());
         }
     }
 

@@ -108,6 +108,22 @@ impl Headroom {
         self.roles.iter().any(|role| !role.is_satisfied())
     }
 
+    /// The most of `whole` that a run gives to the slot, in either stage.
+    pub(super) fn largest_cut(&self, slot: u32, whole: &Resources, names: &Names) -> Cut {
+        let role = self.place(slot).role;
+        match self.cut(role, whole, Stage::Guarantees, names) {
+            Cut::Nothing => self.cut(role, whole, Stage::Rest, names),
+            cut => cut,
+        }
+    }
+
+    /// Whether it is the limit of its own role that bounds what the slot gets of a resource, and not guarantees of others.
+    pub(super) fn is_bound_by_limit(&self, slot: u32, name: &str, names: &Names) -> bool {
+        let standing = self.roles.get(self.place(slot).role as usize);
+        let room = standing.zip(names.find(name)).and_then(|(role, name)| role.room(name));
+        room.is_some() && room == self.bound(standing, name, Stage::Guarantees, names)
+    }
+
     fn place(&self, slot: u32) -> Place {
         let place = self.places.get(slot as usize).copied();
         place.unwrap_or(Place {

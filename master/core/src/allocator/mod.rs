@@ -15,6 +15,7 @@
 mod agents;
 mod constraints;
 mod cycle;
+mod explain;
 mod facts;
 mod filters;
 mod frameworks;
@@ -28,6 +29,7 @@ mod slab;
 #[cfg(test)]
 mod tests;
 
+pub use explain::{Declined, Demand, EXPLAINED_FRAMEWORKS_MAX, Explained, Finding, Shortage};
 pub use facts::{AgentFacts, FrameworkFacts, MinAllocatable, framework_roles};
 pub use filters::{DEFAULT_REFUSE_SECONDS, MAX_REFUSE_SECONDS, MICROS_PER_SECOND, refuse_duration};
 pub use role_tree::DEFAULT_WEIGHT;

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::registry::Rehearsal;
 use crate::registry::cluster::ClusterRecord;
 use crate::registry::{
-    AgentRecord, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, Machine, Operation, Quota, Registry,
-    Restoration, Task, UnreachableAgent, Weight,
+    AgentRecord, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, LeadershipRecord, Machine,
+    Operation, Quota, Registry, Restoration, Task, UnreachableAgent, Weight,
 };
 use crate::version::ClusterVersion;
 
@@ -38,6 +38,7 @@ pub(crate) enum Record {
     /// Comes first, so that who cannot read what follows knows why.
     Version(Arc<ClusterVersion>),
     Restoration(Arc<Restoration>),
+    Leadership(Arc<LeadershipRecord>),
     // New kinds go here; they are written once the cluster has their feature.
     #[cfg(debug_assertions)]
     Rehearsal(Arc<Rehearsal>),
@@ -133,6 +134,7 @@ impl Registry {
             .chain(self.deactivations.values().cloned().map(Record::Deactivation))
             .chain(self.machines.values().cloned().map(Record::Machine))
             .chain(self.restoration.iter().cloned().map(Record::Restoration))
+            .chain(self.leaderships.values().cloned().map(Record::Leadership))
             .chain(self.rehearsal_record())
     }
 

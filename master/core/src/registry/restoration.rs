@@ -229,7 +229,7 @@ fn taken_over(record: Record) -> Option<Record> {
             ..Machine::clone(&machine)
         })),
         // The new cluster has its own.
-        Record::Version(_) | Record::Restoration(_) => return None,
+        Record::Version(_) | Record::Restoration(_) | Record::Leadership(_) => return None,
         #[cfg(debug_assertions)]
         Record::Rehearsal(_) => return None,
         other => other,

@@ -10,8 +10,9 @@ use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use crate::registry::record::Record;
 use crate::registry::{
     Agent, AgentRecord, COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Cluster, CompletedFramework,
-    Deactivation, Executor, Framework, GONE_AGENTS_MAX, GoneAgent, History, Machine, MachineName, Operation, Quota,
-    Registry, Restoration, Task, UNREACHABLE_AGENTS_MAX, UNREACHABLE_TASKS_PER_FRAMEWORK_MAX, UnreachableAgent, Weight,
+    Deactivation, Executor, Framework, GONE_AGENTS_MAX, GoneAgent, History, LEADERSHIPS_MAX, LeadershipRecord, Machine,
+    MachineName, Operation, Quota, Registry, Restoration, Task, UNREACHABLE_AGENTS_MAX,
+    UNREACHABLE_TASKS_PER_FRAMEWORK_MAX, UnreachableAgent, Weight,
 };
 use crate::resources::{Resources, Value};
 use crate::version::ClusterVersion;
@@ -42,6 +43,21 @@ impl Registry {
         self.hash_in(&Record::Restoration(restoration.clone()));
         if let Some(former) = self.restoration.replace(restoration) {
             self.hash_out(&Record::Restoration(former));
+        }
+    }
+
+    /// Adds or replaces a leadership; the oldest makes room.
+    pub(crate) fn put_leadership(&mut self, leadership: LeadershipRecord) {
+        let leadership = Arc::new(leadership);
+        self.hash_in(&Record::Leadership(leadership.clone()));
+        if let Some(former) = self.leaderships.insert(leadership.term, leadership) {
+            self.hash_out(&Record::Leadership(former));
+        }
+        if self.leaderships.len() > LEADERSHIPS_MAX
+            && let Some((term, oldest)) = self.leaderships.get_min().cloned()
+        {
+            self.leaderships.remove(&term);
+            self.hash_out(&Record::Leadership(oldest));
         }
     }
 

@@ -25,6 +25,7 @@ use super::planted_bugs;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::offers::Offer;
+use crate::explain::Fate;
 
 /// What an ACCEPT works on: one agent's offered resources, shrinking.
 pub(super) struct Pool {
@@ -72,7 +73,13 @@ impl Leadership {
             reply.send(HttpResponse::new(202));
             return;
         }
-        let offers: Vec<Offer> = offer_ids.iter().filter_map(|id| self.offers.remove(id)).collect();
+        // Some libraries decline by accepting nothing.
+        let fate = if accept.operations.is_empty() {
+            Fate::Declined
+        } else {
+            Fate::Accepted
+        };
+        let offers: Vec<_> = offer_ids.iter().filter_map(|id| self.offers.remove(id, fate)).collect();
         let Some(first) = offers.first() else {
             reply.send(HttpResponse::new(202));
             return;
@@ -123,7 +130,7 @@ impl Leadership {
         problem: &str,
     ) {
         for offer_id in offer_ids {
-            if let Some(offer) = self.offers.remove_own(framework_id, offer_id) {
+            if let Some(offer) = self.offers.remove_own(framework_id, offer_id, Fate::Rescinded) {
                 self.take_back(&offer, None);
             }
         }

@@ -152,6 +152,9 @@ impl Leadership {
                 self.reconcile_operations(&framework_id, &operations, reply);
             }
             Pending::Admitted(agent_id, pid) if self.registry.agent(&agent_id).is_some() => {
+                if !self.agents.contains(&agent_id) {
+                    self.roll_call.agent_back();
+                }
                 self.admitted(&agent_id, &pid)
             }
             Pending::Reregister(reregistering) if self.registry.agent(&reregistering.agent_id).is_some() => {

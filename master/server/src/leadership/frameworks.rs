@@ -218,6 +218,7 @@ impl Leadership {
     /// The framework is gone from the registry: its stream ends cleanly, without an ERROR.
     pub(super) fn forget_framework(&mut self, framework_id: &FrameworkId) {
         self.discard_offers_of_framework(framework_id);
+        self.offers.forget_history(framework_id);
         let subscriber = self.frameworks.remove(framework_id);
         if let Some(address) = subscriber.and_then(|it| it.linked_address()) {
             self.release_link(address);

@@ -19,6 +19,7 @@ mod deactivation;
 mod driver;
 mod driver_messages;
 mod effects;
+mod explanations;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod former_tasks;
@@ -74,6 +75,7 @@ use state::launches::Launches;
 use state::offers::Offers;
 use state::proposals::Proposals;
 use state::remainders::Remainders;
+use state::roll_call::RollCall;
 use state::tenure::Tenure;
 use timers::{Timer, Timers};
 
@@ -98,6 +100,7 @@ pub(crate) struct Leadership {
     launches: Launches,
     remainders: Remainders,
     proposals: Proposals,
+    roll_call: RollCall,
     timers: Timers,
 }
 
@@ -122,6 +125,7 @@ impl Leadership {
             launches: Launches::default(),
             remainders: Remainders::default(),
             proposals: Proposals::new(term),
+            roll_call: RollCall::new(term, &registry, context.log.leader_silence()),
             timers: Timers::default(),
             tenure,
             registry,
@@ -167,6 +171,9 @@ impl Leadership {
                 Timer::SweepProposals => {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
                     self.settle_doubtful();
+                    if let Some(report) = self.roll_call.report(&self.registry, now) {
+                        self.propose(report.into(), Pending::Nobody);
+                    }
                     self.timers.at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
                     self.tenure.expire_refusal(now);
                 }

@@ -15,6 +15,7 @@ use super::Leadership;
 use super::state::offers::Offer;
 use super::stream::event;
 use super::timers::Timer;
+use crate::explain::Fate;
 
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, now: Instant) {
@@ -27,6 +28,7 @@ impl Leadership {
     pub(super) fn allocate(&mut self, only: Option<&BTreeSet<AgentId>>) {
         let seed = self.context.seams.random_u64();
         let allocations = self.allocator.allocate(self.now_micros(), seed, only);
+        let made_at = self.context.seams.clock.now_micros();
         let mut by_framework: std::collections::BTreeMap<FrameworkId, Vec<v1::Offer>> = Default::default();
         for allocation in allocations {
             let offer_id = self.offers.mint_id();
@@ -46,7 +48,7 @@ impl Leadership {
                     .at(Instant::now() + timeout, Timer::OfferTimeout(offer_id.clone()));
             }
             by_framework.entry(allocation.framework_id).or_default().push(wire);
-            self.offers.insert(offer_id, offer);
+            self.offers.insert(offer_id, offer, made_at);
         }
         for (framework_id, offers) in by_framework {
             let event = Event {
@@ -101,7 +103,7 @@ impl Leadership {
     pub(super) fn decline(&mut self, framework_id: &FrameworkId, decline: &call::Decline) {
         let refuse = refuse_duration(decline.filters.as_ref());
         for offer_id in decline.offer_ids.iter().map(OfferId::from) {
-            if let Some(offer) = self.offers.remove_own(framework_id, &offer_id) {
+            if let Some(offer) = self.offers.remove_own(framework_id, &offer_id, Fate::Declined) {
                 self.take_back(&offer, refuse);
             }
         }
@@ -173,7 +175,7 @@ impl Leadership {
 
     /// The same; the framework is not offered the resources again for so many microseconds.
     pub(super) fn rescind_refused(&mut self, offer_id: &OfferId, refuse: Option<u64>) {
-        let Some(offer) = self.offers.remove(offer_id) else {
+        let Some(offer) = self.offers.remove(offer_id, Fate::Rescinded) else {
             return;
         };
         self.take_back(&offer, refuse);
@@ -213,7 +215,7 @@ impl Leadership {
     pub(super) fn discard_offers_of_framework(&mut self, framework_id: &FrameworkId) {
         self.inverse_offers.discard(framework_id);
         for id in self.offers.ids_where(|offer| offer.framework_id == *framework_id) {
-            if let Some(offer) = self.offers.remove(&id) {
+            if let Some(offer) = self.offers.remove(&id, Fate::Rescinded) {
                 self.take_back(&offer, None);
             }
         }

@@ -164,6 +164,9 @@ impl Leadership {
         self.agents.end_registration(&pid);
         tracing::info!(%agent_id, %pid, "agent reregistered");
         let was_here = self.agents.contains(&agent_id);
+        if is_recovered && !was_here {
+            self.roll_call.agent_back();
+        }
         if decision.command.is_none() && self.connected_at(&agent_id) == Some(&pid) {
             // Repeated, perhaps because the answer took long: what it is offered and how it is pinged stay as they are.
             self.agents.pong(&pid);

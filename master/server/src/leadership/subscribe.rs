@@ -153,6 +153,7 @@ impl Leadership {
         self.replace_subscriber(framework_id, subscriber);
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
+        self.roll_call.framework_subscribed(framework_id);
         self.tell_subscribed(framework_id);
         // Also starts the periodic ones.
         self.heartbeat(framework_id, subscriber_id, Instant::now());

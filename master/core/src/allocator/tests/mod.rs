@@ -1,5 +1,6 @@
 //! Helpers and the plain facts; random histories are in `histories`.
 
+mod explain;
 mod facts;
 mod histories;
 mod quotas;

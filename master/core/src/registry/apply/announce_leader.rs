@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Changes;
 use crate::command::AnnounceLeader;
 use crate::outcome::{Outcome, Rejection};
-use crate::registry::{LeaderRecord, Registry};
+use crate::registry::{LeaderRecord, Recovery, Registry};
 
 impl Registry {
     pub(super) fn announce_leader(
@@ -37,6 +37,7 @@ impl Registry {
             master: command.master.clone(),
             announced_at: changes.now,
         });
+        self.note_leadership(Recovery::awaiting(self));
         Ok(Outcome::LeaderAnnounced { cluster_id })
     }
 

@@ -103,6 +103,7 @@ impl Registry {
             CommandKind::ImportState(command) => self.import_state(command, changes),
             CommandKind::RestoreState(command) => self.restore_state(command, changes),
             CommandKind::RaiseVersion(command) => self.raise_version(command),
+            CommandKind::RecordRecovery(command) => Ok(self.record_recovery(command)),
             #[cfg(debug_assertions)]
             CommandKind::Rehearse(command) => Ok(self.rehearse(command)),
         }

@@ -2,7 +2,7 @@
 
 use crate::command::RaiseVersion;
 use crate::outcome::{Outcome, Rejection};
-use crate::registry::Registry;
+use crate::registry::{Recovery, Registry};
 
 impl Registry {
     pub(super) fn raise_version(&mut self, command: &RaiseVersion) -> Result<Outcome, Rejection> {
@@ -11,6 +11,8 @@ impl Registry {
             return Err(Rejection::VersionNotAbove { to, now });
         }
         self.put_version(command.to.clone());
+        // The history may begin here, with a leadership that is under way.
+        self.note_leadership(Recovery::default());
         Ok(Outcome::VersionRaised)
     }
 }

@@ -81,7 +81,7 @@ impl Registry {
             Record::Deactivation(deactivation) => self.put_deactivation(Deactivation::clone(&deactivation)),
             Record::Machine(machine) => self.put_machine(Machine::clone(&machine)),
             // Left out of what is taken over.
-            Record::Operation(_) | Record::Version(_) => {}
+            Record::Operation(_) | Record::Version(_) | Record::Leadership(_) => {}
             #[cfg(debug_assertions)]
             Record::Rehearsal(_) => {}
         }

@@ -19,7 +19,8 @@ use crate::registry::record::Record;
 use crate::registry::store::total_resources;
 use crate::registry::{
     Agent, AgentRecord, COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Cluster, Executor,
-    GONE_AGENTS_MAX, History, Registry, Task, UNREACHABLE_AGENTS_MAX, UNREACHABLE_TASKS_PER_FRAMEWORK_MAX,
+    GONE_AGENTS_MAX, History, LEADERSHIPS_MAX, Registry, Task, UNREACHABLE_AGENTS_MAX,
+    UNREACHABLE_TASKS_PER_FRAMEWORK_MAX,
 };
 use crate::resources::Resources;
 use crate::version::{ClusterVersion, READABLE, SUPPORTED, TooOld};
@@ -208,6 +209,14 @@ impl Assembly {
                 let name = machine.name();
                 if registry.machines.insert(name.clone(), machine).is_some() {
                     return Err(format!("machine {name} is there twice"));
+                }
+            }
+            Record::Leadership(leadership) => {
+                let term = leadership.term;
+                if registry.leaderships.insert(term, leadership).is_some()
+                    || registry.leaderships.len() > LEADERSHIPS_MAX
+                {
+                    return Err(format!("the leadership of term {term} is there twice, or one too many"));
                 }
             }
             Record::Restoration(restoration) => {

@@ -91,7 +91,8 @@ impl Contents {
             | Record::Executor(_)
             | Record::Operation(_)
             | Record::Deactivation(_)
-            | Record::Restoration(_) => return,
+            | Record::Restoration(_)
+            | Record::Leadership(_) => return,
             #[cfg(debug_assertions)]
             Record::Rehearsal(_) => return,
         };

@@ -5,6 +5,7 @@ mod deactivation;
 mod events;
 mod executors;
 mod frameworks;
+mod leaderships;
 mod maintenance;
 mod operations;
 mod quotas;

@@ -6,7 +6,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::registry::{Registry, SnapshotError, Weight};
 use crate::version::{ClusterVersion, READABLE, REHEARSAL};
 
-fn raise_to(number: u32) -> RaiseVersion {
+pub(super) fn raise_to(number: u32) -> RaiseVersion {
     let raised_by = "9.8.7".into();
     let to = ClusterVersion { number, raised_by };
     RaiseVersion { to }

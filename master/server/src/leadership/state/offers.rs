@@ -1,10 +1,14 @@
 //! The offers that nobody has answered yet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
 use planted::{Bug, is_planted};
+
+use super::offer_history::OfferHistory;
+use crate::explain::Fate;
 
 /// An offer that is neither answered nor taken back.
 #[derive(Clone, Debug)]
@@ -19,8 +23,9 @@ pub(crate) struct Offer {
 /// each asks for its own.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
-    by_id: BTreeMap<OfferId, Offer>,
+    by_id: BTreeMap<OfferId, Arc<Offer>>,
     by_agent: BTreeMap<AgentId, BTreeSet<OfferId>>,
+    histories: BTreeMap<FrameworkId, OfferHistory>,
     /// What the ids of this leadership begin with.
     prefix: String,
     minted: u64,
@@ -42,7 +47,11 @@ impl Offers {
         id
     }
 
-    pub(crate) fn insert(&mut self, id: OfferId, offer: Offer) {
+    /// The offer is made `at` that microsecond of the wall clock.
+    pub(crate) fn insert(&mut self, id: OfferId, offer: Offer, at: u64) {
+        let offer = Arc::new(offer);
+        let history = self.histories.entry(offer.framework_id.clone()).or_default();
+        history.made(id.clone(), Arc::clone(&offer), at);
         self.by_agent
             .entry(offer.agent_id.clone())
             .or_default()
@@ -50,8 +59,11 @@ impl Offers {
         self.by_id.insert(id, offer);
     }
 
-    pub(crate) fn remove(&mut self, id: &OfferId) -> Option<Offer> {
+    pub(crate) fn remove(&mut self, id: &OfferId, fate: Fate) -> Option<Arc<Offer>> {
         let offer = self.by_id.remove(id)?;
+        if let Some(history) = self.histories.get_mut(&offer.framework_id) {
+            history.ended(&offer, fate);
+        }
         if let Some(ids) = self.by_agent.get_mut(&offer.agent_id) {
             ids.remove(id);
             if ids.is_empty() {
@@ -62,18 +74,27 @@ impl Offers {
     }
 
     /// The same, but an offer of another framework stays where it is.
-    pub(crate) fn remove_own(&mut self, framework_id: &FrameworkId, id: &OfferId) -> Option<Offer> {
+    pub(crate) fn remove_own(&mut self, framework_id: &FrameworkId, id: &OfferId, fate: Fate) -> Option<Arc<Offer>> {
         self.get(id).filter(|offer| offer.framework_id == *framework_id)?;
-        self.remove(id)
+        self.remove(id, fate)
+    }
+
+    pub(crate) fn history(&self, framework_id: &FrameworkId) -> Option<&OfferHistory> {
+        self.histories.get(framework_id)
+    }
+
+    /// The framework is removed, and has no offers any more.
+    pub(crate) fn forget_history(&mut self, framework_id: &FrameworkId) {
+        self.histories.remove(framework_id);
     }
 
     pub(crate) fn get(&self, id: &OfferId) -> Option<&Offer> {
-        self.by_id.get(id)
+        self.by_id.get(id).map(Arc::as_ref)
     }
 
     /// In order of their ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&OfferId, &Offer)> {
-        self.by_id.iter()
+        self.by_id.iter().map(|(id, offer)| (id, &**offer))
     }
 
     /// In order of their ids.

@@ -1,0 +1,191 @@
+//! Why something is not offered, and what a framework was offered. The reasons are the allocator's; the registry adds those of
+//! agents that it does not offer at all.
+//!
+//! An answer looks at every agent, but never holds up the actor for more than [`AGENTS_PER_TURN`] of them, however many people
+//! ask. So each agent is seen at one moment, and not all at the same.
+
+mod answers;
+mod question;
+#[cfg(test)]
+mod tests;
+mod wording;
+
+use std::cmp::Reverse;
+
+use master_core::Registry;
+use master_core::allocator::{Demand, EXPLAINED_FRAMEWORKS_MAX};
+use master_core::ids::{AgentId, FrameworkId};
+use master_core::registry::AgentRecord;
+
+use crate::actor::{self, Context};
+use crate::leadership::Leadership;
+pub use answers::{Count, Explanation, Fate, Filter, FrameworkOffers, PastOffer, Reason, Verdict};
+pub use question::Question;
+use wording::Row;
+
+/// Agents that the actor looks at before it goes on with its work.
+const AGENTS_PER_TURN: usize = 500;
+
+/// Filters that are listed for a framework.
+const FILTERS_MAX: usize = 50;
+
+/// Roles of a framework that are explained without being asked for: each costs a look at every agent.
+const ROLES_MAX: usize = 8;
+
+/// Whether the reader may learn the name of a role.
+pub(crate) type SeesRole<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
+/// Why there is no answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("There is no framework '{0}'")]
+    UnknownFramework(String),
+    #[error("This master does not lead")]
+    NotLeading,
+}
+
+/// For each agent, the first thing that speaks against what is asked for.
+pub(crate) async fn why_not(
+    context: &Context,
+    question: &Question,
+    sees_role: SeesRole<'_>,
+) -> Result<Explanation, Error> {
+    let registry = context.published.load().registry.clone();
+    let demand = question.demand(&registry)?;
+    let rows = rows(context, &registry, question, &demand).await?;
+    let mut sorted: Vec<(Reason, &Row<'_>)> = rows.iter().map(|row| (row.reason(&registry), row)).collect();
+    sorted.sort_by_key(|(reason, _)| *reason);
+    let groups = sorted.chunk_by(|a, b| a.0 == b.0);
+    let mut counts: Vec<Count> = groups
+        .map(|group| Count {
+            reason: group[0].0,
+            agents: group.len(),
+        })
+        .collect();
+    counts.sort_by_key(|count| Reverse(count.agents));
+    let mut summary = wording::summary(&counts, rows.len());
+    let in_role = registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
+    if demand.framework.is_none() && in_role.count() > EXPLAINED_FRAMEWORKS_MAX {
+        summary += &format!(" Only {EXPLAINED_FRAMEWORKS_MAX} frameworks of the role were looked at: name yours.");
+    }
+    sorted.retain(|(reason, _)| question.reason.is_none_or(|wanted| wanted == *reason));
+    let page = sorted.iter().skip(question.offset).take(question.limit);
+    Ok(Explanation {
+        role: demand.role.to_string(),
+        summary,
+        agents_total: rows.len(),
+        counts,
+        agents: page
+            .map(|(_, row)| row.verdict(&registry, &demand, sees_role))
+            .collect(),
+        matching: sorted.len(),
+    })
+}
+
+async fn rows<'a>(
+    context: &Context,
+    registry: &'a Registry,
+    question: &'a Question,
+    demand: &Demand,
+) -> Result<Vec<Row<'a>>, Error> {
+    let wanted = question.wanted_attributes()?;
+    let lacks = |agent: &'a AgentRecord| {
+        let missing = wanted.iter().find(|wanted| !wanted.is_among(&agent.info.attributes));
+        missing.map(|missing| Row::Lacks(agent, *missing))
+    };
+    let demand = demand.clone();
+    let findings = scan(context, registry, move |leadership, ids| {
+        leadership.explain(&demand, ids)
+    })
+    .await?;
+    let admitted = registry.agents().zip(findings);
+    let admitted = admitted.map(|(agent, found)| lacks(agent.record()).unwrap_or(Row::Asked(agent.record(), found)));
+    let unreachable = registry
+        .unreachable_agents()
+        .map(|it| lacks(&it.record).unwrap_or(Row::Unreachable(&it.record)));
+    let down = registry.machines().filter(|it| it.is_down).map(|it| Row::Down(it));
+    Ok(admitted.chain(unreachable).chain(down).collect())
+}
+
+/// What the framework was offered, what it has declined until when, and what holds it back.
+pub(crate) async fn framework_offers(
+    context: &Context,
+    framework_id: &FrameworkId,
+    sees_role: SeesRole<'_>,
+) -> Result<FrameworkOffers, Error> {
+    let registry = context.published.load().registry.clone();
+    let mut subscribed = question::roles_of(&registry, framework_id)?;
+    subscribed.retain(|role| sees_role(role));
+    subscribed.truncate(ROLES_MAX);
+    let mut roles = Vec::new();
+    for role in subscribed {
+        let question = Question {
+            role: role.to_owned(),
+            framework: Some(framework_id.to_string()),
+            limit: 0,
+            ..Question::default()
+        };
+        roles.push(why_not(context, &question, sees_role).await?);
+    }
+    let id = framework_id.clone();
+    let mut declined = scan(context, &registry, move |leadership, ids| leadership.declined(&id, ids)).await?;
+    declined.retain(|filter| sees_role(&filter.role));
+    declined.sort_by_key(|filter| filter.until);
+    let id = framework_id.clone();
+    let history = actor::ask(context, move |leadership| leadership.offer_history(&id))
+        .await
+        .ok_or(Error::NotLeading)?;
+    let hostname = |id| registry.last_record(id).map_or("", |it| it.hostname()).to_owned();
+    let recent = history.recent().filter(|made| sees_role(&made.offer.role));
+    let recent = recent.map(|made| PastOffer {
+        offer_id: made.id.to_string(),
+        agent_id: made.offer.agent_id.to_string(),
+        hostname: hostname(&made.offer.agent_id),
+        role: made.offer.role.clone(),
+        resources: made.offer.resources.unallocated().to_string(),
+        at: seconds(made.at),
+        fate: made.fate,
+    });
+    let filters = declined.iter().take(FILTERS_MAX).map(|filter| Filter {
+        agent_id: filter.agent_id.to_string(),
+        hostname: hostname(&filter.agent_id),
+        role: filter.role.to_string(),
+        resources: filter.resources.to_string(),
+        until: seconds(filter.until),
+    });
+    Ok(FrameworkOffers {
+        offered: history.total(),
+        accepted: history.count(Fate::Accepted),
+        declined: history.count(Fate::Declined),
+        rescinded: history.count(Fate::Rescinded),
+        outstanding: history.count(Fate::Outstanding),
+        recent: recent.collect(),
+        filters_total: declined.len(),
+        filters: filters.collect(),
+        roles,
+    })
+}
+
+/// Has the actor look at all agents of `registry`, in their order, some in each turn.
+async fn scan<T: Send + 'static>(
+    context: &Context,
+    registry: &Registry,
+    look: impl Fn(&mut Leadership, &[AgentId]) -> Vec<T> + Clone + Send + 'static,
+) -> Result<Vec<T>, Error> {
+    let ids: Vec<AgentId> = registry.agents().map(|agent| agent.id.clone()).collect();
+    let mut found = Vec::new();
+    for some in ids.chunks(AGENTS_PER_TURN) {
+        let (some, look) = (some.to_vec(), look.clone());
+        let _turn = context.explaining.lock().await;
+        let seen = actor::ask(context, move |leadership| look(leadership, &some)).await;
+        found.extend(seen.ok_or(Error::NotLeading)?);
+    }
+    Ok(found)
+}
+
+/// Exact below 2^53 microseconds, the year 2255.
+pub(crate) fn seconds(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}

@@ -1,0 +1,134 @@
+//! Findings in words. Only the rows of one page are ever put into words.
+
+use master_core::Registry;
+use master_core::allocator::{Demand, Explained, Finding, Shortage};
+use master_core::registry::{AgentRecord, Machine};
+use master_core::resources::{thousandths_to_f64, top_level_role};
+
+use super::question::Wanted;
+use super::{Count, Reason, SeesRole, Verdict, seconds};
+
+/// One line of an explanation.
+pub(super) enum Row<'a> {
+    /// What the allocator found.
+    Asked(&'a AgentRecord, Explained),
+    Lacks(&'a AgentRecord, Wanted<'a>),
+    Unreachable(&'a AgentRecord),
+    Down(&'a Machine),
+}
+
+impl Row<'_> {
+    pub(super) fn reason(&self, registry: &Registry) -> Reason {
+        match self {
+            Row::Lacks(..) => Reason::Attributes,
+            Row::Unreachable(_) => Reason::Unreachable,
+            Row::Down(_) => Reason::Maintenance,
+            Row::Asked(agent, (finding, _)) => match finding {
+                Finding::Offered => Reason::Offered,
+                Finding::Fits => Reason::Fits,
+                Finding::Filtered(_) => Reason::Filtered,
+                Finding::QuotaGuarantee(_) => Reason::QuotaGuarantee,
+                Finding::QuotaLimit(_) => Reason::QuotaLimit,
+                Finding::BelowMinimum => Reason::BelowMinimum,
+                Finding::OfferedToOther => Reason::OfferedToOther,
+                Finding::Constraints => Reason::Constraints,
+                Finding::FrameworkLacks(_) | Finding::AgentLacks(_) => Reason::Capability,
+                Finding::Suppressed => Reason::Suppressed,
+                Finding::FrameworkInactive => Reason::FrameworkInactive,
+                Finding::NotSubscribed => Reason::Role,
+                Finding::InUse(_) => Reason::InUse,
+                Finding::Reserved(..) => Reason::Reserved,
+                Finding::TooSmall(_) => Reason::TooSmall,
+                Finding::AgentInactive if registry.drain(&agent.id).is_some() => Reason::Draining,
+                Finding::AgentInactive if registry.deactivation(&agent.id).is_some() => Reason::Deactivated,
+                Finding::AgentInactive => Reason::Disconnected,
+            },
+        }
+    }
+
+    pub(super) fn verdict(&self, registry: &Registry, demand: &Demand, sees_role: SeesRole<'_>) -> Verdict {
+        let reason = self.reason(registry);
+        let about = |agent_id: &str, hostname: &str, detail: &str| Verdict {
+            agent_id: agent_id.to_owned(),
+            hostname: hostname.to_owned(),
+            reason,
+            detail: detail.to_owned(),
+            framework_id: None,
+            until: None,
+        };
+        let of = |agent: &AgentRecord, detail: &str| about(agent.id.as_str(), agent.hostname(), detail);
+        match self {
+            Row::Lacks(agent, Wanted { name, value }) => of(agent, &format!("It lacks the attribute {name}:{value}.")),
+            Row::Unreachable(agent) => of(agent, "It has stopped answering and is marked unreachable."),
+            Row::Down(machine) => {
+                let name = machine.hostname.as_deref().or(machine.ip.as_deref());
+                about("", name.unwrap_or_default(), "The machine is down for maintenance.")
+            }
+            Row::Asked(agent, (finding, framework_id)) => {
+                let mut verdict = of(agent, &detail(finding, reason, demand, sees_role));
+                verdict.framework_id = framework_id.as_ref().map(ToString::to_string);
+                if let Finding::Filtered(until) = finding {
+                    verdict.until = Some(seconds(*until));
+                }
+                if reason <= Reason::Filtered && registry.machine_of(agent).is_some() {
+                    verdict.detail += " Its offers announce maintenance, which frameworks may avoid.";
+                }
+                verdict
+            }
+        }
+    }
+}
+
+fn detail(finding: &Finding, reason: Reason, demand: &Demand, sees_role: SeesRole<'_>) -> String {
+    let role = &demand.role;
+    let amount = |Shortage { name, left }: &Shortage| format!("{name}:{}", thousandths_to_f64(*left));
+    match finding {
+        Finding::Offered => "It is offered, and the framework has not answered yet.".into(),
+        Finding::Fits => "It is free and can be offered next.".into(),
+        Finding::Filtered(_) => "The framework has declined it, and its filter is still in force.".into(),
+        Finding::QuotaGuarantee(short) => format!("Quota guarantees of other roles leave only {}.", amount(short)),
+        Finding::QuotaLimit(short) => format!(
+            "The quota limit of role {} leaves only {}, counting open offers.",
+            top_level_role(role),
+            amount(short)
+        ),
+        Finding::BelowMinimum => "What is free is less than min_allocatable_resources.".into(),
+        Finding::OfferedToOther => "It is in an open offer to another framework or role.".into(),
+        Finding::Constraints => "The offer constraints of the framework exclude this agent.".into(),
+        Finding::FrameworkLacks(capability) => format!("The framework lacks the capability {capability}."),
+        Finding::AgentLacks(capability) => format!("The agent lacks the capability {capability}."),
+        Finding::Suppressed => format!("The framework has suppressed offers for role {role}."),
+        Finding::FrameworkInactive => "The framework is disconnected or deactivated.".into(),
+        Finding::NotSubscribed if demand.framework.is_some() => {
+            format!("It has room, but the framework does not subscribe to role {role}.")
+        }
+        Finding::NotSubscribed => format!("It has room, but no framework subscribes to role {role}."),
+        Finding::InUse(short) => format!("Running tasks leave only {}.", amount(short)),
+        Finding::Reserved(short, owner) if sees_role(owner) => {
+            format!("A reservation for role {owner} leaves only {}.", amount(short))
+        }
+        Finding::Reserved(short, _) => format!("A reservation for another role leaves only {}.", amount(short)),
+        Finding::TooSmall(short) => format!("It has only {} in all.", amount(short)),
+        Finding::AgentInactive => match reason {
+            Reason::Draining => "It is draining or drained, until an operator reactivates it.".into(),
+            Reason::Deactivated => "An operator has deactivated it.".into(),
+            _ => "It is not connected to the leading master.".into(),
+        },
+    }
+}
+
+/// The answer in short.
+pub(super) fn summary(counts: &[Count], total: usize) -> String {
+    let agents = if total == 1 { "agent" } else { "agents" };
+    let Some(Count { reason, agents: count }) = counts.iter().min_by_key(|count| count.reason) else {
+        return "The cluster has no agents.".to_owned();
+    };
+    match reason {
+        Reason::Offered => format!("It is offered on {count} of {total} {agents}; the framework has not answered."),
+        Reason::Fits => format!("It fits on {count} of {total} {agents}."),
+        _ => format!(
+            "It cannot be offered. Closest: {} ({count} of {total} {agents}).",
+            reason.label()
+        ),
+    }
+}
