@@ -18,23 +18,20 @@ struct Series {
 
 /// The text: samples grouped by metric, each group under its `# TYPE`.
 pub fn text(samples: &[Sample]) -> String {
-    let mut all: Vec<(Series, &Sample)> = samples.iter().map(|sample| (series(sample), sample)).collect();
-    all.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let mut all: Vec<(Series, f64, Kind)> = samples.iter().map(converted).collect();
+    all.sort_by(|(a, ..), (b, ..)| a.cmp(b));
     let mut text = String::new();
     let mut last = "";
-    for (series, sample) in &all {
+    for (series, value, kind) in &all {
         if series.name != last {
-            let kind = match sample.kind {
+            let kind = match kind {
                 Kind::Gauge => "gauge",
                 Kind::Counter => "counter",
             };
             line(&mut text, format_args!("# TYPE {} {kind}", series.name));
             last = &series.name;
         }
-        line(
-            &mut text,
-            format_args!("{}{} {}", series.name, series.labels, sample.value),
-        );
+        line(&mut text, format_args!("{}{} {}", series.name, series.labels, value));
     }
     text
 }
@@ -44,8 +41,37 @@ fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     writeln!(text, "{content}").ok();
 }
 
+fn converted(sample: &Sample) -> (Series, f64, Kind) {
+    let (series, value) = allocator_timer(sample).unwrap_or_else(|| (series(sample), sample.value));
+    (series, value, sample.kind)
+}
+
+/// `allocator/mesos/allocation_run_ms/p99` is in seconds here, with the statistic as a label.
+fn allocator_timer(sample: &Sample) -> Option<(Series, f64)> {
+    let (which, statistic) = sample
+        .name
+        .strip_prefix("allocator/mesos/allocation_")?
+        .split_once("_ms")?;
+    let (unit, labels, value) = match statistic.strip_prefix('/').unwrap_or("last") {
+        "count" => ("samples", String::new(), sample.value),
+        statistic => ("seconds", format!("{{statistic=\"{statistic}\"}}"), sample.value / 1e3),
+    };
+    let name = format!("mesoraft_allocator_mesos_allocation_{which}_{unit}");
+    Some((Series { name, labels }, value))
+}
+
+/// `frameworks/batch/messages_received` has the principal, which may be any text, as a label.
+fn principal_messages(name: &str) -> Option<Series> {
+    let (principal, what) = name.strip_prefix("frameworks/")?.rsplit_once("/messages_")?;
+    let principal = principal.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    Some(Series {
+        name: format!("mesoraft_frameworks_messages_{what}_total"),
+        labels: format!("{{principal=\"{principal}\"}}"),
+    })
+}
+
 fn series(sample: &Sample) -> Series {
-    if let Some(series) = task_reason(&sample.name) {
+    if let Some(series) = task_reason(&sample.name).or_else(|| principal_messages(&sample.name)) {
         return series;
     }
     let mut name = String::from("mesoraft_");
@@ -89,6 +115,26 @@ fn task_reason(name: &str) -> Option<Series> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timers_are_in_seconds_and_principals_stay_text() {
+        let text = text(&[
+            Sample::gauge("allocator/mesos/allocation_run_ms", 2.0),
+            Sample::gauge("allocator/mesos/allocation_run_ms/count", 7.0),
+            Sample::gauge("allocator/mesos/allocation_run_ms/p99", 500.0),
+            Sample::counter("frameworks/a/\"b\\\n/messages_received", 3),
+        ]);
+        let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert_eq!(
+            lines,
+            [
+                "mesoraft_allocator_mesos_allocation_run_samples 7",
+                r#"mesoraft_allocator_mesos_allocation_run_seconds{statistic="last"} 0.002"#,
+                r#"mesoraft_allocator_mesos_allocation_run_seconds{statistic="p99"} 0.5"#,
+                r#"mesoraft_frameworks_messages_received_total{principal="a/\"b\\\n"} 3"#
+            ]
+        );
+    }
 
     #[test]
     fn samples_are_grouped_under_their_type() {

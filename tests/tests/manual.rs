@@ -212,7 +212,7 @@ fn every_metric_exists() -> Result<()> {
     let for_prometheus = http::get(master, "/metrics", PATIENCE)?.text();
     let page = fs::read_to_string(root().join("docs/monitoring.md"))?;
     let (_, code) = split_code(&page);
-    let families = ["master/", "slave/", "raft/", "registrar/", "detection/"];
+    let families = ["master/", "slave/", "raft/", "registrar/", "detection/", "allocator/"];
     let named = code
         .iter()
         .filter(|code| families.iter().any(|family| code.starts_with(family)));

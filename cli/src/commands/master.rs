@@ -184,6 +184,10 @@ struct FleetFlags {
     )]
     agent_removal_rate_limit: Option<RemovalRate>,
 
+    /// Messages a second that scheduler drivers may send, by principal: JSON or file:///path [default: no limit]
+    #[arg(long = "rate_limits", env = "MESOS_RATE_LIMITS", value_name = "JSON")]
+    rate_limits: Option<master_server::RateLimits>,
+
     /// If more of the agents than this are not back after a failover, none of them is given up
     #[arg(
         long = "recovery_agent_removal_limit",
@@ -467,6 +471,7 @@ impl Args {
             max_agent_ping_timeouts: self.fleet.max_agent_ping_timeouts,
             agent_reregister_timeout: self.fleet.agent_reregister_timeout.0,
             agent_removal_rate_limit: self.fleet.agent_removal_rate_limit,
+            rate_limits: self.fleet.rate_limits.clone(),
             recovery_agent_removal_limit: self.fleet.recovery_agent_removal_limit,
             allocation_interval: self.fleet.allocation_interval.0,
             offer_timeout: self.fleet.offer_timeout.map(|timeout| timeout.0),

@@ -61,6 +61,7 @@ pub(super) const MASTER: &[Group] = &[
             flag("max_agent_ping_timeouts").once("max_slave_ping_timeouts"),
             flag("agent_reregister_timeout").once("slave_reregister_timeout"),
             flag("max_operator_event_stream_subscribers"),
+            flag("rate_limits"),
             flag("agent_removal_rate_limit")
                 .once("slave_removal_rate_limit")
                 .means_something_empty(),
@@ -175,7 +176,6 @@ pub(super) const MASTER: &[Group] = &[
         &[flag("acls"), flag("authorizers").same_as(&["local"])],
     ),
     FIREWALL,
-    Group(Fate::Refused, "frameworks are not held back", &[flag("rate_limits")]),
     Group(
         Fate::Refused,
         "every agent's resources are offered: `mesoraft agents deactivate` takes one out",

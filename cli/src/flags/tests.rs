@@ -160,8 +160,8 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
         ),
         (
             "master",
-            &[("MESOS_RATE_LIMITS", "{}")],
-            "MESOS_RATE_LIMITS: frameworks are not held back",
+            &[("MESOS_FIREWALL_RULES", "{}")],
+            "MESOS_FIREWALL_RULES: no endpoint can be closed",
         ),
         (
             "master --require_agent_domain",

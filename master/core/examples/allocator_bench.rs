@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types)] // A bench reads the clock; the crate itself must not.
 
-use master_core::allocator::{AgentFacts, Allocator, AllocatorConfig, FrameworkFacts, MICROS_PER_SECOND};
+use master_core::allocator::{AgentFacts, Allocator, AllocatorConfig, Demand, FrameworkFacts, MICROS_PER_SECOND};
 use master_core::registry::Amounts;
 use master_core::resources::Resources;
 use master_core::{AgentId, FrameworkId};
@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let second = cycle(&mut allocator, &mut now, false);
         let nothing = cycle(&mut allocator, &mut now, false);
         println!("{roles:>5} roles: all free {first}, all free again {second}, nothing free {nothing}");
+        println!("{roles:>5} roles: why not {}", why_not(&mut allocator, agents, now));
         let mut hidden = cluster(agents, frameworks, roles.max(1), "gpus:1;cpus:16;mem:65536")?;
         let fresh = cycle(&mut hidden, &mut now, false);
         let remembered = cycle(&mut hidden, &mut now, false);
@@ -46,6 +47,24 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("{roles:>5} roles: everything held back for a guarantee {first}, again {second}");
     }
     Ok(())
+}
+
+/// Explains every agent, as many at a time as a master does, and tells how long that took.
+fn why_not(allocator: &mut Allocator, agents: usize, now: u64) -> String {
+    let demand = Demand {
+        role: "role-0".into(),
+        amounts: cpus(4_000),
+        framework: None,
+    };
+    let ids: Vec<AgentId> = (0..agents).map(|number| format!("S{number:05}").into()).collect();
+    let (mut all, mut longest) = (0.0, 0.0);
+    for some in ids.chunks(500) {
+        let start = Instant::now();
+        std::hint::black_box(allocator.explain(now, &demand, some));
+        let took = start.elapsed().as_secs_f64() * 1e3;
+        (all, longest) = (all + took, took.max(longest));
+    }
+    format!("{all:.1} ms, longest turn {longest:.2} ms")
 }
 
 fn cpus(thousandths: i64) -> Amounts {

@@ -31,6 +31,7 @@ use crate::leader::{self, LeaderView};
 use crate::leadership::retired::Retired;
 use crate::leadership::{Completion, Leadership, SchedulerCall};
 use crate::logging_level::LoggingLevel;
+use crate::mailbox::{Mailbox, Ticket};
 use crate::metrics::{Event, Metrics};
 use crate::raising;
 use crate::state_machine::{self, Batch, ProposalId, Published, ReplicatedRegistry};
@@ -65,9 +66,7 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     /// Failed proposals and confirmed reads; bounded by the proposals in flight.
     pub(crate) completions: mpsc::UnboundedSender<Completion>,
-    pub(crate) mailbox: mpsc::Sender<Input>,
-    /// Held by whoever has the actor look at some agents for an explanation: one at a time.
-    pub(crate) explaining: tokio::sync::Mutex<()>,
+    pub(crate) mailbox: Mailbox,
     /// Who leads, for the HTTP edge.
     pub(crate) leader: watch::Sender<LeaderView>,
     /// The newest leader that could be named to anybody; stays while the next one is elected.
@@ -134,7 +133,7 @@ pub(crate) async fn ask<T: Send + 'static>(
 
 /// The receiving ends of the actor.
 pub(crate) struct Inbox {
-    pub(crate) mailbox: mpsc::Receiver<Input>,
+    pub(crate) mailbox: mpsc::Receiver<(Input, Ticket)>,
     pub(crate) batches: mpsc::UnboundedReceiver<Batch>,
     pub(crate) completions: mpsc::UnboundedReceiver<Completion>,
     pub(crate) exited: mpsc::Receiver<Exited>,
@@ -184,6 +183,8 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
             State::Following | State::Importing { .. } | State::Announcing { .. } => None,
         };
         let deadline = leading.into_iter().chain(retired.deadline()).min();
+        let backlog = inbox.batches.len() + inbox.completions.len() + inbox.exited.len();
+        context.mailbox.set_backlog(backlog);
         // Biased: what is committed comes before what is asked, so that answers use the newest state.
         if let State::Leading(leadership) = &mut state {
             leadership.allocate_requested();
@@ -250,7 +251,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 if count == 0 {
                     return;
                 }
-                for input in inputs.drain(..) {
+                for (input, _ticket) in inputs.drain(..) {
                     handle(&mut state, input);
                 }
             }
@@ -285,6 +286,7 @@ fn handle(state: &mut State, input: Input) {
         Input::Change(change) => leadership.change_settings(*change),
         Input::Operation(operation) => leadership.operator_operation(*operation),
     }
+    leadership.note_requested_runs();
 }
 
 /// Waits, if this leadership may have ended since `batch` was proposed, until a quorum confirms it or it has ended: then the

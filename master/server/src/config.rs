@@ -121,6 +121,8 @@ pub struct Config {
     pub agent_reregister_timeout: Duration,
     /// `--agent_removal_rate_limit`: how fast agents may be marked unreachable; no limit by default.
     pub agent_removal_rate_limit: Option<RemovalRate>,
+    /// `--rate_limits`: how fast messages of drivers are handled, by principal; no limit by default.
+    pub rate_limits: Option<crate::RateLimits>,
     /// `--recovery_agent_removal_limit`: if more than this many percent of the agents are not back after a failover, none of
     /// them is marked unreachable (100).
     pub recovery_agent_removal_limit: f64,
@@ -211,6 +213,7 @@ impl Default for Config {
             max_agent_ping_timeouts: 5,
             agent_reregister_timeout: Duration::from_secs(600),
             agent_removal_rate_limit: None,
+            rate_limits: None,
             recovery_agent_removal_limit: 100.0,
             allocation_interval: Duration::from_secs(1),
             offer_timeout: None,

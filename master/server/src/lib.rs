@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod actor;
+mod allocation_runs;
 mod authentication;
 mod config;
 mod deadline;
@@ -21,9 +22,11 @@ mod initial_state;
 mod leader;
 mod leadership;
 mod logging_level;
+mod mailbox;
 mod master;
 mod metrics;
 mod raising;
+mod rate_limits;
 mod snapshot_file;
 mod state_machine;
 mod version;
@@ -33,6 +36,7 @@ pub use exposure::{Encryption, Protection};
 pub use initial_state::{InitialState, InitialStateError};
 pub use logging_level::LogControl;
 pub use master::{Master, StartError};
+pub use rate_limits::RateLimits;
 pub use snapshot_file::{
     ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, write_snapshot,
 };

@@ -22,6 +22,7 @@ use crate::detection::{Detection, Port};
 use crate::event_log::{EVENT_BYTES_MAX, EventLog};
 use crate::http::Edge;
 use crate::leader::LeaderView;
+use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
 use crate::state_machine::{Published, ReplicatedRegistry};
 
@@ -167,7 +168,7 @@ impl Master {
             reason = "one completion per proposal, and proposals are limited"
         )]
         let (completions_sender, completions) = mpsc::unbounded_channel();
-        let (mailbox_sender, mailbox) = mpsc::channel(MAILBOX);
+        let (mailbox_sender, mailbox) = Mailbox::new(MAILBOX);
         let context = Arc::new(Context {
             links: Links::new(seams.clone(), pid.address, exited_sender),
             log,
@@ -184,7 +185,6 @@ impl Master {
             metrics,
             completions: completions_sender,
             mailbox: mailbox_sender,
-            explaining: Default::default(),
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),
             detection: detection_port.as_ref().map(Port::statistics),

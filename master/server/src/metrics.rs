@@ -9,6 +9,8 @@ use master_core::CommandKind;
 use proto::v1::TaskStatus;
 use proto::v1::scheduler::call;
 
+use crate::allocation_runs::AllocationRuns;
+
 /// Distinct names kept for messages and reasons; peers choose message names, so that the table must not grow with them.
 const NAMES_MAX: usize = 512;
 
@@ -18,6 +20,7 @@ pub(crate) const SLOW_EVENT_STREAMS: &str = "master/operator_event_streams_too_s
 /// Counters, all since the process started.
 #[derive(Debug)]
 pub(crate) struct Metrics {
+    pub(crate) allocation_runs: AllocationRuns,
     elected: AtomicBool,
     dropped_messages: AtomicU64,
     named: Mutex<BTreeMap<String, u64>>,
@@ -106,6 +109,7 @@ impl Event {
 impl Default for Metrics {
     fn default() -> Self {
         Metrics {
+            allocation_runs: AllocationRuns::default(),
             elected: AtomicBool::default(),
             dropped_messages: AtomicU64::default(),
             named: Mutex::default(),

@@ -158,6 +158,15 @@ impl Allocator {
         std::mem::take(&mut self.requested)
     }
 
+    /// How many requests [`Allocator::take_requested`] would give: one for each agent, or one for all.
+    pub fn requests(&self) -> usize {
+        match &self.requested {
+            Requested::Nothing => 0,
+            Requested::Agents(agents) => agents.len(),
+            Requested::AllAgents => 1,
+        }
+    }
+
     /// Adds an agent with what frameworks already use of it (each resource with its allocation role). What frameworks use
     /// that are not known yet is withheld from offers, and counted once they are added. An agent that is known is replaced.
     pub fn add_agent(&mut self, id: AgentId, facts: AgentFacts, total: Resources, used: &[(FrameworkId, Resources)]) {

@@ -178,7 +178,7 @@ async fn scan<T: Send + 'static>(
     let mut found = Vec::new();
     for some in ids.chunks(AGENTS_PER_TURN) {
         let (some, look) = (some.to_vec(), look.clone());
-        let _turn = context.explaining.lock().await;
+        let _turn = context.mailbox.long_read().await;
         let seen = actor::ask(context, move |leadership| look(leadership, &some)).await;
         found.extend(seen.ok_or(Error::NotLeading)?);
     }

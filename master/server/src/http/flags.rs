@@ -83,6 +83,7 @@ pub(super) fn flags(config: &Config) -> BTreeMap<&'static str, String> {
                 .agent_removal_rate_limit
                 .map(|rate| format!("{}/{}", rate.agents, duration(rate.per))),
         ),
+        ("rate_limits", config.rate_limits.as_ref().map(ToString::to_string)),
         ("hostname", config.hostname.clone()),
         ("initial_cluster", (!members.is_empty()).then(|| members.join(","))),
         ("join", (!config.join.is_empty()).then(|| config.join.join(","))),

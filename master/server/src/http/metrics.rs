@@ -13,8 +13,7 @@ use replicated_log::Status;
 use super::answer::{encode, json, parameters};
 use super::duration;
 use super::gauges::{self, Gauges};
-use super::service::local_state;
-use crate::actor::Context;
+use crate::actor::{self, Context};
 
 /// Counters that exist from the start, so that their first event is an increase and not a new series.
 const COUNTERS: [&str; 23] = [
@@ -64,7 +63,7 @@ pub(crate) fn counters(context: &Context) -> BTreeMap<String, u64> {
 }
 
 /// All samples, ordered by name.
-async fn collect(context: &Context) -> Vec<Sample> {
+pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     let counters = counters(context).into_iter();
     let mut all: Vec<Sample> = counters.map(|(name, count)| Sample::counter(name, count)).collect();
     all.extend(host::samples());
@@ -80,7 +79,11 @@ async fn collect(context: &Context) -> Vec<Sample> {
     all.push(gauge(("master/operator_event_stream_subscribers".to_owned(), streams)));
     let detection = context.detection.iter().flat_map(|statistics| statistics.gauges());
     all.extend(detection.map(|(name, count)| gauge((format!("detection/{name}"), count as f64))));
-    let state = local_state(context).await;
+    // Before the actor is asked: by the time it answers, what waited is through.
+    all.extend(context.mailbox.samples());
+    all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));
+    let (state, traffic) = actor::ask(context, |it| (it.soft_state(), it.traffic())).await.unzip();
+    all.extend(traffic.unwrap_or_default());
     all.extend(gauges::cluster(state.as_ref()).into_iter().map(gauge));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all

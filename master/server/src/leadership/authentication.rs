@@ -121,7 +121,7 @@ impl Leadership {
     /// What waited runs now, whatever came of the authentication: it is refused where it has to be.
     fn release(&mut self, messages: &[Message]) {
         for message in messages {
-            self.message(message);
+            self.handle_message(message);
         }
     }
 

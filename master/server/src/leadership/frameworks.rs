@@ -140,10 +140,21 @@ impl Leadership {
             .map(|(id, _)| id.clone())
             .collect();
         for framework_id in gone {
+            self.exit_in_turn(framework_id, exited);
+        }
+    }
+
+    /// Disconnects the framework, unless its scheduler is behind another link by now.
+    pub(super) fn driver_exited(&mut self, framework_id: &FrameworkId, exited: &Exited) {
+        if self
+            .frameworks
+            .subscriber(framework_id)
+            .is_some_and(|it| it.has_exited(exited))
+        {
             tracing::info!(%framework_id, address = %exited.address, "driver disconnected");
             // In case it lives, and only the connection broke: nothing else would tell it.
-            self.send_event(&framework_id, &error_event("Framework disconnected"));
-            self.disconnect_framework(&framework_id);
+            self.send_event(framework_id, &error_event("Framework disconnected"));
+            self.disconnect_framework(framework_id);
         }
     }
 
@@ -219,6 +230,7 @@ impl Leadership {
     pub(super) fn forget_framework(&mut self, framework_id: &FrameworkId) {
         self.discard_offers_of_framework(framework_id);
         self.offers.forget_history(framework_id);
+        self.forget_idle_principals();
         let subscriber = self.frameworks.remove(framework_id);
         if let Some(address) = subscriber.and_then(|it| it.linked_address()) {
             self.release_link(address);

@@ -47,6 +47,7 @@ mod subscribe;
 mod subscriber;
 #[cfg(test)]
 mod tests;
+mod throttling;
 mod timers;
 
 use std::net::SocketAddrV4;
@@ -77,6 +78,8 @@ use state::proposals::Proposals;
 use state::remainders::Remainders;
 use state::roll_call::RollCall;
 use state::tenure::Tenure;
+use state::throttle::Throttle;
+use throttling::Throttled;
 use timers::{Timer, Timers};
 
 /// Soft state of this replica while it leads.
@@ -94,6 +97,7 @@ pub(crate) struct Leadership {
     sessions: Sessions,
     /// How they know this leadership.
     names: Names,
+    throttle: Throttle<Throttled>,
     allocator: Allocator,
     offers: Offers,
     inverse_offers: InverseOffers,
@@ -116,6 +120,7 @@ impl Leadership {
             agents: Agents::default(),
             sessions: Sessions::default(),
             names: Names::new(term),
+            throttle: Throttle::new(context.config.rate_limits.as_ref(), now),
             allocator: Allocator::new(AllocatorConfig {
                 allocation_interval: micros(context.config.allocation_interval),
                 ..AllocatorConfig::default()
@@ -157,9 +162,11 @@ impl Leadership {
 
     /// Does everything that is due.
     pub(crate) fn run_timers(&mut self, now: Instant) {
-        while let Some(timer) = self.timers.pop_due(now) {
+        while let Some(due) = self.timers.next_deadline()
+            && let Some(timer) = self.timers.pop_due(now)
+        {
             match timer {
-                Timer::Allocate => self.allocate_periodically(now),
+                Timer::Allocate => self.allocate_periodically(due, now),
                 Timer::Heartbeat(framework_id, stream) => self.heartbeat(&framework_id, stream, now),
                 Timer::FailoverTimeout(framework_id, due) => self.failover_timeout(&framework_id, due, now),
                 Timer::Ping(agent_id, generation) => self.ping_due(&agent_id, generation, now),
@@ -168,6 +175,7 @@ impl Leadership {
                 Timer::Nudge(after) => self.nudge_due(after.as_ref(), now),
                 Timer::OfferTimeout(offer_id) => self.rescind(&offer_id),
                 Timer::Authentication(number) => self.authentication_timeout(number),
+                Timer::Throttle(queue) => self.throttle_due(queue, now),
                 Timer::SweepProposals => {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
                     self.settle_doubtful();
@@ -251,6 +259,13 @@ impl Leadership {
 
     /// A libprocess message for the actor `master`, or for one of its authentication sessions.
     pub(crate) fn message(&mut self, message: &Message) {
+        if self.admit(message) {
+            self.handle_message(message);
+        }
+    }
+
+    /// The same, once rate limits have let it through.
+    fn handle_message(&mut self, message: &Message) {
         if !self
             .names
             .hear(message, |address| self.context.links.is_linked(address))
@@ -275,11 +290,21 @@ impl Leadership {
     /// Offers what the last inputs made available: called once after each turn of the actor, so that bursts coalesce.
     pub(crate) fn allocate_requested(&mut self) {
         self.recount_agents();
+        let Some(due) = self.note_requested_runs() else { return };
         match self.allocator.take_requested() {
             Requested::Nothing => {}
-            Requested::Agents(agents) => self.allocate(Some(&agents)),
-            Requested::AllAgents => self.allocate(None),
+            Requested::Agents(agents) => self.allocate(Some(&agents), due),
+            Requested::AllAgents => self.allocate(None, due),
         }
+        self.context.metrics.allocation_runs.set_requests(0);
+    }
+
+    /// Tells the metrics how many requests wait for a run of the allocator; returns since when, if any do.
+    pub(crate) fn note_requested_runs(&self) -> Option<Instant> {
+        self.context
+            .metrics
+            .allocation_runs
+            .set_requests(self.allocator.requests())
     }
 
     /// Where the agents and drivers are that this leadership keeps connections to.
@@ -295,6 +320,7 @@ impl Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
+        self.context.metrics.allocation_runs.set_requests(0);
         // Whoever leads next keeps its own connections; messages already queued are still sent.
         for address in self.linked_addresses() {
             self.context.links.unlink(address);

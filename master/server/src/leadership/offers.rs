@@ -18,16 +18,19 @@ use super::timers::Timer;
 use crate::explain::Fate;
 
 impl Leadership {
-    pub(super) fn allocate_periodically(&mut self, now: Instant) {
-        self.allocate(None);
+    pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
+        self.allocate(None, due);
         self.make_inverse_offers(now);
         self.timers
             .at(now + self.context.config.allocation_interval, Timer::Allocate);
     }
 
-    pub(super) fn allocate(&mut self, only: Option<&BTreeSet<AgentId>>) {
+    /// One run of the allocator, which was `due` at that moment.
+    pub(super) fn allocate(&mut self, only: Option<&BTreeSet<AgentId>>, due: Instant) {
+        let began = Instant::now();
         let seed = self.context.seams.random_u64();
         let allocations = self.allocator.allocate(self.now_micros(), seed, only);
+        self.context.metrics.allocation_runs.record(due, began, Instant::now());
         let made_at = self.context.seams.clock.now_micros();
         let mut by_framework: std::collections::BTreeMap<FrameworkId, Vec<v1::Offer>> = Default::default();
         for allocation in allocations {

@@ -214,7 +214,7 @@ async fn two_launches_under_way_take_the_resources_of_their_executor_once() {
     let mut answers = Vec::new();
     for task in &tasks {
         led.leadership.allocator.revive(&framework, &[]);
-        led.leadership.allocate(None);
+        led.leadership.allocate(None, Instant::now());
         answers.push(accept(&mut led.leadership, &framework, task));
     }
     assert_eq!(led.leadership.proposals.len(), 2, "neither was refused");
@@ -264,7 +264,7 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
     for is_in_log in [true, false] {
         let name = if is_in_log { "late" } else { "never" };
         led.leadership.allocator.revive(&framework, &[]);
-        led.leadership.allocate(None);
+        led.leadership.allocate(None, Instant::now());
         let task = task_info(&id, name, 1.0);
         let answer = accept(&mut led.leadership, &framework, &task);
         number += 1;

@@ -8,6 +8,8 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::state::throttle::QueueId;
+
 /// What is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
@@ -29,6 +31,8 @@ pub(crate) enum Timer {
     OfferTimeout(OfferId),
     /// An authentication session has lasted too long, if it is still open.
     Authentication(u64),
+    /// It is the turn of the first in this queue of `--rate_limits`.
+    Throttle(QueueId),
     /// Proposals that have waited too long are answered as unknown.
     SweepProposals,
 }

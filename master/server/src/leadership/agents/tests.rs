@@ -76,7 +76,7 @@ async fn an_agent_that_repeats_its_registration_is_answered_and_stays_offered() 
     led.leadership.message(&reregistration(&id, &agent.pid));
     led.confirm(1);
     led.leadership.recount_agents();
-    led.leadership.allocate(None);
+    led.leadership.allocate(None, Instant::now());
     led.leadership.run_timers(Instant::now());
     let offered = led.leadership.offers.of_agent(&id);
     assert_eq!(offered.len(), 1);

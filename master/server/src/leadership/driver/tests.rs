@@ -6,5 +6,6 @@ mod framework;
 mod leaderships;
 mod older_messages;
 mod peer;
+mod rate_limits;
 mod recorded;
 mod senders;

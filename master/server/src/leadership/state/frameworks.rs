@@ -81,6 +81,8 @@ impl FrameworkConnection {
 #[derive(Debug, Default)]
 pub(crate) struct Frameworks {
     by_id: BTreeMap<FrameworkId, FrameworkConnection>,
+    /// Index of `by_id`: asked for every message that comes.
+    by_driver: BTreeMap<Upid, FrameworkId>,
     /// Drivers whose SUBSCRIBE is on its way through the log: they repeat it.
     subscribing: BTreeSet<Upid>,
 }
@@ -114,10 +116,14 @@ impl Frameworks {
         self.iter().filter_map(|(id, it)| Some((id, it.subscriber.as_ref()?)))
     }
 
+    /// The framework that subscribed from there last, connected or not.
+    pub(crate) fn of_driver(&self, pid: &Upid) -> Option<&FrameworkId> {
+        self.by_driver.get(pid)
+    }
+
     /// The connected framework whose driver is there.
     pub(crate) fn at(&self, pid: &Upid) -> Option<&FrameworkId> {
-        let found = self.subscribers().find(|(_, subscriber)| subscriber.pid() == Some(pid));
-        found.map(|(id, _)| id)
+        self.of_driver(pid).filter(|id| self.subscriber(id).is_some())
     }
 
     /// Where the connected drivers are.
@@ -145,13 +151,18 @@ impl Frameworks {
         subscriber: Subscriber,
         at: u64,
     ) -> Option<Subscriber> {
+        let former = self.remove(framework_id);
+        if let Some(pid) = subscriber.pid() {
+            self.by_driver.insert(pid.clone(), framework_id.clone());
+        }
         let connection = FrameworkConnection {
             driver: subscriber.pid().cloned(),
             subscriber: Some(subscriber),
             subscribed_at: Some(at),
             ..FrameworkConnection::default()
         };
-        self.by_id.insert(framework_id.clone(), connection)?.subscriber
+        self.by_id.insert(framework_id.clone(), connection);
+        former
     }
 
     /// Takes the framework's scheduler away.
@@ -184,7 +195,14 @@ impl Frameworks {
 
     /// Returns its scheduler, if it had one.
     pub(crate) fn remove(&mut self, framework_id: &FrameworkId) -> Option<Subscriber> {
-        self.by_id.remove(framework_id)?.subscriber
+        let connection = self.by_id.remove(framework_id)?;
+        if let Some(pid) = connection
+            .driver
+            .filter(|pid| self.of_driver(pid) == Some(framework_id))
+        {
+            self.by_driver.remove(&pid);
+        }
+        connection.subscriber
     }
 
     /// Replaces what the scheduler has said about the offers it wants.

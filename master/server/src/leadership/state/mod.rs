@@ -11,3 +11,4 @@ pub(super) mod proposals;
 pub(super) mod remainders;
 pub(super) mod roll_call;
 pub(super) mod tenure;
+pub(super) mod throttle;
