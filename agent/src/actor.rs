@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authorization::Rights;
 use bytes::Bytes;
 use client::Encoding;
 use libprocess::{Exited, HttpResponse, Links, Message};
@@ -25,7 +26,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::AgentError;
 use crate::authentication::Authentication;
-use crate::book::{Book, ListedContainer, Refusal, TaskContainer, view};
+use crate::book::{Book, ListedContainer, Ownership, Refusal, TaskContainer, view};
 use crate::config::Config;
 use crate::detector::Leader;
 use crate::processes::{self, Change};
@@ -95,6 +96,8 @@ pub(crate) enum Input {
         executor: String,
         reply: oneshot::Sender<Option<PathBuf>>,
     },
+    /// Whose the containers and sandboxes are.
+    Ownerships { reply: oneshot::Sender<Vec<Ownership>> },
     /// Which containers run.
     ListContainers {
         show_nested: bool,
@@ -105,6 +108,7 @@ pub(crate) enum Input {
     /// A question about the agent's state.
     View {
         question: view::Question,
+        rights: Rights,
         reply: oneshot::Sender<HttpResponse>,
     },
 }
@@ -309,8 +313,17 @@ impl Actor {
                     tracing::debug!("nobody waits for the metrics any more");
                 }
             }
-            Input::View { question, reply } => {
-                if reply.send(self.book.view(&question)).is_err() {
+            Input::Ownerships { reply } => {
+                if reply.send(self.book.ownerships()).is_err() {
+                    tracing::debug!("nobody waits for the owners any more");
+                }
+            }
+            Input::View {
+                question,
+                rights,
+                reply,
+            } => {
+                if reply.send(self.book.view(&question, &rights)).is_err() {
                     tracing::debug!("nobody waits for the answer any more");
                 }
             }

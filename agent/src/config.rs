@@ -3,8 +3,11 @@
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use audit::AuditLog;
+use authorization::Acls;
 use credentials::{Credential, Credentials};
 
 use crate::reconfiguration::ReconfigurationPolicy;
@@ -57,6 +60,10 @@ pub struct Config {
     pub authenticate_http_readonly: bool,
     /// `--authenticate_http_readwrite`: callers of the operator API have to; they can run commands beside tasks.
     pub authenticate_http_readwrite: bool,
+    /// `--acls`: what principals may do; without them everybody may do everything.
+    pub acls: Option<Arc<Acls>>,
+    /// `--audit_log`: where changes and refusals are recorded; nowhere by default.
+    pub audit_log: AuditLog,
     /// `--authentication_backoff_factor`: an attempt to authenticate is given up after a random time between the minimum and
     /// the minimum plus this time, doubled with each attempt.
     pub authentication_backoff_factor: Duration,
@@ -122,6 +129,8 @@ impl Config {
             http_credentials: None,
             authenticate_http_readonly: false,
             authenticate_http_readwrite: false,
+            acls: None,
+            audit_log: AuditLog::default(),
             authentication_backoff_factor: Duration::from_secs(1),
             authentication_timeout_min: Duration::from_secs(5),
             authentication_timeout_max: Duration::from_secs(60),

@@ -4,12 +4,14 @@
 
 mod access;
 mod files;
+mod guard;
 mod monitoring;
 mod sessions;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use authorization::{Action, Rights};
 use bytes::Bytes;
 use client::Encoding;
 use futures_util::future::BoxFuture;
@@ -31,6 +33,7 @@ use crate::sessions::Sessions;
 use crate::store::Layout;
 use access::{Access, Realm};
 use files::{Files, Name, VirtualName};
+use guard::Caller;
 
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
@@ -52,6 +55,16 @@ enum Endpoint {
 }
 
 impl Endpoint {
+    /// Its name in `get_endpoints`, if that entry guards it.
+    fn guarded_path(self) -> Option<&'static str> {
+        match self {
+            Endpoint::Statistics => Some("/monitor/statistics"),
+            Endpoint::Containers => Some("/containers"),
+            Endpoint::Metrics | Endpoint::Prometheus => Some("/metrics/snapshot"),
+            _ => None,
+        }
+    }
+
     /// `None`: open to everybody.
     fn realm(self) -> Option<Realm> {
         match self {
@@ -124,44 +137,62 @@ impl Port {
         if request.method != expected && !(expected == "GET" && request.method == "HEAD") {
             return HttpResponse::method_not_allowed(&[expected], request.method);
         }
-        if let Some(refusal) = endpoint
-            .realm()
-            .and_then(|realm| self.access.refusal(realm, &request.headers))
+        let caller = match self.access.caller(endpoint.realm(), &request) {
+            Ok(caller) => caller,
+            Err(refusal) => return refusal,
+        };
+        let response = self.answer(endpoint, request, &caller).await;
+        // To an executor, 403 says that it is not subscribed.
+        if endpoint.realm().is_some() {
+            caller.audit.settle(Some(response.status));
+        }
+        response
+    }
+
+    async fn answer(&self, endpoint: Endpoint, request: HttpRequest, caller: &Caller) -> HttpResponse {
+        if let Some(path) = endpoint.guarded_path()
+            && let Err(refusal) = caller.require(Action::GetEndpoints, Some(path))
         {
             return refusal;
         }
+        let rights = &caller.rights;
         match endpoint {
             Endpoint::Executor => self.executor(request).await,
-            Endpoint::Operator => self.operator(request).await,
-            Endpoint::State => self.ask(Question::State).await,
-            Endpoint::Statistics => self.container_usage(false).await,
-            Endpoint::Containers => self.container_usage(true).await,
+            Endpoint::Operator => self.operator(request, caller).await,
+            Endpoint::State => self.ask(rights, Question::State).await,
+            Endpoint::Statistics => self.container_usage(rights, false).await,
+            Endpoint::Containers => self.container_usage(rights, true).await,
             Endpoint::Metrics => self.metrics_snapshot().await,
             Endpoint::Prometheus => self.metrics_for_prometheus().await,
             Endpoint::Health => HttpResponse::new(200),
             Endpoint::Version => HttpResponse::ok(JSON, json!({"version": MESOS_VERSION}).to_string()),
-            Endpoint::Browse => self.files.browse(self.name_in(&request).await).await,
+            Endpoint::Browse => self.files.browse(self.name_in(rights, &request).await).await,
             Endpoint::Read => {
-                let name = self.name_in(&request).await;
+                let name = self.name_in(rights, &request).await;
                 self.files.read(name, request.query.as_deref()).await
             }
-            Endpoint::Download => self.files.download(self.name_in(&request).await).await,
+            Endpoint::Download => self.files.download(self.name_in(rights, &request).await).await,
         }
     }
 
-    async fn ask(&self, question: Question) -> HttpResponse {
+    async fn ask(&self, rights: &Rights, question: Question) -> HttpResponse {
         let (reply, answer) = oneshot::channel();
-        self.put(Input::View { question, reply }).await;
+        self.put(Input::View {
+            question,
+            rights: rights.clone(),
+            reply,
+        })
+        .await;
         answer.await.unwrap_or_else(|_| stopping())
     }
 
-    async fn name_in(&self, request: &HttpRequest) -> Name {
+    async fn name_in(&self, rights: &Rights, request: &HttpRequest) -> Name {
         let name = files::parameter(request.query.as_deref(), "path");
-        self.name(name.unwrap_or_default()).await
+        self.name(rights, name.unwrap_or_default()).await
     }
 
     /// Finds out what a name stands for.
-    async fn name(&self, shown: String) -> Name {
+    async fn name(&self, rights: &Rights, shown: String) -> Name {
         let real = match VirtualName::parse(&shown) {
             Some(name) => {
                 let (reply, answer) = oneshot::channel();
@@ -176,7 +207,9 @@ impl Port {
             }
             None => None,
         };
-        Name { shown, real }
+        let permitted = self.permitted(rights, Action::AccessSandboxes).await;
+        let within = permitted.map(|runs| runs.into_iter().map(|run| run.sandbox).collect());
+        Name { shown, real, within }
     }
 
     async fn put(&self, input: Input) {
@@ -241,13 +274,17 @@ impl Port {
         }
     }
 
-    async fn operator(&self, request: HttpRequest) -> HttpResponse {
+    async fn operator(&self, request: HttpRequest, caller: &Caller) -> HttpResponse {
         let call: OperatorCall = match decode(&request) {
             Ok(call) => call,
             Err(response) => return response,
         };
+        if let Err(refusal) = self.authorize(caller, &call).await {
+            return refusal;
+        }
+        let rights = &caller.rights;
         let is_json = request.headers.accepts_media_type(JSON);
-        if let Some(response) = self.container_call(&request.headers, &call, is_json).await {
+        if let Some(response) = self.container_call(rights, &request.headers, &call, is_json).await {
             return response;
         }
         let mut answer = Response::default();
@@ -282,7 +319,7 @@ impl Port {
             },
             Some(operator_call::Type::ListFiles) => {
                 let path = call.list_files.map(|list| list.path).unwrap_or_default();
-                match self.files.list(self.name(path).await).await {
+                match self.files.list(self.name(rights, path).await).await {
                     Ok(file_infos) => {
                         answer.r#type = Some(response::Type::ListFiles as i32);
                         answer.list_files = Some(response::ListFiles { file_infos });
@@ -294,7 +331,7 @@ impl Port {
                 let Some(read) = call.read_file else {
                     return HttpResponse::text(400, "Expecting 'read_file' to be present");
                 };
-                let name = self.name(read.path).await;
+                let name = self.name(rights, read.path).await;
                 match self.files.read_part(name, read.offset, read.length).await {
                     Ok((size, data)) => {
                         answer.r#type = Some(response::Type::ReadFile as i32);
@@ -303,7 +340,7 @@ impl Port {
                     Err(refused) => return refused,
                 }
             }
-            _ => return self.ask(Question::Operator(Box::new(call), is_json)).await,
+            _ => return self.ask(rights, Question::Operator(Box::new(call), is_json)).await,
         }
         respond(&answer, is_json)
     }
@@ -329,10 +366,13 @@ impl Service for Port {
 
     fn handle_stream(&self, request: HttpRequest, body: BodyStream) -> BoxFuture<'_, HttpResponse> {
         Box::pin(async move {
-            match self.access.refusal(Realm::Readwrite, &request.headers) {
-                Some(refusal) => refusal,
-                None => self.attach_input(request, body).await,
-            }
+            let caller = match self.access.caller(Some(Realm::Readwrite), &request) {
+                Ok(caller) => caller,
+                Err(refusal) => return refusal,
+            };
+            let response = self.attach_input(&caller, request, body).await;
+            caller.audit.settle(Some(response.status));
+            response
         })
     }
 }

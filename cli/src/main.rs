@@ -3,6 +3,7 @@
 //! Nothing of a master, an agent or a client lives here: this crate reads flags, starts the libraries, and prints.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod access;
 mod commands;
 mod credential;
 mod duration;

@@ -140,9 +140,9 @@ fn what_cannot_be_heeded_is_said_by_name_and_exit_code() -> Result<()> {
     for (arguments, variable, code, expected) in [
         (
             &["master", "--work_dir=/never/made"][..],
-            ("MESOS_ACLS", "{}"),
+            ("MESOS_FIREWALL_RULES", "{}"),
             2,
-            "MESOS_ACLS: there is no authorization",
+            "MESOS_FIREWALL_RULES: no endpoint can be closed",
         ),
         (
             &["agent", "--port=many"],

@@ -175,6 +175,14 @@ impl Book {
         if let Some((reason, text)) = self.check_launch(launch) {
             return Some((reason, text, starts_executor));
         }
+        if let Err(text) = self.authorize_launch(&launch.framework, &launch.executor, &launch.tasks) {
+            let reason = if launch.is_group {
+                Reason::TaskGroupUnauthorized
+            } else {
+                Reason::TaskUnauthorized
+            };
+            return Some((reason, text, starts_executor));
+        }
         let id = launch.executor.executor_id.value.as_str();
         let state = self
             .frameworks

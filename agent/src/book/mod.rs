@@ -4,6 +4,7 @@
 //! reach the disk ([`Book::changes`]) and which effects follow once they have ([`Book::take_effects`]). Must never
 //! touch sockets, files or processes itself. Start reading at `launch.rs`.
 
+mod authorization;
 mod checks;
 mod containers;
 mod denied;
@@ -35,6 +36,7 @@ use proto::v1::{AgentInfo, DrainConfig, Resource};
 use seams::Seams;
 use tokio::time::Instant;
 
+pub(crate) use authorization::Ownership;
 pub(crate) use containers::{ListedContainer, TaskContainer};
 use denied::Denied;
 pub(crate) use executor_calls::Refusal;

@@ -157,7 +157,11 @@ impl Book {
     pub(super) fn refuse_task(&mut self, framework: &FrameworkInfo, task: &str, reason: Reason, message: String) {
         let id = framework.id.as_ref().map(|id| id.value.clone()).unwrap_or_default();
         tracing::warn!(framework_id = id, task_id = task, "refused a launch: {message}");
-        let state = dropped_or_lost(framework);
+        let state = match reason {
+            // Trying again would not help.
+            Reason::TaskUnauthorized | Reason::TaskGroupUnauthorized => TaskState::TaskError,
+            _ => dropped_or_lost(framework),
+        };
         self.update_unknown_task(&id, status_of(task, Verdict::agent(state, reason, message)));
     }
 

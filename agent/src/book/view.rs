@@ -1,5 +1,6 @@
 //! Answers to questions about the agent's state: legacy `/state`, metrics, and the operator API's reads.
 
+use authorization::{Action, Rights};
 use libprocess::HttpResponse;
 use proto::v1::agent::{Call, Response, call, response};
 use proto::v1::{Resource, Task, TaskState};
@@ -20,50 +21,58 @@ pub(crate) enum Question {
 
 impl Book {
     /// Answers a question.
-    pub(crate) fn view(&self, question: &Question) -> HttpResponse {
+    pub(crate) fn view(&self, question: &Question, rights: &Rights) -> HttpResponse {
         match question {
-            Question::State => json_response(&self.state()),
-            Question::Operator(call, is_json) => match self.operator(call) {
+            Question::State => json_response(&self.state(rights)),
+            Question::Operator(call, is_json) => match self.operator(call, rights) {
                 Some(response) => respond(&response, *is_json),
                 None => HttpResponse::status(501),
             },
         }
     }
 
-    fn state(&self) -> Value {
+    fn state(&self, rights: &Rights) -> Value {
         let (live, idle): (Vec<_>, Vec<_>) = self
-            .frameworks
-            .values()
+            .frameworks_seen(rights)
             .partition(|framework| !framework.executors.is_empty());
-        json!({
+        let shown = |framework| self.framework_state(framework, rights);
+        let mut state = json!({
             "id": self.agent_id().unwrap_or_default(),
             "pid": self.pid,
             "hostname": self.info.hostname,
             "version": MESOS_VERSION,
             "resources": resource_summary(&self.info.resources.iter().collect::<Vec<_>>()),
             "attributes": attributes(&self.info.attributes),
-            "flags": {"work_dir": self.layout.work_dir().display().to_string()},
-            "frameworks": live.into_iter().map(|framework| self.framework_state(framework)).collect::<Vec<_>>(),
-            "completed_frameworks": idle.into_iter().map(|framework| self.framework_state(framework)).collect::<Vec<_>>(),
-        })
+            "frameworks": live.into_iter().map(shown).collect::<Vec<_>>(),
+            "completed_frameworks": idle.into_iter().map(shown).collect::<Vec<_>>(),
+        });
+        if rights.allows(Action::ViewFlags, None) {
+            state["flags"] = json!({"work_dir": self.layout.work_dir().display().to_string()});
+        }
+        state
     }
 
-    fn framework_state(&self, framework: &Framework) -> Value {
+    fn framework_state(&self, framework: &Framework, rights: &Rights) -> Value {
         let id = framework.id();
+        let shown = |run| {
+            framework
+                .shows_executor(rights, run)
+                .then(|| self.executor_state(framework, run, rights))
+        };
         json!({
             "id": id,
             "name": framework.info.name,
             "user": framework.info.user,
             "checkpoint": framework.info.checkpoint.unwrap_or(false),
-            "executors": framework.executors.values().map(|run| self.executor_state(&id, run)).collect::<Vec<_>>(),
-            "completed_executors": framework.completed.iter().map(|run| self.executor_state(&id, run)).collect::<Vec<_>>(),
+            "executors": framework.executors.values().filter_map(shown).collect::<Vec<_>>(),
+            "completed_executors": framework.completed.iter().filter_map(shown).collect::<Vec<_>>(),
         })
     }
 
-    fn executor_state(&self, framework: &str, run: &Executor) -> Value {
+    fn executor_state(&self, framework: &Framework, run: &Executor, rights: &Rights) -> Value {
         let tasks = |wanted: fn(&TaskEntry) -> bool| -> Vec<Value> {
-            run.tasks
-                .values()
+            framework
+                .tasks_seen(rights, run)
                 .filter(|entry| wanted(entry))
                 .map(|entry| task_state(&entry.task))
                 .collect()
@@ -73,7 +82,7 @@ impl Book {
             "name": run.info.name.clone().unwrap_or_default(),
             "source": run.info.source.clone().unwrap_or_default(),
             "container": run.container_id,
-            "directory": self.layout.sandbox(&run.agent_id, framework, run.id(), &run.container_id).display().to_string(),
+            "directory": self.layout.sandbox(&run.agent_id, &framework.id(), run.id(), &run.container_id).display().to_string(),
             "type": match run.kind { ExecutorKind::Default => "DEFAULT", _ => "CUSTOM" },
             "resources": resource_summary(&run.info.resources.iter().collect::<Vec<_>>()),
             "queued_tasks": tasks(|entry| !entry.delivered && !entry.is_terminal()),
@@ -83,32 +92,33 @@ impl Book {
         })
     }
 
-    fn operator(&self, call: &Call) -> Option<Response> {
+    fn operator(&self, call: &Call, rights: &Rights) -> Option<Response> {
         let mut answer = Response::default();
         match call.r#type.and_then(|number| call::Type::try_from(number).ok())? {
             call::Type::GetState => {
                 answer.r#type = Some(response::Type::GetState as i32);
                 answer.get_state = Some(response::GetState {
-                    get_tasks: Some(self.get_tasks()),
-                    get_executors: Some(self.get_executors()),
-                    get_frameworks: Some(self.get_frameworks()),
+                    get_tasks: Some(self.get_tasks(rights)),
+                    get_executors: Some(self.get_executors(rights)),
+                    get_frameworks: Some(self.get_frameworks(rights)),
                 });
             }
             call::Type::GetTasks => {
                 answer.r#type = Some(response::Type::GetTasks as i32);
-                answer.get_tasks = Some(self.get_tasks());
+                answer.get_tasks = Some(self.get_tasks(rights));
             }
             call::Type::GetExecutors => {
                 answer.r#type = Some(response::Type::GetExecutors as i32);
-                answer.get_executors = Some(self.get_executors());
+                answer.get_executors = Some(self.get_executors(rights));
             }
             call::Type::GetFrameworks => {
                 answer.r#type = Some(response::Type::GetFrameworks as i32);
-                answer.get_frameworks = Some(self.get_frameworks());
+                answer.get_frameworks = Some(self.get_frameworks(rights));
             }
             call::Type::GetAgent => {
                 let mut info = self.info.clone();
                 info.checkpoint = None;
+                rights.redact(&mut info.resources);
                 answer.r#type = Some(response::Type::GetAgent as i32);
                 answer.get_agent = Some(response::GetAgent {
                     agent_info: Some(info),
@@ -121,11 +131,11 @@ impl Book {
         Some(answer)
     }
 
-    fn get_tasks(&self) -> response::GetTasks {
+    fn get_tasks(&self, rights: &Rights) -> response::GetTasks {
         let mut tasks = response::GetTasks::default();
-        for framework in self.frameworks.values() {
+        for framework in self.frameworks_seen(rights) {
             for run in framework.executors.values().chain(&framework.completed) {
-                for entry in run.tasks.values() {
+                for entry in framework.tasks_seen(rights, run) {
                     let list = match (entry.completed, entry.is_terminal(), entry.delivered) {
                         (true, ..) => &mut tasks.completed_tasks,
                         (false, true, _) => &mut tasks.terminated_tasks,
@@ -139,26 +149,28 @@ impl Book {
         tasks
     }
 
-    fn get_executors(&self) -> response::GetExecutors {
+    fn get_executors(&self, rights: &Rights) -> response::GetExecutors {
         let info = |run: &Executor| response::get_executors::Executor {
             executor_info: run.info.clone(),
         };
-        let frameworks = self.frameworks.values();
-        response::GetExecutors {
-            executors: frameworks
-                .clone()
-                .flat_map(|known| known.executors.values())
-                .map(info)
-                .collect(),
-            completed_executors: frameworks.flat_map(|known| &known.completed).map(info).collect(),
+        let mut answer = response::GetExecutors::default();
+        for known in self.frameworks_seen(rights) {
+            let shown = |run| known.shows_executor(rights, run).then(|| info(run));
+            answer.executors.extend(known.executors.values().filter_map(shown));
+            answer
+                .completed_executors
+                .extend(known.completed.iter().filter_map(shown));
         }
+        answer
     }
 
-    fn get_frameworks(&self) -> response::GetFrameworks {
+    fn get_frameworks(&self, rights: &Rights) -> response::GetFrameworks {
         let info = |known: &Framework| response::get_frameworks::Framework {
             framework_info: known.info.clone(),
         };
-        let (live, idle): (Vec<_>, Vec<_>) = self.frameworks.values().partition(|known| !known.executors.is_empty());
+        let (live, idle): (Vec<_>, Vec<_>) = self
+            .frameworks_seen(rights)
+            .partition(|known| !known.executors.is_empty());
         response::GetFrameworks {
             frameworks: live.into_iter().map(info).collect(),
             completed_frameworks: idle.into_iter().map(info).collect(),

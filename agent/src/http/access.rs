@@ -3,10 +3,15 @@
 //! Whoever may use the operator API can run commands beside tasks. Executors and libprocess messages are not asked: the former
 //! have nothing to prove themselves with, the latter come from masters.
 
+use std::sync::Arc;
+
+use audit::AuditLog;
+use authorization::{Acls, Rights};
 use credentials::BasicVerifier;
-use libprocess::{Headers, HttpResponse};
+use libprocess::{Headers, HttpRequest, HttpResponse};
 use seams::Seams;
 
+use super::guard::Caller;
 use crate::config::Config;
 
 /// What endpoints are grouped by: each group is opened or closed by a flag.
@@ -24,6 +29,8 @@ pub(crate) struct Access {
     known: Option<BasicVerifier>,
     readonly: bool,
     readwrite: bool,
+    acls: Option<Arc<Acls>>,
+    pub(super) audit_log: AuditLog,
 }
 
 impl Access {
@@ -34,22 +41,37 @@ impl Access {
             known: known.map(|known| BasicVerifier::new(known, &seams.random_uuid())),
             readonly: config.authenticate_http_readonly,
             readwrite: config.authenticate_http_readwrite,
+            acls: config.acls.clone(),
+            audit_log: config.audit_log.clone(),
         }
     }
 
-    /// The `401` for whoever does not prove a principal though he has to.
-    pub(crate) fn refusal(&self, realm: Realm, headers: &Headers) -> Option<HttpResponse> {
+    /// Who sends a request to an endpoint of `realm`. Errors: the `401`, which has been recorded.
+    pub(super) fn caller(&self, realm: Option<Realm>, request: &HttpRequest) -> Result<Caller, HttpResponse> {
+        let principal = realm
+            .map_or(Ok(None), |realm| self.principal(realm, &request.headers))
+            .inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
+        Ok(Caller {
+            rights: Rights::new(self.acls.as_ref(), principal.as_deref()),
+            audit: self.audit_log.begin(request, principal.as_deref()),
+        })
+    }
+
+    /// The proved principal; `None` in an open realm, whatever is sent. Errors: the `401`.
+    fn principal(&self, realm: Realm, headers: &Headers) -> Result<Option<Arc<str>>, HttpResponse> {
         let (is_closed, name) = match realm {
             Realm::Readonly => (self.readonly, "mesos-agent-readonly"),
             Realm::Readwrite => (self.readwrite, "mesos-agent-readwrite"),
         };
+        if !is_closed {
+            return Ok(None);
+        }
         let proof = headers.get("Authorization");
-        let is_proved = || self.known.as_ref().is_some_and(|known| known.verify(proof).is_some());
-        if !is_closed || is_proved() {
-            return None;
+        if let Some(principal) = self.known.as_ref().and_then(|known| known.verify(proof)) {
+            return Ok(Some(principal));
         }
         tracing::debug!(realm = name, "refused a request without valid credentials");
-        Some(HttpResponse::status(401).header("WWW-Authenticate", format!("Basic realm=\"{name}\"")))
+        Err(HttpResponse::status(401).header("WWW-Authenticate", format!("Basic realm=\"{name}\"")))
     }
 }
 
@@ -72,10 +94,13 @@ mod tests {
             let value = basic_authorization(credential);
             Headers::from_pairs([("Authorization", value.expose_secret())])
         };
-        assert!(access.refusal(Realm::Readonly, &Headers::default()).is_none());
-        assert!(access.refusal(Realm::Readwrite, &with(&ops)).is_none());
+        assert_eq!(access.principal(Realm::Readonly, &with(&ops)).unwrap(), None);
+        assert_eq!(
+            access.principal(Realm::Readwrite, &with(&ops)).unwrap(),
+            Some("ops".into())
+        );
         for headers in [Headers::default(), with(&Credential::new("ops", "guess".into()))] {
-            let refusal = access.refusal(Realm::Readwrite, &headers).unwrap();
+            let refusal = access.principal(Realm::Readwrite, &headers).unwrap_err();
             assert_eq!(refusal.status, 401);
             let challenge = "Basic realm=\"mesos-agent-readwrite\"".to_owned();
             assert!(refusal.headers.contains(&("WWW-Authenticate".into(), challenge)));

@@ -1,11 +1,14 @@
 //! Files of sandboxes: browse, read, download. Must never leave the sandboxes, also not through a symbolic link.
 
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use libprocess::{HttpResponse, percent};
+use nix::fcntl::OFlag;
 use proto::v1::{FileInfo, TimeInfo};
 use serde_json::json;
 
@@ -17,6 +20,9 @@ const READ_BYTES_MAX: u64 = 16 * 4096;
 
 /// Most bytes of one download; longer files are read in parts.
 const DOWNLOAD_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Longest name that is looked up, as on Linux.
+const PATH_BYTES_MAX: usize = 4_096;
 
 /// Reads below one work directory.
 #[derive(Clone, Debug)]
@@ -33,6 +39,8 @@ pub(crate) struct Name {
     pub(crate) shown: String,
     /// Where it is, unless that is the name itself.
     pub(crate) real: Option<PathBuf>,
+    /// The sandboxes that the caller may read; `None`: all.
+    pub(crate) within: Option<Vec<PathBuf>>,
 }
 
 /// A name that stands for the newest sandbox of an executor, as Mesos has them: its framework, its own id, and what follows.
@@ -72,14 +80,24 @@ impl Files {
             return Err(HttpResponse::text(400, "Expecting 'path=value' in query."));
         }
         let missing = || HttpResponse::status(404);
-        let path = name.real.as_deref().unwrap_or(Path::new(&name.shown));
-        let path = path.canonicalize().map_err(|_| missing())?;
-        let root = self.root.canonicalize().map_err(|_| missing())?;
-        if path.starts_with(root) {
-            Ok(path)
-        } else {
-            Err(missing())
+        if name.shown.len() > PATH_BYTES_MAX {
+            return Err(missing());
         }
+        let path = name.real.as_deref().unwrap_or(Path::new(&name.shown));
+        let root = self.root.canonicalize().map_err(|_| missing())?;
+        // What does not exist is judged by its directory, so that a forbidden sandbox does not tell which files it has.
+        let mut ancestors = path.ancestors();
+        let (existing, real) = ancestors
+            .find_map(|it| Some((it, it.canonicalize().ok()?)))
+            .ok_or_else(missing)?;
+        let below = real.strip_prefix(root).map_err(|_| missing())?;
+        let as_in_layout = self.root.join(below);
+        if let Some(sandboxes) = &name.within
+            && !sandboxes.iter().any(|sandbox| as_in_layout.starts_with(sandbox))
+        {
+            return Err(HttpResponse::with_body(403, "text/plain; charset=utf-8", ""));
+        }
+        if existing == path { Ok(real) } else { Err(missing()) }
     }
 
     /// Runs blocking work off the event loop.
@@ -96,7 +114,7 @@ impl Files {
     /// The entries of a directory.
     pub(crate) async fn list(&self, name: Name) -> Result<Vec<FileInfo>, Refused> {
         self.blocking(move |files| {
-            let path = files.resolve(&name)?;
+            let (_directory, path) = open(&files.resolve(&name)?)?;
             let entries = std::fs::read_dir(path).map_err(|error| HttpResponse::text(400, error.to_string()))?;
             let mut infos: Vec<FileInfo> = entries
                 .filter_map(|entry| {
@@ -185,8 +203,26 @@ impl Files {
             .await;
         match content {
             Ok((_, data)) => HttpResponse::ok("application/octet-stream", data),
+            Err(refused) if refused.status == 403 => HttpResponse::status(403),
             Err(refused) => refused,
         }
+    }
+}
+
+/// Opens what [`Files::resolve`] has approved, and makes sure that no task has put a link in its way since. Also returns a
+/// path that leads to this very file for as long as it is open.
+fn open(path: &Path) -> Result<(File, PathBuf), Refused> {
+    // A named pipe must not hold the thread.
+    let file = File::options()
+        .read(true)
+        .custom_flags(OFlag::O_NONBLOCK.bits())
+        .open(path);
+    let file = file.map_err(|error| HttpResponse::text(400, error.to_string()))?;
+    let handle = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    if handle.read_link().is_ok_and(|opened| opened == path) {
+        Ok((file, handle))
+    } else {
+        Err(HttpResponse::status(404))
     }
 }
 
@@ -195,7 +231,7 @@ fn read(path: &Path, offset: u64, limit: u64) -> Result<(u64, Bytes), Refused> {
     if !path.is_file() {
         return Err(HttpResponse::text(400, format!("{} is not a file", path.display())));
     }
-    let mut file = std::fs::File::open(path).map_err(failed)?;
+    let (mut file, _) = open(path)?;
     let size = file.metadata().map_err(failed)?.len();
     file.seek(SeekFrom::Start(offset)).map_err(failed)?;
     let mut data = Vec::new();

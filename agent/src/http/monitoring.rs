@@ -1,5 +1,8 @@
 //! What exporters and collectors read: metrics of the agent, and what its containers use.
 
+use std::collections::HashSet;
+
+use authorization::{Action, Rights};
 use libprocess::HttpResponse;
 use metrics::{Sample, host, prometheus};
 use proto::json::JsonMessage;
@@ -7,6 +10,7 @@ use proto::v1::ResourceStatistics;
 use serde_json::{Map, Value, json};
 use tokio::sync::oneshot;
 
+use super::guard::root_of;
 use super::{JSON, Port, stopping};
 use crate::actor::Input;
 use crate::book::ListedContainer;
@@ -19,6 +23,7 @@ impl Port {
         self.put(Input::Metrics { reply }).await;
         let mut samples = answer.await.ok()?;
         samples.extend(host::samples());
+        samples.push(Sample::counter("audit/lost_lines", self.access.audit_log.lost_lines()));
         samples.sort_by(|a, b| a.name.cmp(&b.name));
         Some(samples)
     }
@@ -44,8 +49,8 @@ impl Port {
     }
 
     /// `/monitor/statistics`, and `/containers`, which also says where each one is.
-    pub(super) async fn container_usage(&self, with_status: bool) -> HttpResponse {
-        match self.containers(false).await {
+    pub(super) async fn container_usage(&self, rights: &Rights, with_status: bool) -> HttpResponse {
+        match self.containers(rights, false).await {
             Ok(containers) => {
                 let rows = containers.into_iter().map(|listed| usage(listed, with_status));
                 HttpResponse::ok(JSON, Value::Array(rows.collect()).to_string())
@@ -55,10 +60,18 @@ impl Port {
     }
 
     /// Containers with what they use. Errors: the answer to give instead.
-    pub(super) async fn containers(&self, show_nested: bool) -> Result<Vec<ListedContainer>, HttpResponse> {
+    pub(super) async fn containers(
+        &self,
+        rights: &Rights,
+        show_nested: bool,
+    ) -> Result<Vec<ListedContainer>, HttpResponse> {
         let (reply, answer) = oneshot::channel();
         self.put(Input::ListContainers { show_nested, reply }).await;
         let mut containers = answer.await.map_err(|_| stopping())?;
+        if let Some(runs) = self.permitted(rights, Action::ViewContainers).await {
+            let roots: HashSet<String> = runs.into_iter().map(|run| run.container_id).collect();
+            containers.retain(|listed| roots.contains(root_of(&listed.container.container_id)));
+        }
         // Microseconds of this century are far below 2^53: exact.
         let timestamp = self.clock.now_micros() as f64 / 1e6;
         let filled = tokio::task::spawn_blocking(move || {

@@ -2,6 +2,7 @@
 //!
 //! Source: Mesos `docs/operator-http-api.md`; statuses and texts as in its agent's `http.cpp` where tools could match on them.
 
+use authorization::Rights;
 use bytes::Bytes;
 use client::Encoding;
 use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse};
@@ -12,6 +13,7 @@ use proto::v1::agent::{Call, Response, call, response};
 use proto::v1::{ContainerId, ContainerInfo};
 use tokio::sync::{mpsc, oneshot};
 
+use super::guard::Caller;
 use super::{JSON, PROTOBUF, Port, respond, stopping};
 use crate::actor;
 use crate::processes;
@@ -84,7 +86,13 @@ impl StreamTypes {
 
 impl Port {
     /// Answers a call about a container; `None` if it is about something else.
-    pub(super) async fn container_call(&self, headers: &Headers, call: &Call, is_json: bool) -> Option<HttpResponse> {
+    pub(super) async fn container_call(
+        &self,
+        rights: &Rights,
+        headers: &Headers,
+        call: &Call,
+        is_json: bool,
+    ) -> Option<HttpResponse> {
         let kind = call.r#type.and_then(|number| call::Type::try_from(number).ok())?;
         let missing = |field: &str| {
             let text = format!("Failed to validate agent::Call: Expecting '{field}' to be present");
@@ -93,7 +101,7 @@ impl Port {
         match kind {
             call::Type::GetContainers => {
                 let shows = call.get_containers.as_ref().and_then(|get| get.show_nested);
-                Some(self.list_containers(shows.unwrap_or(false), is_json).await)
+                Some(self.list_containers(rights, shows.unwrap_or(false), is_json).await)
             }
             call::Type::LaunchNestedContainerSession => match &call.launch_nested_container_session {
                 Some(launch) => Some(self.launch_session(headers, launch).await),
@@ -173,8 +181,8 @@ impl Port {
         }
     }
 
-    async fn list_containers(&self, show_nested: bool, is_json: bool) -> HttpResponse {
-        let containers = match self.containers(show_nested).await {
+    async fn list_containers(&self, rights: &Rights, show_nested: bool, is_json: bool) -> HttpResponse {
+        let containers = match self.containers(rights, show_nested).await {
             Ok(containers) => containers,
             Err(refused) => return refused,
         };
@@ -258,7 +266,7 @@ impl Port {
     }
 
     /// `ATTACH_CONTAINER_INPUT`: the first record names the container, the others are for it.
-    pub(super) async fn attach_input(&self, request: HttpRequest, body: BodyStream) -> HttpResponse {
+    pub(super) async fn attach_input(&self, caller: &Caller, request: HttpRequest, body: BodyStream) -> HttpResponse {
         let encoding = match media_type(request.headers.get("Message-Content-Type")) {
             JSON => Encoding::Json,
             PROTOBUF => Encoding::Protobuf,
@@ -286,6 +294,10 @@ impl Port {
             Ok(None) => return HttpResponse::text(400, "Received EOF while reading request body"),
             Err(text) => return HttpResponse::text(400, text),
         };
+        let kind = call::Type::AttachContainerInput;
+        if let Err(refusal) = self.authorize_container(caller, kind, &id, None).await {
+            return refusal;
+        }
         let (input, mut end) = match self.sessions.input(&id) {
             Some(session) => session,
             None => match self.find_container(&id).await {
@@ -299,6 +311,8 @@ impl Port {
         let Some(_turn) = input.turn() else {
             return HttpResponse::text(409, "Multiple input connections are not allowed");
         };
+        // The answer may be hours away.
+        caller.audit.settle(None);
         let pass_on = async {
             while let Some(call) = calls.next().await.map_err(InputError::Invalid)? {
                 let message = call.attach_container_input.and_then(|attach| attach.process_io);
@@ -350,7 +364,7 @@ impl Calls {
     }
 }
 
-fn not_found(id: &ContainerId) -> HttpResponse {
+pub(super) fn not_found(id: &ContainerId) -> HttpResponse {
     HttpResponse::text(404, format!("Container {} cannot be found", text_of(id)))
 }
 

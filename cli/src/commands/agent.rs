@@ -12,6 +12,7 @@ use credentials::{Credential, Credentials};
 use seams::Seams;
 use tracing::info;
 
+use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
 use crate::logging::LogFlags;
 use crate::patient_network;
@@ -111,6 +112,9 @@ pub(crate) struct Args {
         default_value = "equal"
     )]
     reconfiguration_policy: ReconfigurationPolicy,
+
+    #[command(flatten)]
+    access: AccessFlags,
 
     #[command(flatten)]
     timers: TimerFlags,
@@ -276,7 +280,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         let seams = args.seams()?;
         let config = args.into_config()?;
         config.validate()?;
-        Ok(serve(config, seams))
+        Ok(with_last_lines(config.audit_log.clone(), serve(config, seams)))
     })
 }
 
@@ -313,6 +317,8 @@ impl Args {
             http_credentials: http_credentials.context("--http_credentials")?,
             authenticate_http_readonly: self.authenticate_http_readonly,
             authenticate_http_readwrite: self.authenticate_http_readwrite,
+            acls: self.access.acls()?,
+            audit_log: self.access.audit_log()?,
             authentication_backoff_factor: self.timers.authentication_backoff_factor.0,
             authentication_timeout_min: self.timers.authentication_timeout_min.0,
             authentication_timeout_max: self.timers.authentication_timeout_max.0,

@@ -20,6 +20,7 @@ use tracing::info;
 
 use self::authentication::AuthenticationFlags;
 use self::encryption::EncryptionFlags;
+use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
 use crate::logging::LogFlags;
 use crate::output;
@@ -126,6 +127,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     authentication: AuthenticationFlags,
+
+    #[command(flatten)]
+    access: AccessFlags,
 
     #[command(flatten)]
     detection: DetectionFlags,
@@ -403,7 +407,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
             open_files -= open_files / DETECTION_SHARE;
         }
         config.max_connections = connections(open_files).min(config.max_connections);
-        Ok(serve(config, seams))
+        Ok(with_last_lines(config.audit_log.clone(), serve(config, seams)))
     });
     log_runtime.shutdown_background();
     if let Some(runtime) = detection_runtime {
@@ -464,6 +468,8 @@ impl Args {
             initial_state: read_initial_state(self.initial_state.as_deref(), &self.work_dir)?,
             raft_advertise: self.raft_advertise,
             join: self.join,
+            acls: self.access.acls()?,
+            audit_log: self.access.audit_log()?,
             external_log_file: self.external_log_file,
             log_control: Some(LogControl::new(crate::logging::set_verbosity)),
             work_dir: Some(self.work_dir),

@@ -34,8 +34,8 @@ const LIBPROCESS: [(&str, &str, &str); 4] = [
 ];
 /// Before the path of a file that holds the value of a flag.
 const FILE: &str = "file://";
-/// Flags that take a file by name, and read it again when it changes.
-const NAME_FILES: [&str; 4] = ["master", "credential", "credentials", "http_credentials"];
+/// Flags that take a file by name and read it themselves.
+const NAME_FILES: [&str; 5] = ["acls", "master", "credential", "credentials", "http_credentials"];
 
 /// What a master or an agent is started with.
 #[derive(Debug, Default)]

@@ -70,6 +70,7 @@ pub(super) const MASTER: &[Group] = &[
             flag("authenticate_frameworks").once("authenticate"),
             flag("authenticate_http_frameworks"),
             flag("authenticate_http_readonly"),
+            flag("acls"),
             flag("authenticate_http_readwrite").once("authenticate_http"),
             flag("authentication_v0_timeout"),
             flag("credentials").means_something_empty(),
@@ -172,8 +173,8 @@ pub(super) const MASTER: &[Group] = &[
     LOG_FILES,
     Group(
         Fate::Refused,
-        NO_AUTHORIZATION,
-        &[flag("acls"), flag("authorizers").same_as(&["local"])],
+        NO_AUTHORIZERS,
+        &[flag("authorizers").same_as(&["local"])],
     ),
     FIREWALL,
     Group(
@@ -221,6 +222,7 @@ pub(super) const AGENT: &[Group] = &[
             flag("credential").means_something_empty(),
             flag("http_credentials").means_something_empty(),
             flag("authenticate_http_readonly"),
+            flag("acls"),
             flag("authenticate_http_readwrite"),
             flag("authentication_backoff_factor"),
             flag("authentication_timeout_min"),
@@ -390,11 +392,7 @@ pub(super) const AGENT: &[Group] = &[
             flag("check_agent_port_range_only"),
         ],
     ),
-    Group(
-        Fate::Refused,
-        NO_AUTHORIZATION,
-        &[flag("acls"), flag("authorizer").same_as(&["local"])],
-    ),
+    Group(Fate::Refused, NO_AUTHORIZERS, &[flag("authorizer").same_as(&["local"])]),
     Group(
         Fate::Refused,
         "executors prove nothing to the agent",
@@ -455,7 +453,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
 ];
 
-const NO_AUTHORIZATION: &str = "there is no authorization: whoever may speak may do everything";
+const NO_AUTHORIZERS: &str = "only the built-in authorizer exists, which takes its rules from `--acls`";
 const NO_MODULES: &str = "modules cannot be loaded";
 
 const FIREWALL: Group = Group(

@@ -149,10 +149,9 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
     for (line, variables, reason) in [
         (
             "master",
-            &[("MESOS_ACLS", "{}")][..],
-            "MESOS_ACLS: there is no authorization",
+            &[("MESOS_AUTHORIZERS", "org_example")][..],
+            "MESOS_AUTHORIZERS=org_example: only the built-in authorizer",
         ),
-        ("master --acls=/etc/acls", &[], "--acls: there is no authorization"),
         (
             "master --firewall-rules /etc/rules",
             &[],
@@ -171,7 +170,7 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
         (
             "agent --authorizer=org_example",
             &[],
-            "--authorizer=org_example: there is no authorization",
+            "--authorizer=org_example: only the built-in authorizer",
         ),
         (
             "agent",

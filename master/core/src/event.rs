@@ -6,7 +6,7 @@ use prost::Message;
 use proto::v1::{TaskState, TaskStatus};
 
 use crate::ids::{AgentId, FrameworkId};
-use crate::registry::{Agent, Deactivation, Framework, Task};
+use crate::registry::{Agent, Deactivation, Framework, Task, TaskUser};
 
 /// One operator event. The caller adds the log index of the command it follows from.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,8 @@ pub enum Event {
         status: Box<TaskStatus>,
         /// The task's latest state.
         state: TaskState,
+        /// Decides who may hear of it.
+        user: TaskUser,
     },
     /// An agent was admitted or came back, or an operator changed how it is used.
     AgentAdded {
@@ -64,7 +66,7 @@ impl Event {
     pub fn bytes_estimate(&self) -> usize {
         match self {
             Event::TaskAdded { task } => task.bytes_estimate() + task.resources.iter().count() * RESOURCE_BYTES,
-            Event::TaskUpdated { status, .. } => status.encoded_len(),
+            Event::TaskUpdated { status, user, .. } => status.encoded_len() + user.bytes(),
             Event::AgentAdded { agent, .. } => agent.info.encoded().as_bytes().len(),
             Event::AgentRemoved { .. } => 0,
             Event::FrameworkAdded { framework }

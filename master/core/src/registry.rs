@@ -60,7 +60,7 @@ pub use rehearsal::Rehearsal;
 pub use restoration::{Restoration, RestorationParts};
 pub use ring::Ring;
 pub use snapshot::{Contents, SnapshotError};
-pub use task::{GroupLaunch, KillRequest, Launch, STATUSES_PER_TASK_MAX, Task, is_terminal, uuid_bytes};
+pub use task::{GroupLaunch, KillRequest, Launch, STATUSES_PER_TASK_MAX, Task, TaskUser, is_terminal, uuid_bytes};
 
 use crate::ids::{AgentId, FrameworkId, TaskId};
 use crate::version::ClusterVersion;

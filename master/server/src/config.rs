@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use audit::AuditLog;
+use authorization::Acls;
 use detection::ZnodePath;
 use replicated_log::{MemoryStore, Support};
 use thiserror::Error;
@@ -161,6 +163,10 @@ pub struct Config {
     pub authenticate_http_readonly: bool,
     /// `--authenticate_http_readwrite`: the operator API and endpoints that change something demand credentials (false).
     pub authenticate_http_readwrite: bool,
+    /// `--acls`: what principals may do; without them everybody may do everything.
+    pub acls: Option<Arc<Acls>>,
+    /// `--audit_log`: where changes and refusals are recorded; nowhere by default.
+    pub audit_log: AuditLog,
     /// `--authentication_v0_timeout`: longest time of one authentication of an agent or v0 driver (15 s).
     pub authentication_v0_timeout: Duration,
     /// `--raft_heartbeat`: Raft heartbeat interval (15 ms).
@@ -232,6 +238,8 @@ impl Default for Config {
             authenticate_http_frameworks: false,
             authenticate_http_readonly: false,
             authenticate_http_readwrite: false,
+            acls: None,
+            audit_log: AuditLog::default(),
             authentication_v0_timeout: Duration::from_secs(15),
             raft_heartbeat: Duration::from_millis(15),
             raft_election_min: Duration::from_millis(50),
@@ -289,7 +297,8 @@ impl Config {
             .authentication_flags()
             .chain([("credentials", self.credentials.is_some())]);
         let set = flags.filter(|(_, is_set)| *is_set).map(|(flag, _)| format!("--{flag}"));
-        set.collect::<Vec<_>>().join(" ")
+        let acls = self.acls.as_ref().map(|acls| format!("--acls={}", acls.checksum()));
+        set.chain(acls).collect::<Vec<_>>().join(" ")
     }
 
     /// Checks each setting and how they relate.

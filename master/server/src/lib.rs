@@ -7,6 +7,7 @@
 
 mod actor;
 mod allocation_runs;
+mod audited;
 mod authentication;
 mod config;
 mod deadline;

@@ -80,6 +80,22 @@ pub struct KillRequest {
     pub policy: Option<Encoded<KillPolicy>>,
 }
 
+/// Whom a task runs as. Shares the task's encoded details, so it costs nothing until somebody asks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskUser(Option<Encoded<v1::Task>>);
+
+impl TaskUser {
+    /// `None`: the user of its framework.
+    pub fn name(&self) -> Option<String> {
+        self.0.as_ref()?.decode().ok()?.user
+    }
+
+    /// Bytes that it keeps in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |details| details.as_bytes().len())
+    }
+}
+
 /// The state is final.
 pub fn is_terminal(state: TaskState) -> bool {
     state.is_terminal()
@@ -112,6 +128,11 @@ impl Task {
     /// Its state is final; it waits for the acknowledgement.
     pub fn is_terminal(&self) -> bool {
         is_terminal(self.state)
+    }
+
+    /// Whom it runs as.
+    pub fn user(&self) -> TaskUser {
+        TaskUser(self.details.clone())
     }
 
     /// The state to report when somebody asks: that of the latest relayed update, else the latest state.

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use authorization::Action;
 use bytes::Bytes;
 use libprocess::{HttpRequest, HttpResponse};
 use proto::v1::master::{Call, Response, response};
@@ -13,6 +14,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::answer::{json as json_answer, parameters};
+use super::caller::{Caller, forbidden};
 use crate::actor::Context;
 
 /// The name of the log.
@@ -67,12 +69,22 @@ async fn read(context: &Context, path: PathBuf, offset: u64, length: u64) -> io:
     context.seams.blocking.run(part).await?
 }
 
+/// Mesos refuses files without the usual text, except for downloads.
+fn forbidden_file() -> HttpResponse {
+    HttpResponse::with_body(403, "text/plain; charset=utf-8", "")
+}
+
 fn failed(error: &io::Error) -> HttpResponse {
     HttpResponse::text(500, format!("Failed to read the log: {error}.\n"))
 }
 
 /// The older endpoints.
-pub(super) async fn endpoint(context: &Context, endpoint: Endpoint, request: &HttpRequest) -> HttpResponse {
+pub(super) async fn endpoint(
+    context: &Context,
+    caller: &Caller,
+    endpoint: Endpoint,
+    request: &HttpRequest,
+) -> HttpResponse {
     let parameters = parameters(request);
     if endpoint == Endpoint::Debug {
         let log = context.config.external_log_file.as_ref();
@@ -93,6 +105,12 @@ pub(super) async fn endpoint(context: &Context, endpoint: Endpoint, request: &Ht
             _ => HttpResponse::new(404),
         };
     };
+    if !caller.may(Action::AccessMesosLogs) {
+        return match endpoint {
+            Endpoint::Download => forbidden(),
+            _ => forbidden_file(),
+        };
+    }
     match endpoint {
         // The log is a file: there is nothing below it.
         Endpoint::Browse | Endpoint::Debug => json_answer(&parameters, &json!([])),
@@ -174,14 +192,15 @@ fn download(context: &Context, path: PathBuf) -> HttpResponse {
 }
 
 /// LIST_FILES or READ_FILE. Errors: the answer.
-pub(super) async fn call(context: &Context, call: Call) -> Result<Response, HttpResponse> {
+pub(super) async fn call(context: &Context, caller: &Caller, call: Call) -> Result<Response, HttpResponse> {
     let answer = |kind: response::Type| Response {
         r#type: Some(kind.into()),
         ..Response::default()
     };
-    let real = |name: &str| {
-        let path = resolve(context, name).map(Path::to_path_buf);
-        path.ok_or_else(|| HttpResponse::new(404))
+    let real = |name: &str| match resolve(context, name) {
+        Some(path) if caller.may(Action::AccessMesosLogs) => Ok(path.to_path_buf()),
+        Some(_) => Err(forbidden_file()),
+        None => Err(HttpResponse::new(404)),
     };
     if let Some(asked) = call.read_file {
         let length = asked.length.unwrap_or(READ_BYTES_MAX);

@@ -60,6 +60,12 @@ pub(super) fn flags(config: &Config) -> BTreeMap<&'static str, String> {
             .map(|(name, is_set)| (name, is_set.to_string())),
     );
     flags.insert("authentication_v0_timeout", duration(config.authentication_v0_timeout));
+    flags.extend(optional_flags(config));
+    flags
+}
+
+/// Those that may be unset, and are not.
+fn optional_flags(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
     let members: Vec<String> = config
         .initial_cluster
         .iter()
@@ -67,6 +73,11 @@ pub(super) fn flags(config: &Config) -> BTreeMap<&'static str, String> {
         .collect();
     let detection = config.detection.as_ref();
     let optional = [
+        ("acls", config.acls.as_ref().map(ToString::to_string)),
+        (
+            "audit_log",
+            config.audit_log.path().map(|file| file.display().to_string()),
+        ),
         ("advertise_ip", config.advertise_ip.map(|ip| ip.to_string())),
         ("advertise_port", config.advertise_port.map(|port| port.to_string())),
         (
@@ -104,8 +115,7 @@ pub(super) fn flags(config: &Config) -> BTreeMap<&'static str, String> {
             config.work_dir.as_ref().map(|dir| dir.display().to_string()),
         ),
     ];
-    flags.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
-    flags
+    optional.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }
 
 /// A duration in Mesos's notation: the largest unit that leaves no rest, `15secs`, `10mins`, `100ms`.

@@ -2,28 +2,37 @@
 
 use std::time::Duration;
 
+use authorization::Action;
 use libprocess::{HttpRequest, HttpResponse};
 use proto::v1::master::call;
+use serde_json::json;
 
 use super::answer::{Parameters, parameters};
+use super::caller::{Caller, forbidden};
 use crate::actor::Context;
 
 /// `/logging/toggle`: shows the level, or sets it for a while.
-pub(super) fn toggle(context: &Context, request: &HttpRequest) -> HttpResponse {
+pub(super) fn toggle(context: &Context, caller: &Caller, request: &HttpRequest) -> HttpResponse {
     match wanted(&parameters(request)) {
         Ok(None) => HttpResponse::text(200, format!("{}\n", context.logging_level.get())),
-        Ok(Some((level, duration))) => set(context, level, duration),
+        Ok(Some((level, duration))) => set(context, caller, level, duration),
         Err(problem) => HttpResponse::text(400, problem),
     }
 }
 
 /// SET_LOGGING_LEVEL.
-pub(super) fn call(context: &Context, call: &call::SetLoggingLevel) -> HttpResponse {
+pub(super) fn call(context: &Context, caller: &Caller, call: &call::SetLoggingLevel) -> HttpResponse {
+    if !caller.may(Action::SetLogLevel) {
+        return forbidden();
+    }
     let nanoseconds = u64::try_from(call.duration.nanoseconds).unwrap_or(0);
-    set(context, call.level, Duration::from_nanos(nanoseconds))
+    set(context, caller, call.level, Duration::from_nanos(nanoseconds))
 }
 
-fn set(context: &Context, level: u32, duration: Duration) -> HttpResponse {
+fn set(context: &Context, caller: &Caller, level: u32, duration: Duration) -> HttpResponse {
+    caller
+        .audit
+        .describe_change("SET_LOGGING_LEVEL", || json!({"level": level}));
     // A program that embeds a master may keep its log to itself.
     if let Some(control) = &context.config.log_control {
         context.logging_level.set(control, level, duration);

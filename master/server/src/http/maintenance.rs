@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::command::{StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule};
 use master_core::{CommandKind, Encoded, Outcome};
@@ -13,6 +14,7 @@ use proto::v1::maintenance::{ClusterStatus, Schedule};
 use proto::v1::master::{Call, call};
 
 use super::answer::{json, parameters};
+use super::caller::Caller;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -47,8 +49,19 @@ impl Endpoint {
     }
 }
 
+/// The schedule; an empty one for a caller who may not see it.
+pub(super) fn schedule(state: &SoftState, rights: &Rights) -> Schedule {
+    if !rights.allows(Action::GetMaintenanceSchedules, None) {
+        return Schedule::default();
+    }
+    state.registry.schedule()
+}
+
 /// Which machines are to be taken down, with the answers of frameworks, and which are down.
-pub(super) fn status(state: &SoftState) -> ClusterStatus {
+pub(super) fn status(state: &SoftState, rights: &Rights) -> ClusterStatus {
+    if !rights.allows(Action::GetMaintenanceStatuses, None) {
+        return ClusterStatus::default();
+    }
     let registry = &state.registry;
     let mut statuses: BTreeMap<MachineKey, Vec<_>> = BTreeMap::new();
     for (agent_id, answers) in &state.inverse_offer_statuses {
@@ -80,13 +93,13 @@ fn key(id: &MachineId) -> MachineKey {
 }
 
 /// UPDATE_MAINTENANCE_SCHEDULE, START_MAINTENANCE or STOP_MAINTENANCE.
-pub(super) async fn call(context: &Context, kind: call::Type, call: Call) -> Answer {
+pub(super) async fn call(context: &Context, caller: &Caller, kind: call::Type, call: Call) -> Answer {
     let command = match kind {
         call::Type::UpdateMaintenanceSchedule => update(&call.update_maintenance_schedule.unwrap_or_default().schedule),
         call::Type::StartMaintenance => start(&call.start_maintenance.unwrap_or_default().machines),
         _ => stop(&call.stop_maintenance.unwrap_or_default().machines),
     };
-    change(context, command, answer).await
+    change(context, caller, command, answer).await
 }
 
 fn update(schedule: &Schedule) -> CommandKind {
@@ -112,20 +125,22 @@ fn answer(outcome: &Outcome) -> HttpResponse {
 }
 
 /// The older endpoints.
-pub(super) async fn endpoint(context: &Context, endpoint: Endpoint, request: HttpRequest) -> Answer {
+pub(super) async fn endpoint(context: &Context, caller: &Caller, endpoint: Endpoint, request: HttpRequest) -> Answer {
     if !endpoint.methods().contains(&request.method) {
         return HttpResponse::method_not_allowed(endpoint.methods(), request.method).into();
     }
     if request.method == "GET" {
         return match current_state(context).await {
-            Ok(state) if endpoint == Endpoint::Schedule => json(&parameters(&request), &state.registry.schedule()),
-            Ok(state) => json(&parameters(&request), &status(&state)),
+            Ok(state) if endpoint == Endpoint::Schedule => {
+                json(&parameters(&request), &schedule(&state, &caller.rights))
+            }
+            Ok(state) => json(&parameters(&request), &status(&state, &caller.rights)),
             Err(answer) => return answer,
         }
         .into();
     }
     match wanted(endpoint, &request.body) {
-        Ok(command) => change(context, command, answer).await,
+        Ok(command) => change(context, caller, command, answer).await,
         Err(problem) => HttpResponse::text(400, problem).into(),
     }
 }

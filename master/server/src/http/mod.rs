@@ -3,12 +3,14 @@
 //! Nothing here decides anything about the cluster; it asks the actor or reads a published view.
 
 mod answer;
+mod caller;
 mod duration;
 mod endpoint_format;
 pub(crate) mod event_streams;
 mod files;
 mod flags;
 mod gauges;
+mod guard;
 mod legacy;
 mod logging;
 mod maintenance;
@@ -31,6 +33,7 @@ mod system;
 mod tests;
 mod version_info;
 mod view;
+mod visible;
 mod weights;
 
 pub(crate) use service::Edge;

@@ -1,6 +1,7 @@
 //! Reservations and volumes by operators: the v1 calls, the older `/reserve`, `/unreserve`, `/create-volumes` and
 //! `/destroy-volumes`, and GET_OPERATIONS. Statuses and texts are Mesos's.
 
+use authorization::Rights;
 use libprocess::percent::decode_query;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::ids::AgentId;
@@ -10,7 +11,9 @@ use proto::v1::master::{Call, call, response};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, Resource};
 
-use super::service::{Caller, current_state};
+use super::caller::{Caller, forbidden};
+use super::guard;
+use super::service::current_state;
 use crate::actor::{Context, Input};
 use crate::leadership::operations::OperatorOperation;
 use crate::leadership::reply::{Answer, Reply};
@@ -136,9 +139,13 @@ pub(super) async fn call(context: &Context, caller: &Caller, kind: call::Type, c
 }
 
 async fn carry_out(context: &Context, caller: &Caller, agent_id: v1::AgentId, operation: Operation) -> Answer {
+    let agent_id = AgentId::from(&agent_id);
+    if !guard::allows_operation(caller, &agent_id, &operation) {
+        return forbidden().into();
+    }
     let (reply, answer) = Reply::channel();
     let asked = OperatorOperation {
-        agent_id: AgentId::from(&agent_id),
+        agent_id,
         operation,
         principal: caller.principal.clone(),
         reply,
@@ -201,10 +208,13 @@ fn resources(text: &str) -> Result<Vec<Resource>, String> {
 }
 
 /// GET_OPERATIONS: those that are under way or not acknowledged.
-pub(super) fn operations(registry: &Registry) -> response::GetOperations {
-    response::GetOperations {
-        operations: registry.operations().map(|operation| operation.to_proto()).collect(),
-    }
+pub(super) fn operations(registry: &Registry, rights: &Rights) -> response::GetOperations {
+    let mut operations: Vec<_> = registry.operations().map(|operation| operation.to_proto()).collect();
+    operations.retain_mut(|operation| {
+        let resources = validate::operation_resources(&mut operation.info);
+        resources.iter().all(|resource| rights.sees_resource(resource))
+    });
+    response::GetOperations { operations }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use audit::FORWARDED_FOR;
 use libprocess::{Body, BodyReader, ClientError, HttpClient, HttpRequest, HttpResponse, Request, Response, StreamItem};
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
@@ -114,9 +115,14 @@ impl Forwarder {
         // The body was inflated when it was received.
         outbound
             .headers
-            .extend(passed(request.headers.iter(), &["content-encoding"]));
+            .extend(passed(request.headers.iter(), &["content-encoding", FORWARDED_FOR]));
         outbound.body = request.body.clone();
-        outbound
+        let client = request.peer.ip();
+        let clients = match request.headers.get(FORWARDED_FOR) {
+            Some(earlier) => format!("{earlier}, {client}"),
+            None => client.to_string(),
+        };
+        outbound.header(FORWARDED_FOR, clients)
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Statuses and texts are Mesos's. Whether a change makes sense is decided in `master_core`.
 
+use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse, percent};
 use master_core::command::RemoveQuota;
 use master_core::registry::{Amounts, Registry};
@@ -14,6 +15,7 @@ use proto::v1::quota;
 use proto::v1::value::Scalar;
 
 use super::answer::{json, parameters};
+use super::caller::Caller;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -22,10 +24,11 @@ use crate::leadership::reply::Answer;
 /// Methods of `/quota`, in the order in which a refusal names them.
 const METHODS: [&str; 3] = ["GET", "POST", "DELETE"];
 
-/// All quotas, in both forms: what a role is guaranteed alone, and with its limits.
-pub(super) fn status(registry: &Registry) -> quota::QuotaStatus {
+/// The quotas that the caller may see, in both forms: what a role is guaranteed alone, and with its limits.
+pub(super) fn status(registry: &Registry, rights: &Rights) -> quota::QuotaStatus {
     let mut status = quota::QuotaStatus::default();
-    for quota in registry.quotas() {
+    let is_shown = |role: &str| rights.allows(Action::GetQuotas, Some(role));
+    for quota in registry.quotas().filter(|quota| is_shown(&quota.role)) {
         let guarantees = quota.guarantees.iter();
         #[allow(deprecated)] // Older tools read nothing else.
         status.infos.push(quota::QuotaInfo {
@@ -53,10 +56,10 @@ fn scalars(amounts: &Amounts) -> std::collections::BTreeMap<String, Scalar> {
 }
 
 /// UPDATE_QUOTA.
-pub(super) async fn update(context: &Context, update: call::UpdateQuota) -> Answer {
+pub(super) async fn update(context: &Context, caller: &Caller, update: call::UpdateQuota) -> Answer {
     let force = update.force.unwrap_or(false);
     match validate::update_quota(&update.quota_configs, force, &context.validation) {
-        Ok(command) => change(context, command, update_answer).await,
+        Ok(command) => change(context, caller, command, update_answer).await,
         Err(problem) => HttpResponse::text(400, problem).into(),
     }
 }
@@ -70,9 +73,9 @@ fn update_answer(outcome: &Outcome) -> HttpResponse {
 }
 
 /// SET_QUOTA.
-pub(super) async fn set(context: &Context, request: &quota::QuotaRequest) -> Answer {
+pub(super) async fn set(context: &Context, caller: &Caller, request: &quota::QuotaRequest) -> Answer {
     match validate::set_quota(request, &context.validation) {
-        Ok(command) => change(context, command, set_answer).await,
+        Ok(command) => change(context, caller, command, set_answer).await,
         Err(problem) => HttpResponse::text(400, format!("Failed to validate set quota request: {problem}")).into(),
     }
 }
@@ -94,8 +97,8 @@ fn set_answer(outcome: &Outcome) -> HttpResponse {
 }
 
 /// REMOVE_QUOTA.
-pub(super) async fn remove(context: &Context, role: &str) -> Answer {
-    change(context, RemoveQuota { role: role.into() }, remove_answer).await
+pub(super) async fn remove(context: &Context, caller: &Caller, role: &str) -> Answer {
+    change(context, caller, RemoveQuota { role: role.into() }, remove_answer).await
 }
 
 fn remove_answer(outcome: &Outcome) -> HttpResponse {
@@ -106,18 +109,18 @@ fn remove_answer(outcome: &Outcome) -> HttpResponse {
 }
 
 /// `/quota`; `path` is that of the request with the actor in front.
-pub(super) async fn endpoint(context: &Context, path: &str, request: HttpRequest) -> Answer {
+pub(super) async fn endpoint(context: &Context, caller: &Caller, path: &str, request: HttpRequest) -> Answer {
     match request.method {
         "GET" => match current_state(context).await {
-            Ok(state) => json(&parameters(&request), &status(&state.registry)).into(),
+            Ok(state) => json(&parameters(&request), &status(&state.registry, &caller.rights)).into(),
             Err(answer) => answer,
         },
         "POST" => match quota_request(&request.body) {
-            Ok(wanted) => set(context, &wanted).await,
+            Ok(wanted) => set(context, caller, &wanted).await,
             Err(problem) => HttpResponse::text(400, problem).into(),
         },
         "DELETE" => match role_in(path) {
-            Ok(role) => change(context, RemoveQuota { role: role.into() }, delete_answer).await,
+            Ok(role) => change(context, caller, RemoveQuota { role: role.into() }, delete_answer).await,
             Err(problem) => HttpResponse::text(400, problem).into(),
         },
         other => HttpResponse::method_not_allowed(&METHODS, other).into(),
@@ -232,14 +235,17 @@ mod tests {
     fn a_quota_is_shown_in_both_forms() {
         let registry = crate::http::tests::cluster::registry();
         assert_eq!(
-            String::from_utf8_lossy(&proto::json::to_vec(&status(&registry))),
+            String::from_utf8_lossy(&proto::json::to_vec(&status(&registry, &Rights::default()))),
             concat!(
                 r#"{"infos":[{"role":"web","guarantee":[{"name":"cpus","type":"SCALAR","scalar":{"value":0.5}}]}],"#,
                 r#""configs":[{"role":"web","guarantees":{"cpus":{"value":0.5}},"#,
                 r#""limits":{"cpus":{"value":3.0},"gpus":{"value":0.0}}}]}"#
             )
         );
-        assert_eq!(proto::json::to_vec(&status(&Registry::default())), b"{}");
+        assert_eq!(
+            proto::json::to_vec(&status(&Registry::default(), &Rights::default())),
+            b"{}"
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `/registrar(1)/registry`: what is replicated, in the form in which Mesos keeps it, as JSON. Only the leader shows it.
 
+use authorization::Rights;
 use master_core::Registry;
 use master_core::registry::{AgentRecord, Deactivation};
 use proto::v1::quota::QuotaConfig;
@@ -60,11 +61,11 @@ fn add_settings(registry: &Registry, all: &mut Map<String, Value>) {
         all.insert("machines".to_owned(), json!({"machines": machines}));
         all.insert("schedules".to_owned(), json!([registry.schedule()]));
     }
-    let quotas: Vec<QuotaConfig> = quota::status(registry).configs;
+    let quotas: Vec<QuotaConfig> = quota::status(registry, &Rights::default()).configs;
     if !quotas.is_empty() {
         all.insert("quota_configs".to_owned(), json!(quotas));
     }
-    let weights = weights::weight_infos(registry);
+    let weights = weights::weight_infos(registry, &Rights::default());
     if !weights.is_empty() {
         let weights: Vec<Value> = weights.iter().map(|info| json!({"info": info})).collect();
         all.insert("weights".to_owned(), json!(weights));

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use authorization::Rights;
 use master_core::allocator::DEFAULT_WEIGHT;
 use master_core::ids::FrameworkId;
 use master_core::registry::Quota;
@@ -45,13 +46,17 @@ impl Role<'_> {
 }
 
 /// Roles by name.
-pub(super) struct Roles<'a>(BTreeMap<String, Role<'a>>);
+pub(super) struct Roles<'a> {
+    roles: BTreeMap<String, Role<'a>>,
+    rights: &'a Rights,
+}
 
 impl<'a> Roles<'a> {
     /// Gathers them from frameworks, offers, reservations, quotas and weights.
     pub(super) fn new(view: &'a View<'a>) -> Roles<'a> {
         let mut roles: BTreeMap<String, Role<'a>> = BTreeMap::new();
-        for framework in view.frameworks() {
+        for framework in view.state.registry.frameworks() {
+            let framework = view.framework(framework);
             let id = &framework.framework.id;
             let subscribed = framework.framework.roles();
             let used = framework.used.allocation_roles();
@@ -89,12 +94,20 @@ impl<'a> Roles<'a> {
         for weight in registry.weights() {
             roles.entry(weight.role.to_string()).or_default().weight = Some(weight.weight);
         }
-        Roles(roles)
+        Roles {
+            roles,
+            rights: &view.rights,
+        }
     }
 
-    /// In the order of their names.
+    /// Those that the caller may see, in the order of their names.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
-        self.0.iter().map(|(name, role)| (name.as_str(), role))
+        self.all().filter(|(name, _)| self.rights.sees_role(name))
+    }
+
+    /// Hidden ones too, for sums.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
+        self.roles.iter().map(|(name, role)| (name.as_str(), role))
     }
 }
 

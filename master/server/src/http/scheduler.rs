@@ -3,7 +3,7 @@
 use libprocess::{HttpRequest, HttpResponse};
 use proto::v1::scheduler::{Call, call};
 
-use super::service::Caller;
+use super::caller::Caller;
 use crate::actor::{Context, Input};
 use crate::leadership::SchedulerCall;
 use crate::leadership::reply::{Answer, Reply};
@@ -90,6 +90,7 @@ fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<Schedu
         stream_id,
         principal: caller.principal.as_deref().map(str::to_owned),
         media_type: answer_type,
+        peer: request.peer,
         closed: request.closed,
         reply,
     })

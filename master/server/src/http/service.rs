@@ -1,6 +1,5 @@
 //! The port's service: which actor exists, which route a request takes, and who may answer it here.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +7,11 @@ use credentials::sessions;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Message, Routes, Service};
 use replicated_log::ReadError;
+use serde_json::Value;
 use tokio::time::Instant;
 
+use super::caller::{Caller, forbidden};
+use super::guard;
 use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
 use super::{
@@ -99,22 +101,6 @@ impl Route {
     }
 }
 
-/// Who makes a call.
-#[derive(Clone, Debug)]
-pub(super) struct Caller {
-    /// The principal he has proved, where he has to.
-    pub(super) principal: Option<Arc<str>>,
-    peer: SocketAddr,
-}
-
-impl Caller {
-    /// Writes down who changes something; `what` names the call or the endpoint.
-    pub(super) fn record(&self, what: &str) {
-        let principal = self.principal.as_deref().unwrap_or("(not authenticated)");
-        tracing::info!(principal, peer = %self.peer, what, "operator call");
-    }
-}
-
 /// The HTTP edge of one master.
 #[derive(Debug)]
 pub(crate) struct Edge {
@@ -147,36 +133,54 @@ impl Edge {
             return HttpResponse::status(404);
         };
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
-        let principal = match self.context.authentication.principal_of(route.realm(), &request) {
-            Ok(principal) => principal,
-            Err(refusal) => return refusal,
+        let config = &self.context.config;
+        let caller = match self.context.authentication.principal_of(route.realm(), &request) {
+            Ok(principal) => Caller::new(config, &request, principal),
+            Err(refusal) => {
+                config.audit_log.begin(&request, None).settle(Some(refusal.status));
+                return refusal;
+            }
         };
+        if route == Route::Prometheus && !rest.is_empty() {
+            return HttpResponse::status(404);
+        }
+        let response = if guard::allows_route(&caller.rights, route) {
+            self.answer(route, request, &caller).await
+        } else {
+            forbidden()
+        };
+        // The leadership records the calls of frameworks; their 403 mostly means "not subscribed".
+        if route != Route::Scheduler {
+            caller.audit.settle(Some(response.status));
+        }
+        response
+    }
+
+    async fn answer(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         let path = self.routes.rewrite(&request.path).into_owned();
-        let caller = Caller {
-            principal,
-            peer: request.peer,
-        };
         match route {
             Route::Health => return HttpResponse::new(200),
             Route::Version => return legacy::version(&request),
             Route::Flags => return legacy::flags(&self.context, &request),
             Route::MetricsSnapshot => return metrics::snapshot(&self.context, &request).await,
-            Route::Prometheus if rest.is_empty() => return metrics::exposition(&self.context).await,
-            Route::Prometheus => return HttpResponse::status(404),
+            Route::Prometheus => return metrics::exposition(&self.context).await,
             Route::RaftStatus => return raft_status::status(&self.context, &request),
             Route::Snapshot => {
                 caller.record("snapshot");
+                caller.audit.describe_change("GET /raft/snapshot", || Value::Null);
                 return self.snapshots.answer(&self.context, &request).await;
             }
-            Route::Logging => return logging::toggle(&self.context, &request),
-            Route::Files(endpoint) => return files::endpoint(&self.context, endpoint, &request).await,
+            Route::Logging => return logging::toggle(&self.context, caller, &request),
+            Route::Files(endpoint) => return files::endpoint(&self.context, caller, endpoint, &request).await,
             Route::Registry => return legacy::registry(&self.context, &request).await,
             Route::System => return system::stats(&request),
-            Route::OfferConstraintsDebug => return legacy::offer_constraints_debug(&self.context, &request).await,
+            Route::OfferConstraintsDebug => {
+                return legacy::offer_constraints_debug(&self.context, caller, &request).await;
+            }
             Route::Redirect => return redirect::redirect(&self.context, &path).await,
             _ => {}
         }
-        self.ask_leader(route, &path, request, &caller).await
+        self.ask_leader(route, &path, request, caller).await
     }
 
     /// Redirects to the leader, or hands the request to it, or carries it out when that is this replica. While nobody leads, or
@@ -234,15 +238,15 @@ impl Edge {
         match route {
             Route::Scheduler => scheduler::call(&self.context, request, caller).await,
             Route::Operator => operator::call(&self.context, request, caller).await,
-            Route::Maintenance(endpoint) => maintenance::endpoint(&self.context, endpoint, request).await,
-            Route::Teardown => legacy::teardown(&self.context, request).await,
+            Route::Maintenance(endpoint) => maintenance::endpoint(&self.context, caller, endpoint, request).await,
+            Route::Teardown => legacy::teardown(&self.context, caller, request).await,
             Route::Quota => {
                 let path = self.routes.rewrite(&request.path).into_owned();
-                quota::endpoint(&self.context, &path, request).await
+                quota::endpoint(&self.context, caller, &path, request).await
             }
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
-            Route::Weights => weights::endpoint(&self.context, request).await,
-            _ => legacy::read(&self.context, route, request).await,
+            Route::Weights => weights::endpoint(&self.context, caller, request).await,
+            _ => legacy::read(&self.context, caller, route, request).await,
         }
     }
 }

@@ -3,15 +3,26 @@
 use libprocess::HttpResponse;
 use master_core::CommandKind;
 
+use super::caller::{Caller, forbidden};
+use super::guard;
 use crate::actor::{Context, Input};
 use crate::leadership::reply::{Answer, Reply};
 use crate::leadership::settings::{Answering, Change};
 
 /// Has the leadership change something; answered once that is committed, or certainly not carried out, or unknown.
-pub(super) async fn change(context: &Context, command: impl Into<CommandKind>, answering: Answering) -> Answer {
+pub(super) async fn change(
+    context: &Context,
+    caller: &Caller,
+    command: impl Into<CommandKind>,
+    answering: Answering,
+) -> Answer {
+    let command = command.into();
+    if !guard::allows_command(caller, &command) {
+        return forbidden().into();
+    }
     let (reply, answer) = Reply::channel();
     let change = Change {
-        command: command.into(),
+        command,
         answering,
         reply,
     };

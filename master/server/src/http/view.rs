@@ -4,17 +4,21 @@
 
 use std::collections::BTreeMap;
 
+use authorization::{Action, Rights};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::registry::{Agent, CompletedFramework, Deactivation, Executor, Framework, Task};
 use master_core::resources::Resources;
 use master_core::timestamp::Timestamp;
 
+use super::visible::Visible;
 use crate::leadership::soft_state::{AgentSoftState, OfferSoftState, SoftState};
 
 /// One soft state with the indexes its readers need.
 pub(super) struct View<'a> {
     /// What it is a view of.
     pub(super) state: &'a SoftState,
+    /// Whose view it is. What they may not see is left out, but sums stay whole, as in Mesos.
+    pub(super) rights: Rights,
     executors: BTreeMap<&'a FrameworkId, Vec<&'a Executor>>,
     offers: BTreeMap<&'a FrameworkId, Vec<(&'a OfferId, &'a OfferSoftState)>>,
     offered_of_agents: BTreeMap<&'a AgentId, Resources>,
@@ -38,7 +42,7 @@ pub(super) struct FrameworkView<'a> {
     pub(super) used: Resources,
     /// What is offered to it.
     pub(super) offered: Resources,
-    /// Its executors on all agents.
+    /// Its executors on all agents, hidden ones included: see [`View::shows`].
     pub(super) executors: &'a [&'a Executor],
     /// Its outstanding offers.
     pub(super) offers: &'a [(&'a OfferId, &'a OfferSoftState)],
@@ -58,6 +62,8 @@ pub(super) struct AgentView<'a> {
     pub(super) offered: Option<&'a Resources>,
     /// When it last came back, to this leadership or an earlier one.
     pub(super) reregistered_at: Option<Timestamp>,
+    /// Whose view it is.
+    pub(super) rights: &'a Rights,
 }
 
 impl<'a> View<'a> {
@@ -78,10 +84,43 @@ impl<'a> View<'a> {
         }
         View {
             state,
+            rights: Rights::default(),
             executors,
             offers,
             offered_of_agents,
         }
+    }
+
+    /// The same for a caller who may not see everything.
+    pub(super) fn seen_by(state: &'a SoftState, rights: &Rights) -> View<'a> {
+        View {
+            rights: rights.clone(),
+            ..View::new(state)
+        }
+    }
+
+    /// The tasks of one framework.
+    pub(super) fn tasks_of<'v>(&'v self, framework: &'v Framework) -> TasksOf<'v> {
+        TasksOf {
+            seen: Some((framework, &self.rights)),
+            ..TasksOf::new(self.state, &framework.id)
+        }
+    }
+
+    /// The tasks of all frameworks, then those of all completed ones.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = TasksOf<'_>> {
+        let registry = &self.state.registry;
+        let completed = registry.completed_frameworks().map(|completed| &completed.framework);
+        let all = registry.frameworks().map(|framework| &**framework).chain(completed);
+        all.filter(|framework| self.rights.sees_framework(framework))
+            .map(|framework| self.tasks_of(framework))
+    }
+
+    /// Whether this executor is shown.
+    pub(super) fn shows(&self, executor: &Executor) -> bool {
+        let framework = || self.state.registry.framework(&executor.framework_id);
+        (self.rights.allows_all(Action::ViewFrameworks) && self.rights.allows_all(Action::ViewExecutors))
+            || framework().is_some_and(|framework| self.rights.sees_executor(framework, executor))
     }
 
     /// Agents of this leadership, in id order.
@@ -98,6 +137,7 @@ impl<'a> View<'a> {
                 deactivation: self.state.registry.deactivation(&agent.id).map(|it| &**it),
                 offered: self.offered_of_agents.get(&agent.id),
                 reregistered_at: agent.reregistered_at.max(here),
+                rights: &self.rights,
             })
         })
     }
@@ -117,6 +157,7 @@ impl<'a> View<'a> {
         self.state
             .registry
             .frameworks()
+            .filter(|framework| self.rights.sees_framework(framework))
             .map(|framework| self.framework(framework))
     }
 
@@ -125,10 +166,12 @@ impl<'a> View<'a> {
         self.state
             .registry
             .completed_frameworks()
+            .filter(|completed| self.rights.sees_framework(&completed.framework))
             .map(|completed| completed_framework(completed))
     }
 
-    fn framework<'v>(&'v self, framework: &'v Framework) -> FrameworkView<'v> {
+    /// One framework, whether the caller may see it or not.
+    pub(super) fn framework<'v>(&'v self, framework: &'v Framework) -> FrameworkView<'v> {
         let soft = self.state.frameworks.get(&framework.id);
         let executors = self.executors.get(&framework.id).map_or(&[][..], Vec::as_slice);
         let offers = self.offers.get(&framework.id).map_or(&[][..], Vec::as_slice);
@@ -187,12 +230,23 @@ impl FrameworkView<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct TasksOf<'a> {
     state: &'a SoftState,
-    framework_id: &'a FrameworkId,
+    pub(super) framework_id: &'a FrameworkId,
+    /// `None`: all of them.
+    seen: Option<(&'a Framework, &'a Rights)>,
 }
 
 impl<'a> TasksOf<'a> {
     pub(super) fn new(state: &'a SoftState, framework_id: &'a FrameworkId) -> TasksOf<'a> {
-        TasksOf { state, framework_id }
+        TasksOf {
+            state,
+            framework_id,
+            seen: None,
+        }
+    }
+
+    fn shows(self, task: &Task) -> bool {
+        self.seen
+            .is_none_or(|(framework, rights)| rights.sees_task(framework, task))
     }
 
     /// On agents; ended ones until they are acknowledged.
@@ -201,6 +255,7 @@ impl<'a> TasksOf<'a> {
             .registry
             .tasks_of_framework(self.framework_id)
             .map(|task| &**task)
+            .filter(move |task| self.shows(task))
     }
 
     /// On unreachable agents, oldest first.
@@ -210,6 +265,7 @@ impl<'a> TasksOf<'a> {
             .into_iter()
             .flat_map(|history| history.unreachable())
             .map(|task| &**task)
+            .filter(move |task| self.shows(task))
     }
 
     /// Ended and acknowledged, oldest first.
@@ -219,25 +275,13 @@ impl<'a> TasksOf<'a> {
             .into_iter()
             .flat_map(|history| history.completed())
             .map(|task| &**task)
+            .filter(move |task| self.shows(task))
     }
 
     /// All of them.
     pub(super) fn all(self) -> impl Iterator<Item = &'a Task> {
         self.live().chain(self.unreachable()).chain(self.completed())
     }
-}
-
-/// Ids of all frameworks, then of all completed ones.
-pub(super) fn framework_ids(state: &SoftState) -> impl Iterator<Item = &FrameworkId> {
-    let completed = state
-        .registry
-        .completed_frameworks()
-        .map(|completed| &completed.framework.id);
-    state
-        .registry
-        .frameworks()
-        .map(|framework| &framework.id)
-        .chain(completed)
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! Weights: UPDATE_WEIGHTS, GET_WEIGHTS and the older `/weights`. Statuses and texts are Mesos's.
 
+use authorization::Rights;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::{Outcome, Registry, validate};
 use proto::json::Node;
 use proto::v1::WeightInfo;
 
 use super::answer::{json, parameters};
+use super::caller::Caller;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -15,8 +17,9 @@ use crate::leadership::reply::Answer;
 const METHODS: [&str; 2] = ["GET", "PUT"];
 
 /// The weights that were set, in the order of their roles.
-pub(super) fn weight_infos(registry: &Registry) -> Vec<WeightInfo> {
-    let weights = registry.weights().map(|weight| WeightInfo {
+pub(super) fn weight_infos(registry: &Registry, rights: &Rights) -> Vec<WeightInfo> {
+    let shown = registry.weights().filter(|weight| rights.sees_role(&weight.role));
+    let weights = shown.map(|weight| WeightInfo {
         weight: weight.weight,
         role: Some(weight.role.to_string()),
     });
@@ -24,9 +27,9 @@ pub(super) fn weight_infos(registry: &Registry) -> Vec<WeightInfo> {
 }
 
 /// UPDATE_WEIGHTS.
-pub(super) async fn update(context: &Context, weights: &[WeightInfo]) -> Answer {
+pub(super) async fn update(context: &Context, caller: &Caller, weights: &[WeightInfo]) -> Answer {
     match validate::update_weights(weights, &context.validation) {
-        Ok(command) => change(context, command, update_answer).await,
+        Ok(command) => change(context, caller, command, update_answer).await,
         Err(problem) => HttpResponse::text(400, problem).into(),
     }
 }
@@ -39,14 +42,14 @@ fn update_answer(outcome: &Outcome) -> HttpResponse {
 }
 
 /// `/weights`.
-pub(super) async fn endpoint(context: &Context, request: HttpRequest) -> Answer {
+pub(super) async fn endpoint(context: &Context, caller: &Caller, request: HttpRequest) -> Answer {
     match request.method {
         "GET" => match current_state(context).await {
-            Ok(state) => json(&parameters(&request), &weight_infos(&state.registry)).into(),
+            Ok(state) => json(&parameters(&request), &weight_infos(&state.registry, &caller.rights)).into(),
             Err(answer) => answer,
         },
         "PUT" => match wanted(&request.body) {
-            Ok(weights) => update(context, &weights).await,
+            Ok(weights) => update(context, caller, &weights).await,
             Err(problem) => HttpResponse::text(400, problem).into(),
         },
         other => HttpResponse::method_not_allowed(&METHODS, other).into(),
@@ -71,7 +74,7 @@ mod tests {
 
     #[test]
     fn weights_are_shown_as_they_were_set() {
-        let weights = weight_infos(&crate::http::tests::cluster::registry());
+        let weights = weight_infos(&crate::http::tests::cluster::registry(), &Rights::default());
         assert_eq!(
             serde_json::to_string(&weights).unwrap(),
             r#"[{"weight":2.5,"role":"web"}]"#

@@ -4,6 +4,7 @@
 //! filter. Each LAUNCH or LAUNCH_GROUP that passes validation is one command; `202` means that all of them are durable.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use libprocess::HttpResponse;
@@ -32,6 +33,8 @@ pub(super) struct Pool {
     pub(super) framework_id: FrameworkId,
     pub(super) agent_id: AgentId,
     pub(super) role: String,
+    /// Where the call comes from.
+    pub(super) peer: SocketAddr,
     pub(super) available: Resources,
     pub(super) starting: validate::StartingExecutors,
     /// Names this ACCEPT.
@@ -55,7 +58,7 @@ impl Executors {
 }
 
 impl Leadership {
-    pub(super) fn accept(&mut self, framework_id: &FrameworkId, accept: call::Accept, reply: Reply) {
+    pub(super) fn accept(&mut self, framework_id: &FrameworkId, peer: SocketAddr, accept: call::Accept, reply: Reply) {
         let offer_ids: Vec<OfferId> = accept.offer_ids.iter().map(OfferId::from).collect();
         let lookup = |id: &OfferId| {
             self.offers.get(id).map(|offer| validate::OfferView {
@@ -66,7 +69,7 @@ impl Leadership {
         };
         let checked = validate::offers(framework_id, &offer_ids, lookup);
         if is_planted(Bug::OldOfferHonoured) && checked.is_err() {
-            return planted_bugs::accept_unchecked(self, framework_id, accept.operations, reply);
+            return planted_bugs::accept_unchecked(self, framework_id, peer, accept.operations, reply);
         }
         if let Err(problem) = checked {
             self.refuse_accept(framework_id, &offer_ids, &accept.operations, &problem);
@@ -88,7 +91,7 @@ impl Leadership {
         for offer in &offers {
             available.add(&offer.resources);
         }
-        let mut pool = self.pool(first, available, reply);
+        let mut pool = self.pool(first, peer, available, reply);
         if !self.agents.is_connected(&pool.agent_id) {
             // Its offers are rescinded when it leaves, so that this is a race of a moment.
             self.drop_tasks(
@@ -107,11 +110,12 @@ impl Leadership {
     }
 
     /// Begins an ACCEPT of offers like `first`, which hold `available` together.
-    pub(super) fn pool(&mut self, first: &Offer, available: Resources, reply: Reply) -> Pool {
+    pub(super) fn pool(&mut self, first: &Offer, peer: SocketAddr, available: Resources, reply: Reply) -> Pool {
         Pool {
             framework_id: first.framework_id.clone(),
             agent_id: first.agent_id.clone(),
             role: first.role.clone(),
+            peer,
             available,
             starting: self.launches.executors_on(&first.agent_id, &first.framework_id),
             number: self.remainders.next_accept(),
@@ -183,14 +187,14 @@ impl Leadership {
         let mut requested = Vec::new();
         let mut executors = Executors::default();
         for mut task in tasks {
-            let format = validate::launch_format(&task);
+            let admitted = validate::launch_format(&task).and_then(|()| self.authorize_task(pool, &task));
             complete_task(&mut task, &pool.framework_id, &pool.role);
             let task_id = TaskId::from(&task.task_id);
             let in_flight = self.launches.has_task(&pool.framework_id, &task_id);
             let checked = if in_flight {
                 Err(duplicate(&task_id))
             } else {
-                format.and_then(|()| {
+                admitted.and_then(|()| {
                     validate::launch(
                         &self.registry,
                         &pool.framework_id,
@@ -227,7 +231,8 @@ impl Leadership {
             mut executor,
             mut task_group,
         } = group;
-        let format = validate::launch_group_format(&executor, &task_group);
+        let admitted = validate::launch_group_format(&executor, &task_group)
+            .and_then(|()| self.authorize_group(pool, &executor, &task_group.tasks));
         allocate_to(&mut executor.resources, &pool.role);
         for task in &mut task_group.tasks {
             task.executor.get_or_insert_with(|| executor.clone());
@@ -243,7 +248,7 @@ impl Leadership {
                 reason: Reason::TaskGroupInvalid,
                 message: format!("Task '{task_id}' is invalid: {}", duplicate(&task_id).message),
             }),
-            None => format.and_then(|()| {
+            None => admitted.and_then(|()| {
                 validate::launch_group(
                     &self.registry,
                     &pool.framework_id,

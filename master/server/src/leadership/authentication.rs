@@ -100,6 +100,12 @@ impl Leadership {
             }
             Answer::Failed => {
                 tracing::warn!(%authenticatee, "authentication refused: unknown principal or wrong secret");
+                self.context.config.audit_log.record(|| audit::Entry {
+                    peer: authenticatee.address.to_string(),
+                    call: "AUTHENTICATE".to_owned(),
+                    allowed: false,
+                    ..audit::Entry::default()
+                });
                 self.send_as(&session, authenticatee, &AuthenticationFailedMessage {});
             }
             Answer::Error(error) => {

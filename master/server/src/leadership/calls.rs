@@ -1,5 +1,7 @@
 //! Calls of the scheduler API, after the edge has decoded and validated their form.
 
+use std::net::SocketAddr;
+
 use libprocess::{HttpResponse, PeerClosed};
 use master_core::command::{AcknowledgeStatus, KillTask};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -25,6 +27,8 @@ pub(crate) struct SchedulerCall {
     pub(crate) stream_id: Option<String>,
     /// The authenticated principal.
     pub(crate) principal: Option<String>,
+    /// Where the call comes from.
+    pub(crate) peer: SocketAddr,
     /// What the answer, or the stream, is encoded in.
     pub(crate) media_type: MediaType,
     /// Resolves when the caller closes its connection.
@@ -40,6 +44,7 @@ impl Leadership {
             kind,
             stream_id,
             principal,
+            peer,
             media_type,
             closed,
             reply,
@@ -49,7 +54,7 @@ impl Leadership {
             match call.subscribe {
                 Some(subscribe) => {
                     let caller = Caller::Http { media_type, closed };
-                    self.subscribe(subscribe, principal.as_deref(), caller, reply);
+                    self.subscribe(subscribe, principal.as_deref(), peer, caller, reply);
                 }
                 None => reply.send(missing("subscribe")),
             }
@@ -63,7 +68,7 @@ impl Leadership {
             reply.send(response);
             return;
         }
-        self.dispatch(&framework_id, kind, call, reply);
+        self.dispatch(&framework_id, peer, kind, call, reply);
     }
 
     fn check_caller(
@@ -109,11 +114,19 @@ impl Leadership {
     }
 
     /// Carries out a call of the framework's own scheduler, whichever way it came.
-    pub(super) fn dispatch(&mut self, framework_id: &FrameworkId, kind: call::Type, call: Call, reply: Reply) {
+    pub(super) fn dispatch(
+        &mut self,
+        framework_id: &FrameworkId,
+        peer: SocketAddr,
+        kind: call::Type,
+        call: Call,
+        reply: Reply,
+    ) {
+        self.audit_ending(framework_id, peer, kind, &call);
         match kind {
             call::Type::Teardown => self.teardown(framework_id, reply),
             call::Type::Accept => with(call.accept, "accept", reply, |it, reply| {
-                self.accept(framework_id, it, reply)
+                self.accept(framework_id, peer, it, reply)
             }),
             call::Type::Decline => with(call.decline, "decline", reply, |it, reply| {
                 self.decline(framework_id, &it);
@@ -154,7 +167,7 @@ impl Leadership {
             }),
             call::Type::UpdateFramework => {
                 with(call.update_framework, "update_framework", reply, |it, reply| {
-                    self.update_framework(it, reply)
+                    self.update_framework(peer, it, reply)
                 });
             }
             call::Type::AcceptInverseOffers => {

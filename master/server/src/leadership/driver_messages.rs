@@ -118,7 +118,7 @@ impl Leadership {
                 self.end_driver(from, OPERATION_ID);
             }
         }
-        self.dispatch(&framework_id, kind, call, reply);
+        self.dispatch(&framework_id, from.address.into(), kind, call, reply);
     }
 
     /// Ends a driver, with the reason.
@@ -175,6 +175,12 @@ impl Leadership {
     fn unregister_framework(&mut self, from: &Upid, message: &UnregisterFrameworkMessage) {
         let framework_id = FrameworkId::from(&message.framework_id);
         if self.is_driver_of(&framework_id, from, "UnregisterFrameworkMessage") {
+            self.audit_ending(
+                &framework_id,
+                from.address.into(),
+                call::Type::Teardown,
+                &Call::default(),
+            );
             self.teardown(&framework_id, Reply::to_nobody());
         }
     }
@@ -219,7 +225,13 @@ impl Leadership {
             return;
         }
         self.frameworks.begin_subscription(from);
-        self.subscribe(subscribe, principal.as_deref(), caller, Reply::to_nobody());
+        self.subscribe(
+            subscribe,
+            principal.as_deref(),
+            from.address.into(),
+            caller,
+            Reply::to_nobody(),
+        );
     }
 
     /// Turns a driver away that must not have this framework now; returns whether it did.

@@ -14,6 +14,7 @@ mod accept;
 mod agent_messages;
 mod agents;
 mod authentication;
+mod authorization;
 mod calls;
 mod deactivation;
 mod driver;

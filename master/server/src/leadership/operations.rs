@@ -77,6 +77,7 @@ impl Leadership {
         for resource in validate::operation_resources(operation) {
             upgrade_resource(resource);
         }
+        self.authorize_operation(pool, operation)?;
         let (Some(agent), Some(framework)) = (
             self.registry.agent(&pool.agent_id),
             self.registry.framework(&pool.framework_id),

@@ -18,6 +18,7 @@ use super::state::offers::Offer;
 pub(super) fn accept_unchecked(
     leadership: &mut Leadership,
     framework_id: &FrameworkId,
+    peer: std::net::SocketAddr,
     operations: Vec<Operation>,
     reply: Reply,
 ) {
@@ -34,7 +35,7 @@ pub(super) fn accept_unchecked(
         role: leadership.roles_of(framework_id).into_iter().next().unwrap_or_default(),
         resources: named.iter().sum(),
     };
-    let mut pool = leadership.pool(&offer, offer.resources.clone(), reply);
+    let mut pool = leadership.pool(&offer, peer, offer.resources.clone(), reply);
     pool.starting = Default::default();
     for operation in operations {
         leadership.operation(&mut pool, operation);

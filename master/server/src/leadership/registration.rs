@@ -38,24 +38,12 @@ impl Leadership {
         })
     }
 
-    /// Whether the agent has proved who it is, or does not have to.
-    fn may_register(&self, from: &Upid) -> bool {
-        match self.agent_principal(from) {
-            Ok(_) => true,
-            Err(problem) => {
-                tracing::warn!(%from, problem, "dropping the registration of an agent; was it started with --credential?");
-                self.context.metrics.dropped_message();
-                false
-            }
-        }
-    }
-
     pub(super) fn register(&mut self, from: &Upid, message: RegisterSlaveMessage) {
         let pid = from.to_string();
         if self.agents.is_registering(from) {
             return;
         }
-        if !self.may_register(from) {
+        if !self.may_register(from, &message.slave, false) {
             return;
         }
         if let Err(problem) = validate::register_agent(&message) {
@@ -115,7 +103,12 @@ impl Leadership {
         if self.agents.is_registering(from) {
             return;
         }
-        if !self.may_register(from) {
+        let is_known = message
+            .slave
+            .id
+            .as_ref()
+            .is_some_and(|id| self.registry.agent(&id.into()).is_some());
+        if !self.may_register(from, &message.slave, is_known) {
             return;
         }
         if let Err(problem) = validate::reregister_agent(&message) {

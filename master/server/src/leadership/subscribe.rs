@@ -4,6 +4,7 @@
 //! replica leads, and the stream begins. Everything else goes through the log first.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use libprocess::{HttpResponse, PeerClosed, Upid};
 use master_core::allocator::FrameworkFacts;
@@ -70,13 +71,16 @@ impl Leadership {
         &mut self,
         mut subscribe: call::Subscribe,
         principal: Option<&str>,
+        peer: SocketAddr,
         caller: Caller,
         reply: Reply,
     ) {
         if subscribe.framework_info.principal.is_none() {
             subscribe.framework_info.principal = principal.map(str::to_owned);
         }
-        if let Err(message) = validate::subscribe(&self.registry, &subscribe, &self.context.validation) {
+        let checked = validate::subscribe(&self.registry, &subscribe, &self.context.validation)
+            .and_then(|()| self.authorize_framework(call::Type::Subscribe, &subscribe.framework_info, peer));
+        if let Err(message) = checked {
             tracing::info!(
                 framework = subscribe.framework_info.name,
                 message,
@@ -244,9 +248,13 @@ impl Leadership {
         crate::actor::master_info(&self.context, self.tenure.master_id())
     }
 
-    pub(super) fn update_framework(&mut self, update: call::UpdateFramework, reply: Reply) {
+    pub(super) fn update_framework(&mut self, peer: SocketAddr, update: call::UpdateFramework, reply: Reply) {
         if let Err(message) = validate::update_framework(&self.registry, &update, &self.context.validation) {
             reply.send(HttpResponse::text(400, &message));
+            return;
+        }
+        if let Err(message) = self.authorize_framework(call::Type::UpdateFramework, &update.framework_info, peer) {
+            reply.send(HttpResponse::text(403, message));
             return;
         }
         let Some(id) = update.framework_info.id.as_ref().map(FrameworkId::from) else {

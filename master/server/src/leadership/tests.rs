@@ -108,7 +108,8 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
         media_type: MediaType::Protobuf,
         closed: PeerClosed::new(),
     };
-    led.leadership.subscribe(again, None, caller, reply);
+    led.leadership
+        .subscribe(again, None, ([127, 0, 0, 1], 1).into(), caller, reply);
     let due = led.leadership.frameworks.get(&patient).unwrap().removal_due().unwrap();
     led.leadership.failover_timeout(&patient, due, later);
     assert!(!led.is_leaving(&patient));
@@ -184,7 +185,7 @@ fn accept(leadership: &mut Leadership, framework_id: &FrameworkId, task: &TaskIn
             refuse_seconds: Some(0.0),
         }),
     };
-    leadership.accept(framework_id, accept, reply);
+    leadership.accept(framework_id, ([127, 0, 0, 1], 1).into(), accept, reply);
     answer
 }
 

@@ -108,6 +108,7 @@ impl Changes {
         ended.push_status(&status);
         self.event(Event::TaskUpdated {
             framework_id: task.framework_id.clone(),
+            user: task.user(),
             status: Box::new(status.clone()),
             state: verdict.state,
         });

@@ -77,6 +77,7 @@ impl Registry {
         self.push_unreachable_task(number, lost.clone());
         changes.event(Event::TaskUpdated {
             framework_id: task.framework_id.clone(),
+            user: task.user(),
             status: Box::new(status.clone()),
             state,
         });

@@ -303,6 +303,7 @@ fn tell_of_progress(known: &Task, task: &Task, changes: &mut Changes) {
     for status in statuses {
         changes.event(Event::TaskUpdated {
             framework_id: task.framework_id.clone(),
+            user: task.user(),
             status: Box::new(status),
             state: task.state,
         });

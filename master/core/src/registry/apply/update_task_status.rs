@@ -113,6 +113,7 @@ impl Registry {
         if updated.state != task.state || is_about_health(&update.status) || !task.went_through(state) {
             changes.event(Event::TaskUpdated {
                 framework_id: task.framework_id.clone(),
+                user: task.user(),
                 status: Box::new(update.status.clone()),
                 state: updated.state,
             });

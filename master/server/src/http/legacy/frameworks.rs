@@ -8,8 +8,8 @@ use super::list::{Labels, List, NOTHING, NoMembers};
 use super::resources::Totals;
 use super::task::{ExecutorJson, TaskJson};
 use crate::http::answer::Parameters;
-use crate::http::view::{FrameworkView, TasksOf, View};
-use crate::leadership::soft_state::{OfferSoftState, SoftState};
+use crate::http::view::{FrameworkView, View};
+use crate::leadership::soft_state::OfferSoftState;
 
 /// The body of `/frameworks`; `?framework_id=` picks one.
 pub(super) struct Frameworks<'a> {
@@ -22,7 +22,7 @@ impl Serialize for Frameworks<'_> {
         let wanted = self.parameters.get("framework_id");
         let is_wanted = |view: &FrameworkView<'_>| wanted.is_none_or(|id| view.framework.id.as_str() == id);
         let json = |framework| FrameworkJson {
-            state: self.view.state,
+            view: self.view,
             framework,
         };
         let mut map = serializer.serialize_map(None)?;
@@ -39,7 +39,7 @@ impl Serialize for Frameworks<'_> {
 
 /// A framework with its tasks, offers and executors.
 pub(super) struct FrameworkJson<'a> {
-    pub(super) state: &'a SoftState,
+    pub(super) view: &'a View<'a>,
     pub(super) framework: FrameworkView<'a>,
 }
 
@@ -47,7 +47,8 @@ impl Serialize for FrameworkJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let view = &self.framework;
         let framework = view.framework;
-        let tasks = TasksOf::new(self.state, &framework.id);
+        let tasks = self.view.tasks_of(framework);
+        let executors = || view.executors.iter().filter(|executor| self.view.shows(executor));
         let mut map = serializer.serialize_map(None)?;
         write_summary(&mut map, view)?;
         write_settings(&mut map, view)?;
@@ -65,7 +66,7 @@ impl Serialize for FrameworkJson<'_> {
         )?;
         map.serialize_entry(
             "executors",
-            &List(|| view.executors.iter().map(|executor| ExecutorJson(executor))),
+            &List(|| executors().map(|executor| ExecutorJson(executor))),
         )?;
         if let Some(labels) = &framework.info.labels {
             map.serialize_entry("labels", &Labels(labels))?;

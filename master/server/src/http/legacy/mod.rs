@@ -22,12 +22,13 @@ use proto::v1::VersionInfo;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::answer::{Parameters, encode, json, parameters};
+use super::caller::Caller;
+use super::guard;
 use super::roles::Roles;
 use super::service::{Route, current_state, local_state};
 use super::view::View;
 use super::{flags as flag_texts, registry_json, version_info};
 use crate::actor::{Context, Input};
-use crate::leadership::SoftState;
 use crate::leadership::reply::{Answer, Reply};
 use crate::version::VERSION;
 
@@ -73,16 +74,16 @@ pub(super) async fn registry(context: &Context, request: &HttpRequest) -> HttpRe
 }
 
 /// `/allocator/offer_constraints_debug`, answered by every replica; only a leader knows frameworks.
-pub(super) async fn offer_constraints_debug(context: &Context, request: &HttpRequest) -> HttpResponse {
+pub(super) async fn offer_constraints_debug(context: &Context, caller: &Caller, request: &HttpRequest) -> HttpResponse {
     let state = local_state(context).await;
     json(
         &parameters(request),
-        &constraints_debug::ConstraintsDebug(state.as_ref()),
+        &constraints_debug::ConstraintsDebug(state.as_ref(), &caller.rights),
     )
 }
 
 /// `/teardown`: `frameworkId=…` in the body.
-pub(super) async fn teardown(context: &Context, request: HttpRequest) -> Answer {
+pub(super) async fn teardown(context: &Context, caller: &Caller, request: HttpRequest) -> Answer {
     if request.method != "POST" {
         return HttpResponse::method_not_allowed(&["POST"], request.method).into();
     }
@@ -93,11 +94,18 @@ pub(super) async fn teardown(context: &Context, request: HttpRequest) -> Answer 
     let Some(framework_id) = parameters.get("frameworkId") else {
         return HttpResponse::text(400, "Missing 'frameworkId' query parameter in the request body").into();
     };
-    operator_teardown(context, FrameworkId::from(framework_id.as_str())).await
+    operator_teardown(context, caller, FrameworkId::from(framework_id.as_str())).await
 }
 
 /// Removes a framework on an operator's behalf: `200`, or why not.
-pub(super) async fn operator_teardown(context: &Context, framework_id: FrameworkId) -> Answer {
+pub(super) async fn operator_teardown(context: &Context, caller: &Caller, framework_id: FrameworkId) -> Answer {
+    caller.audit.describe_change(
+        "TEARDOWN",
+        || serde_json::json!({"framework_id": framework_id.as_str()}),
+    );
+    if let Err(answer) = guard::check_teardown(context, caller, &framework_id).await {
+        return answer;
+    }
     let (reply, answer) = Reply::channel();
     if context
         .mailbox
@@ -115,7 +123,7 @@ pub(super) async fn operator_teardown(context: &Context, framework_id: Framework
 }
 
 /// Reads of the leader.
-pub(super) async fn read(context: &Context, route: Route, request: HttpRequest) -> Answer {
+pub(super) async fn read(context: &Context, caller: &Caller, route: Route, request: HttpRequest) -> Answer {
     let state = match current_state(context).await {
         Ok(state) => state,
         Err(answer) => return answer,
@@ -127,21 +135,22 @@ pub(super) async fn read(context: &Context, route: Route, request: HttpRequest) 
         start_time: context.started_at as f64 / 1e6,
     };
     let parameters = parameters(&request);
-    encode(&context.seams, move || body(route, &state, &process, &parameters))
-        .await
-        .into()
+    let rights = caller.rights.clone();
+    encode(&context.seams, move || {
+        body(route, &View::seen_by(&state, &rights), &process, &parameters)
+    })
+    .await
+    .into()
 }
 
 /// The answer of one read endpoint.
-fn body(route: Route, state: &SoftState, process: &state::Process, parameters: &Parameters) -> HttpResponse {
-    let view = View::new(state);
-    let view = &view;
+fn body(route: Route, view: &View<'_>, process: &state::Process, parameters: &Parameters) -> HttpResponse {
     match route {
         Route::State => json(parameters, &state::State { view, process }),
         Route::StateSummary => json(parameters, &summary::Summary::new(view, &process.cluster)),
         Route::Slaves => json(parameters, &slaves::Slaves { view, parameters }),
         Route::Frameworks => json(parameters, &frameworks::Frameworks { view, parameters }),
-        Route::Tasks => json(parameters, &tasks::Tasks::new(state, parameters)),
+        Route::Tasks => json(parameters, &tasks::Tasks::new(view, parameters)),
         Route::Roles => json(parameters, &roles::RolesJson(&Roles::new(view))),
         _ => HttpResponse::status(404),
     }

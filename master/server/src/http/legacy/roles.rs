@@ -34,7 +34,7 @@ impl RoleJson<'_> {
     fn consumed(&self) -> Resources {
         let below = self
             .roles
-            .iter()
+            .all()
             .filter(|(name, _)| *name == self.name || is_strict_subrole(self.name, name));
         let mut sum = Resources::new();
         for (_, role) in below {

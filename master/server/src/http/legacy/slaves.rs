@@ -11,6 +11,7 @@ use crate::http::answer::Parameters;
 use crate::http::endpoint_format::endpoint_format;
 use crate::http::reservations::{reserved_by_role, unreserved};
 use crate::http::view::{AgentView, View};
+use crate::http::visible::Visible;
 
 /// The body of `/slaves`; `?slave_id=` picks one.
 pub(super) struct Slaves<'a> {
@@ -57,15 +58,18 @@ struct FullSlaveJson<'a>(AgentView<'a>);
 
 impl Serialize for FullSlaveJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let agent = self.0.agent;
+        let AgentView { agent, rights, .. } = self.0;
         let nothing = Resources::new();
         let offered = self.0.offered.unwrap_or(&nothing);
         let mut map = serializer.serialize_map(None)?;
         write_slave(&mut map, &self.0)?;
-        map.serialize_entry("reserved_resources_full", &ReservedInFull(&agent.total))?;
+        map.serialize_entry(
+            "reserved_resources_full",
+            &ReservedInFull(&rights.visible(&agent.total)),
+        )?;
         map.serialize_entry("unreserved_resources_full", &endpoint_format(&unreserved(&agent.total)))?;
-        map.serialize_entry("used_resources_full", &endpoint_format(&agent.used))?;
-        map.serialize_entry("offered_resources_full", &endpoint_format(offered))?;
+        map.serialize_entry("used_resources_full", &endpoint_format(&rights.visible(&agent.used)))?;
+        map.serialize_entry("offered_resources_full", &endpoint_format(&rights.visible(offered)))?;
         map.end()
     }
 }
@@ -114,7 +118,7 @@ pub(super) fn write_slave<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) ->
     map.serialize_entry("resources", &Totals(&agent.total))?;
     map.serialize_entry("used_resources", &Totals(&agent.used))?;
     map.serialize_entry("offered_resources", &Totals(view.offered.unwrap_or(&nothing)))?;
-    map.serialize_entry("reserved_resources", &Reserved(&agent.total))?;
+    map.serialize_entry("reserved_resources", &Reserved(&view.rights.visible(&agent.total)))?;
     map.serialize_entry("unreserved_resources", &Totals(&unreserved(&agent.total)))?;
     map.serialize_entry("active", &view.is_active)?;
     map.serialize_entry("deactivated", &view.deactivation.is_some())?;

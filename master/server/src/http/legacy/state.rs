@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use authorization::Action;
 use proto::v1::{VersionInfo, master_info::capability};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
@@ -33,10 +34,7 @@ impl Serialize for State<'_> {
         self.write_master(&mut map)?;
         map.serialize_entry("slaves", &List(|| view.agents().map(SlaveJson)))?;
         map.serialize_entry("recovered_slaves", &List(|| view.recovered_agents().map(RecoveredJson)))?;
-        let json = |framework| FrameworkJson {
-            state: view.state,
-            framework,
-        };
+        let json = |framework| FrameworkJson { view, framework };
         map.serialize_entry("frameworks", &List(|| view.frameworks().map(json)))?;
         map.serialize_entry("completed_frameworks", &List(|| view.completed_frameworks().map(json)))?;
         map.serialize_entry("orphan_tasks", &NOTHING)?;
@@ -91,6 +89,9 @@ impl State<'_> {
         // Only the leader answers.
         map.serialize_entry("leader", info.pid())?;
         map.serialize_entry("leader_info", &LeaderInfo(info))?;
+        if !self.view.rights.allows(Action::ViewFlags, None) {
+            return Ok(());
+        }
         map.serialize_entry("cluster", &self.process.cluster)?;
         map.serialize_entry("flags", &self.process.flags)
     }

@@ -6,8 +6,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use super::list::List;
 use super::task::TaskJson;
 use crate::http::answer::Parameters;
-use crate::http::view::{TasksOf, framework_ids};
-use crate::leadership::SoftState;
+use crate::http::view::{TasksOf, View};
 
 /// Tasks of one answer when no limit is given.
 const DEFAULT_LIMIT: usize = 100;
@@ -17,11 +16,12 @@ pub(super) struct Tasks<'a>(Vec<&'a Task>);
 
 impl<'a> Tasks<'a> {
     /// Picks by `framework_id` and `task_id`, orders by the time of the first status, cuts by `offset` and `limit`.
-    pub(super) fn new(state: &'a SoftState, parameters: &Parameters) -> Tasks<'a> {
+    pub(super) fn new(view: &'a View<'a>, parameters: &Parameters) -> Tasks<'a> {
         let wanted = |name: &str, id: &str| parameters.get(name).is_none_or(|value| value == id);
-        let mut timed: Vec<(Option<f64>, &Task)> = framework_ids(state)
-            .filter(|id| wanted("framework_id", id.as_str()))
-            .flat_map(|id| TasksOf::new(state, id).all())
+        let mut timed: Vec<(Option<f64>, &Task)> = view
+            .tasks()
+            .filter(|tasks| wanted("framework_id", tasks.framework_id.as_str()))
+            .flat_map(TasksOf::all)
             .filter(|task| wanted("task_id", task.id.as_str()))
             .map(|task| (task.statuses().first().and_then(|status| status.timestamp), task))
             .collect();

@@ -20,7 +20,12 @@ fn process() -> state::Process {
 /// The body for a query such as `limit=1&order=asc`, as text.
 fn text(route: Route, query: &str) -> String {
     let parameters = decode_query(query).unwrap();
-    let response = body(route, &soft_state(), &process(), &parameters);
+    let response = body(
+        route,
+        &crate::http::view::View::new(&soft_state()),
+        &process(),
+        &parameters,
+    );
     assert_eq!(response.status, 200);
     match response.body {
         Body::Full(body) => String::from_utf8(body.to_vec()).unwrap(),
@@ -183,7 +188,8 @@ fn suppressed_roles_are_shown() {
     for framework in state.frameworks.values_mut() {
         framework.suppressed_roles.push("web".to_owned());
     }
-    let text = |state| serde_json::to_string(&constraints_debug::ConstraintsDebug(state)).unwrap();
+    let rights = authorization::Rights::default();
+    let text = |state| serde_json::to_string(&constraints_debug::ConstraintsDebug(state, &rights)).unwrap();
     assert_eq!(
         text(Some(&state)),
         r#"{"frameworks":{"c-0000":{"suppressed_roles":["web"],"excluded_by_attribute_constraints":{}}}}"#

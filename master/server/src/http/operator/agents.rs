@@ -7,12 +7,13 @@ use proto::v1::AgentId;
 use proto::v1::master::{Call, call};
 
 use crate::actor::Context;
+use crate::http::caller::Caller;
 use crate::http::settings::change;
 use crate::leadership::reply::Answer;
 
 /// Carries out a call that says how an agent is to be used.
-pub(super) async fn call(context: &Context, kind: call::Type, call: Call) -> Answer {
-    change(context, command(kind, call), answer).await
+pub(super) async fn call(context: &Context, caller: &Caller, kind: call::Type, call: Call) -> Answer {
+    change(context, caller, command(kind, call), answer).await
 }
 
 fn command(kind: call::Type, call: Call) -> CommandKind {

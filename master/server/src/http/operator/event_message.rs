@@ -22,6 +22,7 @@ pub(super) fn event(happened: &Happened, position: EventPosition) -> Event {
             framework_id,
             status,
             state,
+            ..
         } => Event {
             task_updated: Some(event::TaskUpdated {
                 framework_id: framework_id.to_proto(),

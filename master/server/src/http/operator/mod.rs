@@ -3,20 +3,23 @@
 //! Reads are answered from one consistent picture of the leadership, confirmed by a quorum.
 
 mod agents;
+mod event_filter;
 mod event_message;
 mod reads;
 mod subscribe;
 mod validate;
 mod writer;
 
+use authorization::Action;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::ids::FrameworkId;
 use proto::v1::Flag;
 use proto::v1::master::{Call, Response, call, response};
 
+use super::caller::{Caller, forbidden};
 use super::legacy::operator_teardown;
 use super::scheduler::{accepted, content_type, decode, not_acceptable};
-use super::service::{Caller, current_state};
+use super::service::current_state;
 use super::view::View;
 use super::{answer, files, flags, logging, maintenance, metrics, operations, quota, version_info, weights};
 use crate::actor::Context;
@@ -32,6 +35,10 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
     if !only_reads(kind) {
         caller.record(kind.as_str_name());
     }
+    caller.audit.describe(kind.as_str_name(), || serde_json::Value::Null);
+    if kind == call::Type::GetFlags && !caller.may(Action::ViewFlags) {
+        return forbidden().into();
+    }
     if let Some(small) = small_answer(context, kind) {
         return respond(media_type, &small).into();
     }
@@ -41,7 +48,7 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
         | call::Type::GetFrameworks
         | call::Type::GetExecutors
         | call::Type::GetTasks
-        | call::Type::GetRoles => read(context, kind, media_type).await,
+        | call::Type::GetRoles => read(context, caller, kind, media_type).await,
         call::Type::GetMetrics => {
             let metrics = metrics::messages(context).await;
             let answer = Response {
@@ -56,42 +63,44 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
         },
         call::Type::Teardown => {
             let framework_id = call.teardown.map(|teardown| FrameworkId::from(&teardown.framework_id));
-            operator_teardown(context, framework_id.unwrap_or_else(|| FrameworkId::from(""))).await
+            operator_teardown(context, caller, framework_id.unwrap_or_else(|| FrameworkId::from(""))).await
         }
-        call::Type::SetLoggingLevel => logging::call(context, &call.set_logging_level.unwrap_or_default()).into(),
-        call::Type::ListFiles | call::Type::ReadFile => match files::call(context, call).await {
+        call::Type::SetLoggingLevel => {
+            logging::call(context, caller, &call.set_logging_level.unwrap_or_default()).into()
+        }
+        call::Type::ListFiles | call::Type::ReadFile => match files::call(context, caller, call).await {
             Ok(answer) => respond(media_type, &answer).into(),
             Err(refused) => refused.into(),
         },
-        call::Type::Subscribe => subscribe::subscribe(context, &request, media_type).await,
+        call::Type::Subscribe => subscribe::subscribe(context, caller, &request, media_type).await,
         call::Type::GetQuota
         | call::Type::GetWeights
         | call::Type::GetOperations
         | call::Type::GetMaintenanceSchedule
-        | call::Type::GetMaintenanceStatus => match settings(context, kind).await {
+        | call::Type::GetMaintenanceStatus => match settings(context, caller, kind).await {
             Ok(answer) => respond(media_type, &answer).into(),
             Err(answer) => answer,
         },
-        call::Type::UpdateQuota => quota::update(context, call.update_quota.unwrap_or_default()).await,
+        call::Type::UpdateQuota => quota::update(context, caller, call.update_quota.unwrap_or_default()).await,
         call::Type::ReserveResources
         | call::Type::UnreserveResources
         | call::Type::CreateVolumes
         | call::Type::DestroyVolumes
         | call::Type::GrowVolume
         | call::Type::ShrinkVolume => operations::call(context, caller, kind, call).await,
-        call::Type::SetQuota => quota::set(context, &call.set_quota.unwrap_or_default().quota_request).await,
-        call::Type::RemoveQuota => quota::remove(context, &call.remove_quota.unwrap_or_default().role).await,
+        call::Type::SetQuota => quota::set(context, caller, &call.set_quota.unwrap_or_default().quota_request).await,
+        call::Type::RemoveQuota => quota::remove(context, caller, &call.remove_quota.unwrap_or_default().role).await,
         call::Type::UpdateWeights => {
             let weights = call.update_weights.unwrap_or_default().weight_infos;
-            weights::update(context, &weights).await
+            weights::update(context, caller, &weights).await
         }
         call::Type::UpdateMaintenanceSchedule | call::Type::StartMaintenance | call::Type::StopMaintenance => {
-            maintenance::call(context, kind, call).await
+            maintenance::call(context, caller, kind, call).await
         }
         call::Type::DrainAgent
         | call::Type::DeactivateAgent
         | call::Type::ReactivateAgent
-        | call::Type::MarkAgentGone => agents::call(context, kind, call).await,
+        | call::Type::MarkAgentGone => agents::call(context, caller, kind, call).await,
         // UNKNOWN; what needs no state is answered above.
         _ => HttpResponse::status(501).into(),
     }
@@ -166,25 +175,25 @@ fn small_answer(context: &Context, kind: call::Type) -> Option<Response> {
 }
 
 /// GET_QUOTA, GET_WEIGHTS, GET_OPERATIONS and those of maintenance.
-async fn settings(context: &Context, kind: call::Type) -> Result<Response, Answer> {
+async fn settings(context: &Context, caller: &Caller, kind: call::Type) -> Result<Response, Answer> {
     let state = current_state(context).await?;
-    let registry = &state.registry;
+    let (registry, rights) = (&state.registry, &caller.rights);
     if kind == call::Type::GetMaintenanceStatus {
-        let status = maintenance::status(&state);
+        let status = maintenance::status(&state, rights);
         return Ok(Response {
             get_maintenance_status: Some(response::GetMaintenanceStatus { status }),
             ..typed(response::Type::GetMaintenanceStatus)
         });
     }
     if kind == call::Type::GetMaintenanceSchedule {
-        let schedule = registry.schedule();
+        let schedule = maintenance::schedule(&state, rights);
         return Ok(Response {
             get_maintenance_schedule: Some(response::GetMaintenanceSchedule { schedule }),
             ..typed(response::Type::GetMaintenanceSchedule)
         });
     }
     if kind == call::Type::GetWeights {
-        let weight_infos = weights::weight_infos(registry);
+        let weight_infos = weights::weight_infos(registry, rights);
         return Ok(Response {
             get_weights: (!weight_infos.is_empty()).then_some(response::GetWeights { weight_infos }),
             ..typed(response::Type::GetWeights)
@@ -192,11 +201,11 @@ async fn settings(context: &Context, kind: call::Type) -> Result<Response, Answe
     }
     if kind == call::Type::GetOperations {
         return Ok(Response {
-            get_operations: Some(operations::operations(registry)),
+            get_operations: Some(operations::operations(registry, rights)),
             ..typed(response::Type::GetOperations)
         });
     }
-    let status = quota::status(registry);
+    let status = quota::status(registry, rights);
     Ok(Response {
         get_quota: Some(response::GetQuota { status }),
         ..typed(response::Type::GetQuota)
@@ -216,13 +225,14 @@ async fn master(context: &Context) -> Result<Response, Answer> {
     })
 }
 
-async fn read(context: &Context, kind: call::Type, media_type: MediaType) -> Answer {
+async fn read(context: &Context, caller: &Caller, kind: call::Type, media_type: MediaType) -> Answer {
     let state = match current_state(context).await {
         Ok(state) => state,
         Err(answer) => return answer,
     };
+    let rights = caller.rights.clone();
     answer::encode(&context.seams, move || {
-        match reads::body(kind, media_type, &View::new(&state)) {
+        match reads::body(kind, media_type, &View::seen_by(&state, &rights)) {
             Some(body) => HttpResponse::with_body(200, media_type.as_str(), body),
             None => HttpResponse::status(501),
         }

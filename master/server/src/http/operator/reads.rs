@@ -10,7 +10,8 @@ use super::event_message;
 use super::writer::{Writer, response};
 use crate::http::endpoint_format::endpoint_format;
 use crate::http::roles::Roles;
-use crate::http::view::{AgentView, FrameworkView, TasksOf, View, framework_ids};
+use crate::http::view::{AgentView, FrameworkView, View};
+use crate::http::visible::Visible;
 use crate::leadership::stream::MediaType;
 
 /// The body for a call that reads the state; `None` for any other call.
@@ -41,7 +42,8 @@ pub(super) fn stream_state(to: &mut Writer, view: &View<'_>) {
         let registry = &view.state.registry;
         let message = |agent: &std::sync::Arc<master_core::registry::Agent>| {
             let deactivation = registry.deactivation(&agent.id).map(|it| &**it);
-            event_message::agent(agent, view.state.is_active(&agent.id), deactivation)
+            let message = event_message::agent(agent, view.state.is_active(&agent.id), deactivation);
+            view.rights.redact_agent(message)
         };
         to.list(1, "agents", registry.agents().map(message));
         to.list(2, "recovered_agents", std::iter::empty::<v1::AgentInfo>());
@@ -56,29 +58,31 @@ fn state(to: &mut Writer, view: &View<'_>) {
 }
 
 fn tasks(to: &mut Writer, view: &View<'_>) {
-    let of_all = || framework_ids(view.state).map(|id| TasksOf::new(view.state, id));
     to.list(
         2,
         "tasks",
-        of_all().flat_map(|tasks| tasks.live()).map(|task| task.to_proto()),
+        view.tasks().flat_map(|tasks| tasks.live()).map(|task| task.to_proto()),
     );
     to.list(
         5,
         "unreachable_tasks",
-        of_all()
+        view.tasks()
             .flat_map(|tasks| tasks.unreachable())
             .map(|task| task.to_proto()),
     );
     to.list(
         3,
         "completed_tasks",
-        of_all().flat_map(|tasks| tasks.completed()).map(|task| task.to_proto()),
+        view.tasks()
+            .flat_map(|tasks| tasks.completed())
+            .map(|task| task.to_proto()),
     );
 }
 
 fn executors(to: &mut Writer, view: &View<'_>) {
     let all = view.state.registry.agents().flat_map(|agent| agent.executors.values());
-    let shown = all.map(|executor| get_executors::Executor {
+    let visible = all.filter(|executor| view.shows(executor));
+    let shown = visible.map(|executor| get_executors::Executor {
         // What the registry holds was encoded or checked there, so it decodes.
         executor_info: executor.info.decode().unwrap_or_default(),
         agent_id: executor.agent_id.to_proto(),
@@ -102,7 +106,7 @@ fn frameworks(to: &mut Writer, view: &View<'_>) {
 
 fn framework_message(view: &View<'_>, shown: &FrameworkView<'_>) -> get_frameworks::Framework {
     let framework = shown.framework;
-    get_frameworks::Framework {
+    view.rights.redact_framework(get_frameworks::Framework {
         framework_info: (**framework.info.message()).clone(),
         active: shown.active,
         connected: shown.connected,
@@ -115,7 +119,7 @@ fn framework_message(view: &View<'_>, shown: &FrameworkView<'_>) -> get_framewor
         offered_resources: endpoint_format(&shown.offered),
         offer_constraints: Some(OfferConstraints::default()),
         ..get_frameworks::Framework::default()
-    }
+    })
 }
 
 fn offers(view: &View<'_>, framework: &FrameworkView<'_>) -> Vec<v1::Offer> {
@@ -140,7 +144,12 @@ fn offers(view: &View<'_>, framework: &FrameworkView<'_>) -> Vec<v1::Offer> {
 
 fn agents(to: &mut Writer, view: &View<'_>) {
     to.list(1, "agents", view.agents().map(|agent| agent_message(&agent)));
-    to.list(2, "recovered_agents", view.recovered_agents().map(agent_info));
+    let recovered = view.recovered_agents().map(|agent| {
+        let mut info = agent_info(agent);
+        view.rights.redact(&mut info.resources);
+        info
+    });
+    to.list(2, "recovered_agents", recovered);
 }
 
 /// Agents describe their resources in the older format, which this API does not have.
@@ -152,13 +161,13 @@ fn agent_info(agent: &Agent) -> v1::AgentInfo {
 
 fn agent_message(shown: &AgentView<'_>) -> get_agents::Agent {
     let agent = shown.agent;
-    get_agents::Agent {
+    shown.rights.redact_agent(get_agents::Agent {
         agent_info: agent_info(agent),
         pid: Some(shown.soft.pid.clone()),
         reregistered_time: shown.reregistered_at.map(|at| at.to_proto()),
         offered_resources: shown.offered.map(endpoint_format).unwrap_or_default(),
         ..event_message::agent(agent, shown.is_active, shown.deactivation)
-    }
+    })
 }
 
 fn roles(to: &mut Writer, view: &View<'_>) {

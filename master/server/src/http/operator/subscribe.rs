@@ -19,14 +19,16 @@ use proto::v1::master::event::{Subscribed, Type};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use super::event_filter::EventFilter;
 use super::{event_message, reads, writer};
 use crate::actor::{self, Context};
-use crate::event_log::EventLog;
+use crate::event_log::{EventLog, LoggedEvent};
+use crate::http::caller::Caller;
 use crate::http::service::confirm_lead;
 use crate::http::view::View;
+use crate::leadership::StreamStart;
 use crate::leadership::reply::Answer;
 use crate::leadership::stream::MediaType;
-use crate::leadership::{SoftState, StreamStart};
 use crate::metrics::Metrics;
 
 /// Request: the position behind which the stream is to go on.
@@ -60,7 +62,12 @@ impl ResumeFrom {
 }
 
 /// Answers with a stream.
-pub(super) async fn subscribe(context: &Context, request: &HttpRequest, media_type: MediaType) -> Answer {
+pub(super) async fn subscribe(
+    context: &Context,
+    caller: &Caller,
+    request: &HttpRequest,
+    media_type: MediaType,
+) -> Answer {
     let resume_from = match resume_from(request) {
         Ok(resume_from) => resume_from,
         Err(response) => return response.into(),
@@ -89,6 +96,7 @@ pub(super) async fn subscribe(context: &Context, request: &HttpRequest, media_ty
         media_type,
         position,
         sender: sender.clone(),
+        filter: EventFilter::new(&caller.rights, &start.state.registry),
         heartbeat_interval,
     };
     let mut ticket = context
@@ -96,6 +104,7 @@ pub(super) async fn subscribe(context: &Context, request: &HttpRequest, media_ty
         .admit(context.config.max_operator_event_stream_subscribers);
     let StreamStart { state, leadership, .. } = start;
     let (seams, metrics) = (context.seams.clone(), Arc::clone(&context.metrics));
+    let rights = caller.rights.clone();
     tokio::spawn(async move {
         let sending = async {
             let first = if resumed.is_some() {
@@ -104,7 +113,10 @@ pub(super) async fn subscribe(context: &Context, request: &HttpRequest, media_ty
                     &event_message::resumed(position, heartbeat_interval.as_secs_f64()),
                 ))
             } else {
-                let encode = move || recordio::encode(&subscribed(media_type, &state, position, heartbeat_interval));
+                let encode = move || {
+                    let view = View::seen_by(&state, &rights);
+                    recordio::encode(&subscribed(media_type, &view, position, heartbeat_interval))
+                };
                 seams.blocking.run(encode).await
             };
             match first {
@@ -153,15 +165,14 @@ async fn over(mut leadership: watch::Receiver<()>) {
 /// SUBSCRIBED with the state behind `position`.
 fn subscribed(
     media_type: MediaType,
-    state: &SoftState,
+    view: &View<'_>,
     position: EventPosition,
     heartbeat_interval: Duration,
 ) -> Vec<u8> {
     writer::whole(media_type, |to| {
         to.fields(&event_message::typed(Type::Subscribed, position));
         to.message(2, "subscribed", |to| {
-            let view = View::new(state);
-            to.message(1, "get_state", |to| reads::stream_state(to, &view));
+            to.message(1, "get_state", |to| reads::stream_state(to, view));
             to.fields(&Subscribed {
                 get_state: None,
                 heartbeat_interval_seconds: Some(heartbeat_interval.as_secs_f64()),
@@ -182,6 +193,7 @@ struct Stream {
     /// Behind the last event sent.
     position: EventPosition,
     sender: mpsc::Sender<Bytes>,
+    filter: Option<EventFilter>,
     heartbeat_interval: Duration,
 }
 
@@ -216,8 +228,8 @@ impl Stream {
                     let heartbeat = record(self.media_type, &event_message::heartbeat(self.position));
                     self.send(heartbeat).await?;
                 }
-                // There may be more.
-                () = std::future::ready(()), if had_events => {}
+                // There may be more. A reader from whom all of them are hidden has not waited for anything.
+                () = tokio::task::coop::consume_budget(), if had_events => {}
                 changed = self.appended.changed() => changed.map_err(|_| End::Gone)?,
             }
         }
@@ -227,12 +239,27 @@ impl Stream {
     async fn send_events(&mut self) -> Result<bool, End> {
         let read = self.log.read(self.position, PORTION).map_err(|_| End::TooSlow)?;
         for logged in &read.events {
-            let encode = || record(self.media_type, &event_message::event(&logged.event, logged.position));
-            self.send(logged.record(self.media_type, encode)).await?;
+            if let Some(record) = self.record_of(logged) {
+                self.send(record).await?;
+            }
             self.position = logged.position;
         }
         self.position = read.position;
         Ok(!read.events.is_empty())
+    }
+
+    /// What this reader gets of an event. Only what is the same for all readers is kept with the event.
+    fn record_of(&mut self, logged: &LoggedEvent) -> Option<Bytes> {
+        let message = || event_message::event(&logged.event, logged.position);
+        if let Some(filter) = &mut self.filter {
+            if !filter.passes(&logged.event) {
+                return None;
+            }
+            if matches!(logged.event, master_core::Event::AgentAdded { .. }) {
+                return Some(record(self.media_type, &filter.redact(message())));
+            }
+        }
+        Some(logged.record(self.media_type, || record(self.media_type, &message())))
     }
 
     /// Waits for room, but not for a reader that has fallen too far behind.

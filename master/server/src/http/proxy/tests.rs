@@ -157,6 +157,7 @@ fn credentials_pass_and_what_belongs_to_a_connection_does_not() {
         (FORWARDED, "3"),
         ("authorization", "Basic dTpw"),
         ("Mesos-Stream-Id", "1-2"),
+        ("X-Forwarded-For", "127.0.0.1"),
     ];
     assert_eq!(fields, expected);
 }

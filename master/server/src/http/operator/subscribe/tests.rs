@@ -274,6 +274,7 @@ fn stream(log: &Arc<EventLog>) -> (Stream, mpsc::Receiver<Bytes>) {
         media_type: MediaType::Json,
         position: EventPosition::default(),
         sender,
+        filter: None,
         heartbeat_interval: Duration::from_secs(15),
     };
     (stream, body)

@@ -66,3 +66,23 @@ async fn a_driver_subscribes_as_the_principal_it_has_proved() {
     master.shutdown(false).await;
     std::fs::remove_file(file).unwrap();
 }
+
+#[tokio::test]
+async fn a_driver_without_the_right_to_its_role_is_ended() {
+    let text = br#"{"register_frameworks": [{"principals": {"values": ["spark"]}, "roles": {"type": "NONE"}}]}"#;
+    let acls = Some(authorization::Acls::parse(text).unwrap().0.into());
+    let master = master_with(Config {
+        acls,
+        ..Config::default()
+    })
+    .await;
+    let mut driver = Peer::start("scheduler(1)", &master).await;
+    driver.send(&register(Some("spark")));
+    assert_eq!(
+        error(&mut driver).await,
+        "Not authorized to register framework  with roles { * }"
+    );
+    driver.send(&register(Some("marathon")));
+    driver.next::<FrameworkRegisteredMessage>().await;
+    master.shutdown(false).await;
+}

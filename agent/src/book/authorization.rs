@@ -1,0 +1,88 @@
+//! What the ACLs of this agent need from its book: whose each container is, what a caller sees, which launches are refused.
+
+use std::path::PathBuf;
+
+use audit::Entry;
+use authorization::{Action, Rights, executor_user, launch_users};
+use proto::v1::{ExecutorInfo, FrameworkInfo, TaskInfo};
+use serde_json::json;
+
+use super::{Book, Executor, Framework, TaskEntry};
+
+/// One run of an executor, and the user it belongs to with everything in it.
+#[derive(Clone, Debug)]
+pub(crate) struct Ownership {
+    pub(crate) container_id: String,
+    pub(crate) sandbox: PathBuf,
+    pub(crate) user: String,
+}
+
+impl Book {
+    /// Every run that is remembered, over or not.
+    pub(crate) fn ownerships(&self) -> Vec<Ownership> {
+        let mut all = Vec::new();
+        for (id, framework) in &self.frameworks {
+            let runs = framework.executors.values().chain(&framework.completed);
+            all.extend(runs.map(|run| Ownership {
+                container_id: run.container_id.clone(),
+                sandbox: self.layout.sandbox(&run.agent_id, id, run.id(), &run.container_id),
+                user: executor_user(&run.info, &framework.info).to_owned(),
+            }));
+        }
+        all
+    }
+
+    /// The frameworks that the caller may see.
+    pub(super) fn frameworks_seen(&self, rights: &Rights) -> impl Iterator<Item = &Framework> {
+        let frameworks = self.frameworks.values();
+        frameworks.filter(|framework| rights.allows(Action::ViewFrameworks, Some(&framework.info.user)))
+    }
+
+    /// Errors: the message for every task of a launch that this agent's own `run_tasks` forbid. Mesos puts the whole task into
+    /// it, secrets included; here it ends after name and id.
+    pub(super) fn authorize_launch(
+        &self,
+        framework: &FrameworkInfo,
+        executor: &ExecutorInfo,
+        tasks: &[TaskInfo],
+    ) -> Result<(), String> {
+        let rights = Rights::new(self.config.acls.as_ref(), framework.principal.as_deref());
+        let refused = tasks.iter().find_map(|task| {
+            let mut users = launch_users(task, Some(executor), framework);
+            Some((task, users.find(|user| !rights.allows(Action::RunTasks, Some(user)))?))
+        });
+        let Some((task, user)) = refused else { return Ok(()) };
+        let framework_id = framework.id.as_ref().map_or("", |id| &id.value);
+        // The master has recorded the launch itself, and where it came from.
+        self.config.audit_log.record(|| Entry {
+            principal: framework.principal.clone(),
+            peer: "master".to_owned(),
+            call: "LAUNCH".to_owned(),
+            object: json!({"framework_id": framework_id, "task_id": task.task_id.value, "user": user}),
+            allowed: false,
+            ..Entry::default()
+        });
+        Err(format!(
+            "Framework {framework_id} is not authorized to launch task name: {:?}\ntask_id {{\n  value: {:?}\n}}\n",
+            task.name, task.task_id.value
+        ))
+    }
+}
+
+impl Framework {
+    /// Whether the caller may see this run of one of its executors.
+    pub(super) fn shows_executor(&self, rights: &Rights, run: &Executor) -> bool {
+        rights.allows(Action::ViewExecutors, Some(executor_user(&run.info, &self.info)))
+    }
+
+    /// The tasks of a run that the caller may see.
+    pub(super) fn tasks_seen<'a>(&self, rights: &Rights, run: &'a Executor) -> impl Iterator<Item = &'a TaskEntry> {
+        run.tasks.values().filter(move |entry| {
+            let own = entry.info.command.as_ref().and_then(|command| command.user.as_deref());
+            rights.allows(
+                Action::ViewTasks,
+                Some(own.unwrap_or(executor_user(&run.info, &self.info))),
+            )
+        })
+    }
+}

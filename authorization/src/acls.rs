@@ -1,0 +1,114 @@
+//! Rules, and how they decide: the first rule of an action that matches both caller and object, or else `permissive`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+
+use crate::Action;
+
+/// One side of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Entity {
+    /// Matches everything, also what has no name.
+    Any,
+    /// Matches everything too, and makes the rule refuse.
+    None,
+    /// Matches these names.
+    Values(BTreeSet<String>),
+}
+
+impl Entity {
+    fn matches(&self, name: Option<&str>) -> bool {
+        match self {
+            Entity::Any | Entity::None => true,
+            Entity::Values(values) => name.is_some_and(|name| values.contains(name)),
+        }
+    }
+
+    /// Whether it has `ancestor/%` for an ancestor of `role`.
+    fn matches_as_subrole(&self, role: Option<&str>) -> bool {
+        let (Entity::Values(values), Some(role)) = (self, role) else {
+            return false;
+        };
+        let mut prefixes = values.iter().filter_map(|value| value.strip_suffix('%'));
+        role.contains('/') && prefixes.any(|prefix| prefix.ends_with('/') && role.starts_with(prefix))
+    }
+
+    fn to_json(&self) -> Value {
+        match self {
+            Entity::Any => json!({"type": "ANY"}),
+            Entity::None => json!({"type": "NONE"}),
+            Entity::Values(values) => json!({"values": values}),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub(crate) principals: Entity,
+    pub(crate) objects: Entity,
+}
+
+impl Rule {
+    fn allows(&self) -> bool {
+        self.principals != Entity::None && self.objects != Entity::None
+    }
+}
+
+/// The rules of one master or agent. Displayed as JSON without what was ignored; equal rules give equal text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acls {
+    pub(crate) permissive: bool,
+    /// One list for each of [`Action::ALL`].
+    pub(crate) rules: Vec<Vec<Rule>>,
+}
+
+impl Acls {
+    fn rules_for(&self, principal: Option<&str>, action: Action) -> impl Iterator<Item = &Rule> {
+        let rules = self.rules[action as usize].iter();
+        rules.filter(move |rule| rule.principals.matches(principal))
+    }
+
+    pub(crate) fn allows(&self, principal: Option<&str>, action: Action, object: Option<&str>) -> bool {
+        let is_role = action.object_field() == "roles";
+        self.rules_for(principal, action)
+            .find(|rule| rule.objects.matches(object) || (is_role && rule.objects.matches_as_subrole(object)))
+            .map_or(self.permissive, Rule::allows)
+    }
+
+    pub(crate) fn allows_all(&self, principal: Option<&str>, action: Action) -> bool {
+        let decides = |rule: &&Rule| match &rule.objects {
+            Entity::Any | Entity::None => true,
+            // An earlier rule may have allowed these very objects.
+            Entity::Values(values) => {
+                !rule.allows() && values.iter().any(|value| !self.allows(principal, action, Some(value)))
+            }
+        };
+        self.rules_for(principal, action)
+            .find(decides)
+            .map_or(self.permissive, Rule::allows)
+    }
+
+    /// Eight hexadecimal digits by which masters notice that their rules differ. Must stay the same between releases.
+    pub fn checksum(&self) -> String {
+        format!("{:08x}", crc32fast::hash(self.to_string().as_bytes()))
+    }
+}
+
+impl std::fmt::Display for Acls {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut entries = Map::from_iter([("permissive".to_owned(), json!(self.permissive))]);
+        for (action, rules) in Action::ALL
+            .iter()
+            .zip(&self.rules)
+            .filter(|(_, rules)| !rules.is_empty())
+        {
+            let field = action.object_field();
+            let rule = |rule: &Rule| json!({"principals": rule.principals.to_json(), field: rule.objects.to_json()});
+            entries.insert(action.entry().to_owned(), rules.iter().map(rule).collect());
+        }
+        let mut all = Value::Object(entries);
+        all.sort_all_objects();
+        all.fmt(formatter)
+    }
+}

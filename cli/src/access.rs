@@ -1,0 +1,64 @@
+//! `--acls` and `--audit_log`, which masters and agents share.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use audit::AuditLog;
+use authorization::{ACLS_BYTES_MAX, Acls};
+
+/// What callers may do, and where that is recorded.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Authorization")]
+pub(crate) struct AccessFlags {
+    /// Access control lists in the JSON format of Mesos: a file, or the JSON itself; without them everybody may do everything
+    #[arg(long = "acls", env = "MESOS_ACLS", value_name = "FILE")]
+    acls: Option<String>,
+
+    /// File that gets a JSON line for every change and every refusal; it can be rotated without a signal
+    #[arg(long = "audit_log", env = "MESOS_AUDIT_LOG", value_name = "FILE")]
+    audit_log: Option<PathBuf>,
+}
+
+impl AccessFlags {
+    /// Reads the rules, and warns of what has no effect in them.
+    pub(crate) fn acls(&self) -> Result<Option<Arc<Acls>>> {
+        let Some(value) = &self.acls else { return Ok(None) };
+        let (acls, warnings) = load(value).context("Failed to load flag 'acls'")?;
+        for warning in warnings {
+            tracing::warn!("--acls: {warning}");
+        }
+        tracing::info!(checksum = acls.checksum(), "ACLs loaded");
+        Ok(Some(Arc::new(acls)))
+    }
+
+    /// Opens the audit log.
+    pub(crate) fn audit_log(&self) -> Result<AuditLog> {
+        let Some(path) = &self.audit_log else {
+            return Ok(AuditLog::default());
+        };
+        AuditLog::open(path).with_context(|| format!("--audit_log: cannot append to {}", path.display()))
+    }
+}
+
+/// Runs a master or agent to its end, and then waits for the last lines of its audit log.
+pub(crate) async fn with_last_lines<T>(audit_log: AuditLog, serving: impl Future<Output = T>) -> T {
+    let outcome = serving.await;
+    audit_log.flush();
+    outcome
+}
+
+fn load(value: &str) -> Result<(Acls, Vec<String>)> {
+    if value.trim_start().starts_with(['{', '[']) {
+        return Ok(Acls::parse(value.as_bytes())?);
+    }
+    let path = value.strip_prefix("file://").unwrap_or(value);
+    let mut text = Vec::new();
+    // One byte more than is allowed shows that a file is too long, however long it is.
+    File::open(path)
+        .and_then(|file| file.take(ACLS_BYTES_MAX as u64 + 1).read_to_end(&mut text))
+        .with_context(|| format!("Error reading file '{path}'"))?;
+    Acls::parse(&text).with_context(|| format!("Failed to load value '{value}'"))
+}

@@ -1,0 +1,47 @@
+//! Who makes a request, what they may do, and what is recorded of it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use audit::RequestAudit;
+use authorization::{Action, Rights};
+use libprocess::{HttpRequest, HttpResponse};
+
+use crate::config::Config;
+
+/// Who makes a call.
+#[derive(Clone, Debug)]
+pub(super) struct Caller {
+    /// The principal that was proved, where one has to be.
+    pub(super) principal: Option<Arc<str>>,
+    pub(super) rights: Rights,
+    pub(super) audit: RequestAudit,
+    peer: SocketAddr,
+}
+
+impl Caller {
+    pub(super) fn new(config: &Config, request: &HttpRequest, principal: Option<Arc<str>>) -> Caller {
+        Caller {
+            rights: Rights::new(config.acls.as_ref(), principal.as_deref()),
+            audit: config.audit_log.begin(request, principal.as_deref()),
+            principal,
+            peer: request.peer,
+        }
+    }
+
+    /// Whether the caller may do something that has no object.
+    pub(super) fn may(&self, action: Action) -> bool {
+        self.rights.allows(action, None)
+    }
+
+    /// Logs who changes something; `what` names the call or the endpoint.
+    pub(super) fn record(&self, what: &str) {
+        let principal = self.principal.as_deref().unwrap_or("(not authenticated)");
+        tracing::info!(principal, peer = %self.peer, what, "operator call");
+    }
+}
+
+/// The answer to a caller who lacks a right.
+pub(super) fn forbidden() -> HttpResponse {
+    HttpResponse::status(403)
+}
