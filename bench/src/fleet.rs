@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use chaos::hollow::{Fleet, FleetConfig};
 use chaos::launcher::{Launcher, LauncherConfig};
 use cluster_tests::cluster::{Builder, Cluster};
+use cluster_tests::node::Node;
 use master_core::resources::Resources;
 use tokio::runtime::Runtime;
 
@@ -126,6 +127,19 @@ pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_
     })?;
     println!("{agents} agents registered within {} ms", begin.elapsed().as_millis());
     Ok(fleet)
+}
+
+/// Kills the leader; answers how long it took until the first of the agents, and all of them, had reregistered.
+pub fn fail_over(leader: &mut Node, fleet: &Fleet, agents: u64) -> Result<(Duration, Duration)> {
+    let before = fleet.counts().snapshot().reregistrations;
+    let killed = Instant::now();
+    leader.kill9()?;
+    let back = || fleet.counts().snapshot().reregistrations - before;
+    wait_for("an agent reregisters", || back() > 0)?;
+    let first = killed.elapsed();
+    wait_for("every agent reregisters", || back() >= agents)
+        .with_context(|| format!("{} of {agents} agents are back", back()))?;
+    Ok((first, killed.elapsed()))
 }
 
 fn resources(text: &str) -> Result<Resources> {

@@ -69,6 +69,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// What this replica's program supports, for the others. Default: version 0, as programs that know nothing of versions.
     pub support: Support,
+    /// Where the program around this replica serves its clients, as the others are told in a roll call. Default: nowhere.
+    pub client_address: Option<String>,
     /// Heartbeat and election timers.
     pub timers: Timers,
     /// Entries between two snapshots. Default: 50,000.
@@ -102,6 +104,7 @@ impl Config {
             founding_terms: String::new(),
             join: Vec::new(),
             support: Support::default(),
+            client_address: None,
             timers: Timers::default(),
             snapshot_every: 50_000,
             snapshot_every_bytes: 256 << 20,

@@ -55,6 +55,7 @@ pub use config::{Config, Timers};
 pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use log::ReplicatedLog;
+pub use log::roll_call::Presence;
 pub use log_store::MemoryStore;
 pub use state_machine::StateMachine;
 pub use status::{Role, Status, StoredVote};

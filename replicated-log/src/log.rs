@@ -3,6 +3,7 @@
 pub(crate) mod membership;
 pub(crate) mod opening;
 mod reading;
+pub(crate) mod roll_call;
 mod status_loop;
 mod unfinished;
 

@@ -88,7 +88,7 @@ fn every_link_leads_somewhere() -> Result<()> {
             };
             let leads = match fs::read_to_string(&file) {
                 Ok(text) => anchor.is_empty() || anchors(&text).contains(anchor),
-                Err(_) => file.is_dir() && anchor.is_empty(),
+                Err(_) => file.exists() && anchor.is_empty(),
             };
             if !leads {
                 broken.push(format!("{path}: {target}"));

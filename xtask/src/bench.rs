@@ -86,6 +86,22 @@ const BENCHES: &[Bench] = &[
         quick: &["--trials=1", "--agents=500", "--tasks=5000"],
     },
     Bench {
+        name: "pages",
+        package: "bench",
+        program: "bench-pages",
+        what: "pages of a large cluster; launches and failovers beside 100 open pages",
+        needs: &[],
+        has_control_plane: false,
+        without: None,
+        quick: &[
+            "--trials=1",
+            "--agents=200",
+            "--tasks=4000",
+            "--requests=5",
+            "--open=10",
+        ],
+    },
+    Bench {
         name: "registry",
         package: "bench",
         program: "bench-registry",

@@ -94,6 +94,13 @@ pub(crate) const OPENSSL: &[Need] = &[
     },
 ];
 
+/// What the tests of the web UI drive, and the font of their pictures.
+pub(crate) const BROWSER: &[Need] = &[Need {
+    what: "Chromium and its driver",
+    packages: &["chromium", "chromium-driver", "fonts-inter"],
+    present: || has("chromedriver"),
+}];
+
 /// The rival of the write benchmark.
 pub(crate) const ETCD: &[Need] = &[Need {
     what: "etcd",

@@ -108,6 +108,7 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     packages::ensure(packages::ZOOKEEPER_CLIENT)?;
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
+    packages::ensure(packages::BROWSER)?;
     let mesos_go = mesos_go::build()?;
     let kube = kube::build()?;
     let mut passed = true;

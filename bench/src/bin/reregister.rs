@@ -1,14 +1,13 @@
 //! `bench-reregister`: a fleet of hollow agents with tasks; the leading master is killed; how long until every agent has
 //! reregistered with the new one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use bench::fleet::{AGENTS_PER_PORT, FilledCluster, wait_for};
+use anyhow::{Result, ensure};
+use bench::fleet::{AGENTS_PER_PORT, FilledCluster, fail_over, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
 use bench::{machine, masters, secured};
-use chaos::hollow::Fleet;
 use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -111,16 +110,8 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
     wait_for("every agent is registered", || {
         run.fleet.counts().snapshot().registered >= agents
     })?;
-    let earlier = run.fleet.counts().snapshot();
-    let (before, held) = (earlier.reregistrations, earlier.tasks);
-    let killed = Instant::now();
-    run.cluster.masters[leader].kill9()?;
-    let back = |fleet: &Fleet| fleet.counts().snapshot().reregistrations - before;
-    wait_for("an agent reregisters", || back(&run.fleet) > 0)?;
-    let first = killed.elapsed();
-    wait_for("every agent reregisters", || back(&run.fleet) >= agents)
-        .with_context(|| format!("{} of {agents} agents are back", back(&run.fleet)))?;
-    let all = killed.elapsed();
+    let held = run.fleet.counts().snapshot().tasks;
+    let (first, all) = fail_over(&mut run.cluster.masters[leader], &run.fleet, agents)?;
     let snapshot = run.fleet.counts().snapshot();
     ensure!(
         snapshot.tasks >= held,

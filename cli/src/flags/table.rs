@@ -162,7 +162,7 @@ pub(super) const MASTER: &[Group] = &[
             flag("offer_constraints_re2_max_program_size"),
         ],
     ),
-    Group(Fate::Ignored, "there is no web UI", &[flag("webui_dir")]),
+    Group(Fate::Ignored, "the web UI is built in", &[flag("webui_dir")]),
     Group(
         Fate::Ignored,
         "only for networks that agents isolate by ports",

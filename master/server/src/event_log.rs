@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use master_core::Event;
+use master_core::{Event, Timestamp};
 use proto::ext::event_position::EventPosition;
 use tokio::sync::watch;
 
@@ -35,6 +35,8 @@ pub(crate) struct LoggedEvent {
     pub(crate) position: EventPosition,
     /// What happened.
     pub(crate) event: Event,
+    /// The cluster's clock at its command.
+    pub(crate) at: Timestamp,
     json: OnceLock<Bytes>,
     protobuf: OnceLock<Bytes>,
 }
@@ -44,9 +46,14 @@ impl LoggedEvent {
         LoggedEvent {
             position,
             event,
+            at: Timestamp::default(),
             json: OnceLock::new(),
             protobuf: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn at(self, at: Timestamp) -> LoggedEvent {
+        LoggedEvent { at, ..self }
     }
 
     /// The event as streams send it: encoded once, for all streams.
@@ -153,6 +160,11 @@ impl EventLog {
             _ => recent.upto.max(position),
         };
         Ok(Read { events, position })
+    }
+
+    /// The last `count` events, newest first.
+    pub(crate) fn latest(&self, count: usize) -> Vec<Arc<LoggedEvent>> {
+        self.recent().events.iter().rev().take(count).cloned().collect()
     }
 
     /// Whether a stream can go on behind `position`: nothing that follows is forgotten, and this log has come so far.

@@ -13,7 +13,6 @@ mod config;
 mod deadline;
 mod detection;
 mod event_log;
-#[allow(dead_code)]
 pub mod explain;
 mod exposure;
 pub mod failovers;
@@ -30,6 +29,7 @@ mod raising;
 mod rate_limits;
 mod snapshot_file;
 mod state_machine;
+mod sums;
 mod version;
 
 pub use config::{Config, ConfigError, DetectionConfig, FollowerMode, RemovalRate};

@@ -382,6 +382,9 @@ fn log_config(config: &Config) -> replicated_log::Config {
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
+    let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
+    let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());
+    log.client_address = (client.port() != 0).then(|| format!("{host}:{}", client.port()));
     log.snapshot_every = config.snapshot_every;
     log.entries_kept = config.entries_kept;
     log.propose_timeout = config.propose_timeout;

@@ -147,7 +147,8 @@ impl ReplicatedRegistry {
                 index,
                 number: number.saturating_add(1),
             };
-            self.events.push(LoggedEvent::new(self.last_event, event));
+            self.events
+                .push(LoggedEvent::new(self.last_event, event).at(self.registry.cluster().clock));
         }
     }
 

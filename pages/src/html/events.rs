@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::parts::{self, link, optional};
+use super::parts::{self, link};
 use super::{Page, Visit};
 use crate::view::{Event, EventKind, Events};
 use crate::{path, text};
@@ -30,7 +30,7 @@ impl Page for Events {
         html! {
             (parts::filter::<EventKind>("Part of a name, id, state or message", "Kind", visit))
             (parts::table(&headings, &self.events, "No events found.", |event| html! {
-                td.time { (optional(event.at.map(text::date))) }
+                td.time { (text::date(event.at)) }
                 td { (event.kind) }
                 td { (subject(event)) }
                 td { (parts::badge(&event.change)) }

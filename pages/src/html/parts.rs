@@ -47,7 +47,7 @@ pub(super) fn time(at: Time, visit: &Visit<'_>) -> Markup {
 pub(super) fn badge(state: &str) -> Markup {
     let word = text::constant(state);
     let tone = match word.as_str() {
-        "running" | "active" | "connected" | "leader" | "healthy" | "fits" => "good",
+        "running" | "active" | "connected" | "leader" | "healthy" | "fits" | "offered" => "good",
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "disconnected" | "unhealthy" | "full" => "bad",
         "finished" | "killed" | "removed" | "gone" | "follower" | "learner" | "added" | "updated" => "plain",
         _ => "warn",

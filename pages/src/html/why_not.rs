@@ -4,12 +4,13 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, field};
 use super::{Page, Visit};
-use crate::view::{Explanation, Verdict};
+use crate::view::{Explanation, OfferRecord, Verdict};
 use crate::{path, text};
 
 fn cells(verdict: &Verdict, visit: &Visit<'_>) -> Markup {
     html! {
-        td { (parts::link(path::AGENT, &verdict.subject)) }
+        // A machine that is down for maintenance has no agent.
+        td { @if verdict.subject.id.is_empty() { (parts::name(&verdict.subject.name)) } @else { (parts::link(path::AGENT, &verdict.subject)) } }
         td { (badge(&verdict.reason)) }
         td { (parts::prose(&verdict.text)) }
         td { (parts::optional(verdict.framework.as_ref().map(|framework| parts::link(path::FRAMEWORK, framework)))) }
@@ -17,7 +18,39 @@ fn cells(verdict: &Verdict, visit: &Visit<'_>) -> Markup {
     }
 }
 
-/// `None` until a role is named.
+fn offers(record: &OfferRecord, visit: &Visit<'_>) -> Markup {
+    html! {
+        h2 { "Latest offers to this framework" }
+        p.lead {
+            (text::count(record.offered, "offer")) " since the last election: " (record.accepted) " accepted, "
+            (record.declined) " declined, " (record.rescinded) " rescinded, " (record.outstanding) " open."
+        }
+        (parts::table(&["Offered", "Agent", "Role", "Resources", "Outcome"], &record.recent, "None yet.", |offer| html! {
+            td { (parts::time(offer.at, visit)) }
+            td { (parts::link(path::AGENT, &offer.agent)) }
+            td { (parts::name(&offer.role)) }
+            td { (parts::code(&offer.resources)) }
+            td { (offer.outcome) }
+        }))
+        h2 { (text::count(record.filter_count as u64, "decline filter")) }
+        (parts::table(&["Ends", "Agent", "Role", "Resources"], &record.filters, "Nothing is filtered.", |filter| html! {
+            td { (parts::time(filter.until, visit)) }
+            td { (parts::link(path::AGENT, &filter.agent)) }
+            td { (parts::name(&filter.role)) }
+            td { (parts::code(&filter.resources)) }
+        }))
+        @if record.roles.len() > 1 {
+            h2 { "Its roles" }
+            ul.card {
+                @for (role, summary) in &record.roles {
+                    li { a href=(visit.with("role", role)) { (parts::name(role)) } ": " (parts::prose(summary)) }
+                }
+            }
+        }
+    }
+}
+
+/// `None` until the form is sent.
 impl Page for Option<Explanation> {
     fn title(&self) -> String {
         "Why is it not running?".to_owned()
@@ -45,6 +78,7 @@ impl Page for Option<Explanation> {
                     cells(verdict, visit)
                 }))
                 (parts::pager(&explanation.agents, visit))
+                @if let Some(record) = &explanation.offers { (offers(record, visit)) }
             } @else {
                 p.lead { "Name a role and what a task needs. The allocator says, for each agent, what keeps it from offering that." }
             }

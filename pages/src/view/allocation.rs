@@ -1,5 +1,7 @@
 //! Roles, and why something is not offered.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Amounts, List, Named, Time};
@@ -36,8 +38,10 @@ pub struct Explanation {
     pub summary: String,
     /// How many agents each reason applies to, most first.
     pub reasons: Vec<ReasonCount>,
-    /// By id.
+    /// By reason, then by id.
     pub agents: List<Verdict>,
+    /// Of the framework that was asked about.
+    pub offers: Option<OfferRecord>,
 }
 
 /// The first thing that speaks against an agent.
@@ -59,4 +63,41 @@ pub struct Verdict {
 pub struct ReasonCount {
     pub reason: String,
     pub agents: usize,
+}
+
+/// What became of a framework's offers since this leader was elected.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OfferRecord {
+    pub offered: u64,
+    pub accepted: u64,
+    pub declined: u64,
+    pub rescinded: u64,
+    pub outstanding: u64,
+    /// Newest first.
+    pub recent: Vec<PastOffer>,
+    pub filter_count: usize,
+    /// Those that end first.
+    pub filters: Vec<Filter>,
+    /// What holds it back in each of its roles, in one sentence.
+    pub roles: BTreeMap<String, String>,
+}
+
+/// An offer that was made.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PastOffer {
+    pub agent: Named,
+    pub role: String,
+    pub resources: String,
+    pub at: Time,
+    /// `outstanding`, `accepted`, `declined` or `rescinded`.
+    pub outcome: String,
+}
+
+/// Resources that a framework has declined, and is not offered again for a while.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Filter {
+    pub agent: Named,
+    pub role: String,
+    pub resources: String,
+    pub until: Time,
 }

@@ -129,7 +129,7 @@ pub struct Failover {
     pub elected_at: Time,
     /// For how long nobody led, if that is known.
     pub leaderless_micros: Option<u64>,
-    /// `None` until the leader has recorded it.
+    /// `None` if that is not known.
     pub frameworks: Option<Recovery>,
     pub agents: Option<Recovery>,
 }
@@ -166,8 +166,7 @@ words! {
 pub struct Event {
     /// In the log, as `mesoraft events` prints it.
     pub position: String,
-    /// Not every event carries a time.
-    pub at: Option<Time>,
+    pub at: Time,
     pub kind: EventKind,
     pub subject: Named,
     /// Of a task.

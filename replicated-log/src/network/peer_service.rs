@@ -98,6 +98,9 @@ impl<S: StateMachine> Peer for PeerService<S> {
             settings: config.support.settings.clone(),
             address: Some(config.advertise.clone()),
             run: Some(peers.run()),
+            client_address: config.client_address.clone(),
+            term: Some(status.term),
+            disk_full: Some(status.disk_full),
             obstacle: peers.book().obstacle(request.node_id),
         }))
     }

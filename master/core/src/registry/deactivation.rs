@@ -64,6 +64,11 @@ impl Registry {
         self.deactivations.get(agent_id)
     }
 
+    /// All agents that are out of use, by id.
+    pub fn deactivations(&self) -> impl Iterator<Item = &Arc<Deactivation>> {
+        self.deactivations.values()
+    }
+
     /// How an agent is drained, if it is or was.
     pub fn drain(&self, agent_id: &AgentId) -> Option<Drain> {
         self.deactivation(agent_id).and_then(|deactivation| deactivation.drain)

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 /// counter, so that every replica evicts the same entry).
 #[derive(Clone, Debug)]
 pub struct Ring<K: Ord + Clone, V> {
-    entries: OrdMap<u64, (K, Arc<V>)>,
+    pub(super) entries: OrdMap<u64, (K, Arc<V>)>,
     numbers: OrdMap<K, u64>,
 }
 

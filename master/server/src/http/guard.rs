@@ -102,6 +102,8 @@ pub(super) fn allows_command(caller: &Caller, command: &CommandKind) -> bool {
         }
         CommandKind::StartMaintenance(it) => on_machines("START_MAINTENANCE", Action::StartMaintenances, &it.machines),
         CommandKind::StopMaintenance(it) => on_machines("STOP_MAINTENANCE", Action::StopMaintenances, &it.machines),
+        // Judged before by `check_teardown`, which needs the registry.
+        CommandKind::KillTask(_) => true,
         // A new command of operators is refused, with or without ACLs, until it has its line here.
         _ => false,
     }

@@ -34,6 +34,7 @@ mod tests;
 mod version_info;
 mod view;
 mod visible;
+mod web;
 mod weights;
 
 pub(crate) use service::Edge;

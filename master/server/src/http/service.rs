@@ -14,6 +14,7 @@ use super::caller::{Caller, forbidden};
 use super::guard;
 use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
+use super::web::Web;
 use super::{
     files, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
     system, weights,
@@ -62,6 +63,10 @@ pub(super) enum Route {
     Operation(operations::Endpoint),
     Weights,
     Maintenance(maintenance::Endpoint),
+    /// The web UI.
+    Page,
+    /// Its changes, and their previews.
+    PageAction,
 }
 
 impl Route {
@@ -76,6 +81,7 @@ impl Route {
             | Route::Snapshot
             | Route::Logging
             | Route::Teardown
+            | Route::PageAction
             | Route::Quota
             | Route::Weights
             | Route::Operation(_)
@@ -96,6 +102,7 @@ impl Route {
             | Route::Slaves
             | Route::Frameworks
             | Route::Tasks
+            | Route::Page
             | Route::Roles => Some(Realm::Readonly),
         }
     }
@@ -109,6 +116,7 @@ pub(crate) struct Edge {
     /// Hands requests to the leader, where they are not redirected.
     forwarder: Option<Forwarder>,
     snapshots: Snapshots,
+    web: Arc<Web>,
 }
 
 impl Edge {
@@ -118,6 +126,7 @@ impl Edge {
             FollowerMode::Proxy => Some(Forwarder::new(context.config.node_id, context.seams.clone())),
         };
         Edge {
+            web: Web::start(context.clone()),
             context,
             routes: routes(),
             forwarder,
@@ -129,7 +138,9 @@ impl Edge {
         if let Some(path) = names::without_term(&request.path) {
             request.path = path;
         }
-        let Some((&route, rest)) = self.routes.lookup(&request.path) else {
+        // As a route of the table the root would be a prefix of every unknown path.
+        let root = (request.path == pages::path::OVERVIEW).then_some((&Route::Page, ""));
+        let Some((&route, rest)) = root.or_else(|| self.routes.lookup(&request.path)) else {
             return HttpResponse::status(404);
         };
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
@@ -178,9 +189,19 @@ impl Edge {
                 return legacy::offer_constraints_debug(&self.context, caller, &request).await;
             }
             Route::Redirect => return redirect::redirect(&self.context, &path).await,
+            // Boxed, here and below, so that the future of every other request stays small.
+            Route::Page | Route::PageAction => return Box::pin(self.page(route, request, caller)).await,
             _ => {}
         }
         self.ask_leader(route, &path, request, caller).await
+    }
+
+    async fn page(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
+        let response = match self.web.answer_here(&request, caller).await {
+            Some(response) => response,
+            None => self.ask_leader(route, &request.path, request.clone(), caller).await,
+        };
+        self.web.finish(response, &request).await
     }
 
     /// Redirects to the leader, or hands the request to it, or carries it out when that is this replica. While nobody leads, or
@@ -194,11 +215,15 @@ impl Edge {
             self.context.config.follower_wait
         };
         let deadline = Instant::now() + patience;
+        let forwarder = match route {
+            Route::Page | Route::PageAction => Some(&self.web.forwarder),
+            _ => self.forwarder.as_ref(),
+        };
         let mut leader = self.context.leader.subscribe();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let asked = leader::known(&mut leader, left).await;
-            match (&asked, &self.forwarder) {
+            match (&asked, forwarder) {
                 (LeaderView::Here { .. }, _) => {
                     if let Answer::Response(response) = self.lead(route, request.clone(), caller).await {
                         return response;
@@ -232,7 +257,10 @@ impl Edge {
     }
 
     async fn lead(&self, route: Route, request: HttpRequest, caller: &Caller) -> Answer {
-        if route != Route::Operator && route.realm() == Some(Realm::Readwrite) && request.method != "GET" {
+        if !matches!(route, Route::Operator | Route::PageAction)
+            && route.realm() == Some(Realm::Readwrite)
+            && request.method != "GET"
+        {
             caller.record(&request.path);
         }
         match route {
@@ -246,6 +274,7 @@ impl Edge {
             }
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
             Route::Weights => weights::endpoint(&self.context, caller, request).await,
+            Route::Page | Route::PageAction => Box::pin(self.web.answer(&request, caller)).await,
             _ => legacy::read(&self.context, caller, route, request).await,
         }
     }
@@ -254,6 +283,8 @@ impl Edge {
 /// Every route of a master.
 fn routes() -> Routes<Route> {
     let mut routes = Routes::new("master")
+        .route(pages::path::PREFIX, Route::Page)
+        .route(pages::path::ACTION, Route::PageAction)
         .route("/health", Route::Health)
         .route("/version", Route::Version)
         .route("/metrics/snapshot", Route::MetricsSnapshot)

@@ -25,6 +25,7 @@ mod explanations;
 pub(crate) mod fixture;
 mod former_tasks;
 mod frameworks;
+pub(crate) mod glance;
 mod held_back;
 mod inverse_offers;
 mod launch_messages;

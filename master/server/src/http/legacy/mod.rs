@@ -21,6 +21,7 @@ use master_core::ids::FrameworkId;
 use proto::v1::VersionInfo;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
+pub(super) use self::resources::Attributes;
 use super::answer::{Parameters, encode, json, parameters};
 use super::caller::Caller;
 use super::guard;

@@ -114,7 +114,7 @@ impl Serialize for Reserved<'_> {
 }
 
 /// Attributes as one flat object: text as it is, scalars as numbers, ranges and sets as text.
-pub(super) struct Attributes<'a>(pub(super) &'a [v1::Attribute]);
+pub(crate) struct Attributes<'a>(pub(crate) &'a [v1::Attribute]);
 
 impl Serialize for Attributes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,0 +1,263 @@
+//! The files of a task, read from its agent.
+//!
+//! Uses only what Apache Mesos agents have: LIST_FILES and READ_FILE, which unlike `/files/read` returns bytes unchanged, and the
+//! virtual path of an executor's latest run (Mesos `src/slave/paths.cpp`, `getExecutorVirtualPath`).
+
+use std::time::Duration;
+
+use authorization::{Action, executor_user};
+use bytes::Bytes;
+use libprocess::{ClientError, HttpClient, HttpResponse, Request};
+use pages::text::printable;
+use pages::view::{Directory, Entry, File, FilePart, TaskRow};
+use prost::Message;
+use proto::v1::FileInfo;
+use proto::v1::agent::{Call, Response, call, response};
+
+use super::query::Query;
+use super::scene::agent_address;
+use super::{Web, refusal, tasks};
+use crate::leadership::reply::Answer;
+
+const PROTOBUF: &str = "application/x-protobuf";
+/// For how long an agent may take over one call.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Of the answer to LIST_FILES: some 40,000 entries.
+const LISTING_BYTES_MAX: usize = 8 << 20;
+/// Of the answer to READ_FILE: one part and its envelope.
+const PART_BYTES_MAX: usize = FilePart::BYTES_MAX as usize + 1024;
+
+/// The sandbox of one task, for one reader. Not `Debug`: it holds a credential.
+pub(super) struct Sandbox {
+    client: HttpClient,
+    address: String,
+    /// As the agent names it.
+    root: String,
+    /// The reader's, sent only once the agent has asked for it.
+    authorization: Option<String>,
+    is_asked: bool,
+    /// Whether only agents with a credential can register. Any other could be there to collect passwords.
+    is_trusted: bool,
+    pub(super) task: TaskRow,
+}
+
+/// A path within a sandbox, without empty steps. Errors: it leads upwards.
+pub(super) fn inner_path(path: &str) -> Result<String, Answer> {
+    // Agents on Windows take either separator.
+    if path.split(['/', '\\']).any(|step| step == "..") || path.contains('\0') {
+        return Err(refusal(400, format!("The path '{path}' must stay within the sandbox.")));
+    }
+    Ok(path
+        .split('/')
+        .filter(|step| !matches!(*step, "" | "."))
+        .collect::<Vec<_>>()
+        .join("/"))
+}
+
+impl Sandbox {
+    /// That of the task which the query names.
+    pub(super) async fn open(web: &Web, query: &Query) -> Result<Sandbox, Answer> {
+        let registry = &web.context.published.load_full().registry;
+        let (framework, task) = tasks::find(registry, query)?;
+        let executor = task
+            .executor_id
+            .as_ref()
+            .and_then(|id| registry.executor(&task.agent_id, &framework.id, id));
+        let executor = executor.and_then(|executor| executor.info.decode().ok());
+        let user = match &executor {
+            Some(executor) => Some(executor_user(executor, &framework.info).to_owned()),
+            None => task.user().name(),
+        };
+        let user = user.as_ref().unwrap_or(&framework.info.user);
+        if !query.rights.allows(Action::AccessSandboxes, Some(user)) {
+            return Err(refusal(
+                403,
+                format!("The master's ACLs do not let you read sandboxes of the user '{user}'."),
+            ));
+        }
+        if tasks::latest(registry, &framework.id, &task.id) != Some(task) {
+            return Err(refusal(
+                404,
+                "This task's id was used again. Only the files of its latest run can be read.",
+            ));
+        }
+        let address = agent_address(registry, &task.agent_id).ok_or_else(|| {
+            refusal(
+                404,
+                "The agent that has this task's files is no longer part of the cluster.",
+            )
+        })?;
+        let executor_id = task.executor_id.as_ref().map_or(task.id.as_str(), |id| id.as_str());
+        let mut sandbox = Sandbox {
+            client: web.client.clone(),
+            address,
+            root: format!("/frameworks/{}/executors/{executor_id}/runs/latest", framework.id),
+            authorization: query.authorization.clone(),
+            is_asked: false,
+            is_trusted: web.context.config.authenticate_agents,
+            task: tasks::row(registry, framework, task),
+        };
+        if task.executor_id.is_some() {
+            // The default executor gives each task a directory; the tasks of other executors share their sandbox.
+            let own = format!("tasks/{}", task.id);
+            let is_default = executor.is_some_and(|info| info.r#type() == proto::v1::executor_info::Type::Default);
+            if is_default || sandbox.has_directory(&own).await? {
+                sandbox.root = sandbox.locate(&own)?;
+            }
+        }
+        Ok(sandbox)
+    }
+
+    async fn has_directory(&mut self, path: &str) -> Result<bool, Answer> {
+        match self.list(path).await {
+            Ok(_) => Ok(true),
+            Err(Answer::Response(refused)) if matches!(refused.status, 400 | 404) => Ok(false),
+            Err(other) => Err(other),
+        }
+    }
+
+    fn locate(&self, path: &str) -> Result<String, Answer> {
+        Ok(format!("{}/{}", self.root, inner_path(path)?)
+            .trim_end_matches('/')
+            .to_owned())
+    }
+
+    async fn send(&self, call: &Call, bytes_max: usize) -> Result<(u16, Bytes), Answer> {
+        let mut request = Request::post("/api/v1", PROTOBUF, call.encode_to_vec()).header("Accept", PROTOBUF);
+        if let Some(authorization) = self.authorization.as_ref().filter(|_| self.is_asked) {
+            request = request.header("Authorization", authorization);
+        }
+        let exchange = async {
+            let response = self.client.request(&self.address, request).await?;
+            Ok::<_, ClientError>((response.status, response.body.collect(bytes_max).await?))
+        };
+        match tokio::time::timeout(TIMEOUT, exchange).await {
+            Ok(answer) => {
+                answer.map_err(|error| refusal(502, format!("The leader cannot read from the agent: {error}.")))
+            }
+            Err(_) => Err(refusal(
+                504,
+                format!("The agent at {} did not answer within {TIMEOUT:?}.", self.address),
+            )),
+        }
+    }
+
+    async fn call(&mut self, call: Call, path: &str, bytes_max: usize) -> Result<Response, Answer> {
+        let (mut status, mut body) = self.send(&call, bytes_max).await?;
+        if status == 401 && self.is_trusted && !self.is_asked && self.authorization.is_some() {
+            self.is_asked = true;
+            (status, body) = self.send(&call, bytes_max).await?;
+        }
+        let said = || printable(String::from_utf8_lossy(&body).trim(), 300);
+        Err(match status {
+            200 => {
+                return Response::decode(body)
+                    .map_err(|error| refusal(502, format!("The agent's answer cannot be read: {error}.")));
+            }
+            400 => refusal(400, format!("The agent cannot read '{path}': {}", said())),
+            401 if !self.is_trusted => refusal(
+                403,
+                "The agent asks for your credentials. Masters pass them on only when they run with --authenticate_agents.",
+            ),
+            401 if self.is_asked => refusal(
+                403,
+                "The agent does not accept your credentials; see its --http_credentials.",
+            ),
+            401 => HttpResponse::text(401, "The agent asks for your credentials.")
+                .header("WWW-Authenticate", "Basic realm=\"mesos-agent-readwrite\"")
+                .into(),
+            403 => refusal(403, "The agent's ACLs do not let you read this sandbox."),
+            404 => refusal(
+                404,
+                format!("The agent has no '/{path}' in this sandbox. It is not there yet, or was removed."),
+            ),
+            _ => refusal(502, format!("The agent answered {status}: {}", said())),
+        })
+    }
+
+    async fn list(&mut self, path: &str) -> Result<Vec<FileInfo>, Answer> {
+        let call = Call {
+            r#type: Some(call::Type::ListFiles.into()),
+            list_files: Some(call::ListFiles {
+                path: self.locate(path)?,
+            }),
+            ..Call::default()
+        };
+        Ok(self
+            .call(call, path, LISTING_BYTES_MAX)
+            .await?
+            .list_files
+            .unwrap_or_default()
+            .file_infos)
+    }
+
+    /// The size of a file, and up to `length` bytes of it.
+    pub(super) async fn read(&mut self, path: &str, offset: u64, length: u64) -> Result<response::ReadFile, Answer> {
+        let call = Call {
+            r#type: Some(call::Type::ReadFile.into()),
+            read_file: Some(call::ReadFile {
+                path: self.locate(path)?,
+                offset,
+                length: Some(length),
+            }),
+            ..Call::default()
+        };
+        let answer = self.call(call, path, PART_BYTES_MAX).await?;
+        answer
+            .read_file
+            .ok_or_else(|| refusal(502, "The agent's answer holds no file."))
+    }
+
+    /// The part that begins at `offset`; without one the last whole lines.
+    pub(super) async fn part(&mut self, path: &str, offset: Option<u64>) -> Result<FilePart, Answer> {
+        let size = self.read(path, 0, 0).await?.size;
+        let start = offset.unwrap_or(size.saturating_sub(FilePart::BYTES_MAX)).min(size);
+        let read = self.read(path, start, FilePart::BYTES_MAX).await?;
+        let first_line = memchr::memchr(b'\n', &read.data).map(|end| end + 1);
+        let cut = first_line
+            .filter(|end| offset.is_none() && start > 0 && *end < read.data.len())
+            .unwrap_or(0);
+        Ok(FilePart {
+            path: inner_path(path)?,
+            size: read.size,
+            offset: start.saturating_add(cut as u64),
+            end: start.saturating_add(read.data.len() as u64),
+            text: String::from_utf8_lossy(&read.data[cut..]).into_owned(),
+        })
+    }
+}
+
+fn entry(info: &FileInfo) -> Entry {
+    Entry {
+        name: info.path.rsplit('/').next().unwrap_or_default().to_owned(),
+        is_directory: info.mode() & 0o170_000 == 0o040_000,
+        size: info.size(),
+        modified_at: info.mtime.and_then(|time| u64::try_from(time.nanoseconds / 1000).ok()),
+        mode: info.mode(),
+    }
+}
+
+pub(super) async fn directory(web: &Web, query: &Query) -> Result<Directory, Answer> {
+    let (path, window) = (inner_path(query.get("path").unwrap_or_default())?, query.window()?);
+    let _permit = web.admit_stream()?;
+    let mut sandbox = Sandbox::open(web, query).await?;
+    let mut entries: Vec<Entry> = sandbox.list(&path).await?.iter().map(entry).collect();
+    entries.sort_by(|one, other| (!one.is_directory, &one.name).cmp(&(!other.is_directory, &other.name)));
+    Ok(Directory {
+        task: sandbox.task,
+        path,
+        entries: window.list(
+            entries.len(),
+            entries.into_iter().skip(window.offset).take(window.limit),
+        ),
+    })
+}
+
+pub(super) async fn file(web: &Web, query: &Query) -> Result<File, Answer> {
+    let mut sandbox = Sandbox::open(web, query).await?;
+    let part = sandbox.part(query.required("path")?, query.number("offset")?).await?;
+    Ok(File {
+        task: sandbox.task,
+        part,
+    })
+}
