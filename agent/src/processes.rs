@@ -144,7 +144,7 @@ pub(crate) fn remove_volume(path: &Path, aside: PathBuf) {
     });
 }
 
-fn chain(error: StoreError) -> String {
+pub(crate) fn chain(error: StoreError) -> String {
     match std::error::Error::source(&error) {
         Some(source) => format!("{error}: {source}"),
         None => error.to_string(),

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use master_core::resources::{Resources, flag_items, parse_flag_items, parse_ranges};
 use proto::ext::resource;
+use proto::v1::resource::disk_info::source;
 use proto::v1::resource::{ReservationInfo, reservation_info};
 use proto::v1::{Attribute, Resource, value};
 
@@ -22,6 +23,7 @@ const DEFAULT_PORTS: (u64, u64) = (31_000, 32_000);
 /// Errors: the entry that cannot be read, or that this agent cannot offer, and why.
 pub(crate) fn offered(text: &str, default_role: &str, work_dir: &Path) -> Result<Vec<Resource>, String> {
     let mut named = parse(text, default_role)?;
+    named.iter().try_for_each(|resource| prepare_disk(resource, work_dir))?;
     add_host_defaults(&mut named, default_role, work_dir);
     let all = Resources::from_proto(&named).map_err(|error| error.to_string())?;
     Ok(all.to_proto())
@@ -33,12 +35,41 @@ pub(crate) fn offered(text: &str, default_role: &str, work_dir: &Path) -> Result
 pub(crate) fn parse(text: &str, default_role: &str) -> Result<Vec<Resource>, String> {
     let named = parse_flag_items(text, default_role).map_err(|error| error.to_string())?;
     let has_source = |resource: &&Resource| resource.disk.as_ref().is_some_and(|disk| disk.source.is_some());
-    match named.iter().find(has_source) {
+    match named.iter().filter(has_source).find(|disk| disk_root(disk).is_none()) {
         Some(disk) => Err(format!(
-            "resource '{}' has a 'disk.source': this agent offers the disk of its --work_dir only",
+            "the 'disk.source' of resource '{}' has to be PATH or MOUNT, with a 'root'",
             disk.name
         )),
         None => Ok(named),
+    }
+}
+
+/// Where a PATH or MOUNT disk is; a relative path begins at the work directory.
+pub(crate) fn disk_root(resource: &Resource) -> Option<&str> {
+    let source = resource.disk.as_ref()?.source.as_ref()?;
+    match source.r#type() {
+        source::Type::Path => source.path.as_ref()?.root.as_deref(),
+        source::Type::Mount => source.mount.as_ref()?.root.as_deref(),
+        _ => None,
+    }
+}
+
+/// Creates the root of a PATH disk. Errors: it cannot be, or a MOUNT disk is not mounted: its volumes would fill another one.
+fn prepare_disk(resource: &Resource, work_dir: &Path) -> Result<(), String> {
+    let Some(root) = disk_root(resource).map(|root| work_dir.join(root)) else {
+        return Ok(());
+    };
+    let failed = |why: &dyn std::fmt::Display| format!("the disk at {}: {why}", root.display());
+    let source = resource.disk.as_ref().and_then(|disk| disk.source.as_ref());
+    if source.is_some_and(|source| source.r#type() == source::Type::Path) {
+        return crate::store::create_directories(&root).map_err(|error| failed(&crate::processes::chain(error)));
+    }
+    let place = root.canonicalize().map_err(|error| failed(&error))?;
+    let mounts = std::fs::read_to_string("/proc/self/mounts").map_err(|error| failed(&error))?;
+    let mut places = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    match places.any(|mounted| Path::new(&mounted.replace("\\040", " ")) == place) {
+        true => Ok(()),
+        false => Err(failed(&"nothing is mounted there")),
     }
 }
 
@@ -208,8 +239,8 @@ mod tests {
             ("bugs:{a,a}", "duplicated elements"),
             ("[{\"name\":\"cpus\"}]", "cannot read resources"),
             (
-                r#"[{"name":"disk","type":"SCALAR","scalar":{"value":5},"disk":{"source":{"type":"MOUNT","mount":{"root":"/d"}}}}]"#,
-                "--work_dir",
+                r#"[{"name":"disk","type":"SCALAR","scalar":{"value":5},"disk":{"source":{"type":"BLOCK"}}}]"#,
+                "PATH or MOUNT",
             ),
             (
                 r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":5},"revocable":{}}]"#,
@@ -219,6 +250,36 @@ mod tests {
             let refusal = parse(text, "*").unwrap_err();
             assert!(refusal.contains(reason), "{text}: {refusal}");
         }
+    }
+
+    #[test]
+    fn further_disks_are_offered_if_they_are_there_and_hold_their_own_volumes() {
+        let work_dir = tempfile::tempdir().unwrap();
+        let disk = |kind: &str, root: &str| {
+            let source = serde_json::json!({"type": kind.to_uppercase(), kind: {"root": root}});
+            let list = serde_json::json!([{"name": "disk", "type": "SCALAR", "scalar": {"value": 5}, "role": "db", "disk": {"source": source}}]);
+            let all = offered(&list.to_string(), "*", work_dir.path())?;
+            Ok::<_, String>(all.into_iter().find(|resource| resource.name == "disk").unwrap())
+        };
+        let layout = crate::store::Layout::new(work_dir.path().to_owned());
+        let volume_on = |mut disk: Resource| {
+            disk.disk.as_mut().unwrap().persistence.get_or_insert_default().id = "v1".to_owned();
+            layout.volume(&disk).unwrap()
+        };
+        assert!(disk("mount", "data").unwrap_err().contains("No such file"));
+        assert_eq!(
+            volume_on(disk("path", "data").unwrap()),
+            work_dir.path().join("data/volumes/roles/db/v1")
+        );
+        assert!(
+            disk("mount", "data")
+                .unwrap_err()
+                .ends_with("/data: nothing is mounted there")
+        );
+        assert_eq!(
+            volume_on(disk("mount", "/proc").unwrap()),
+            Path::new("/proc/volumes/roles/db/v1")
+        );
     }
 
     #[test]

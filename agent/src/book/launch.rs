@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::model::Verdict;
 use super::stream::UpdateStream;
 use super::{Book, Executor, ExecutorKind, ExecutorState, Framework, TaskEntry, Timer, secrets};
+use crate::resources::disk_root;
 
 /// Longest id taken, in bytes; Mesos masters accept up to 255.
 const ID_BYTES_MAX: usize = 1_024;
@@ -299,7 +300,9 @@ impl Book {
         if let Some(wanted) = persistence {
             return self.checkpointed_resources.iter().any(|known| {
                 let known_id = known.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
-                known_id.is_some_and(|persistence| persistence.id == wanted.id) && same_reservations(known, resource)
+                known_id.is_some_and(|persistence| persistence.id == wanted.id)
+                    && same_reservations(known, resource)
+                    && disk_root(known) == disk_root(resource)
             });
         }
         let is_dynamic = resource.reservations.iter().any(crate::resources::is_dynamic);

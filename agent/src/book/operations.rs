@@ -129,12 +129,10 @@ impl Book {
     }
 
     fn volumes(&self, resources: &[Resource]) -> BTreeSet<PathBuf> {
-        let directory = |resource: &Resource| {
-            let persistence = resource.disk.as_ref()?.persistence.as_ref()?;
-            let role = resource.reservations.last()?.role.as_deref()?;
-            Some(self.layout.volume(role, &persistence.id))
-        };
-        resources.iter().filter_map(directory).collect()
+        resources
+            .iter()
+            .filter_map(|resource| self.layout.volume(resource))
+            .collect()
     }
 
     /// A master, or a framework through it, knows what came of an operation.

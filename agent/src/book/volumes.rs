@@ -92,9 +92,10 @@ fn source(
         }
         Some(Type::SandboxPath) => {
             let path = source.sandbox_path.as_ref().ok_or("'source.sandbox_path' is not set")?;
+            let is_open = source.file_mode == Some(0o777);
             match path.r#type.and_then(|number| sandbox_path::Type::try_from(number).ok()) {
-                Some(sandbox_path::Type::Self_) => directory(&sandboxes.own, &path.path, false),
-                Some(sandbox_path::Type::Parent) => shared(&path.path, sandboxes),
+                Some(sandbox_path::Type::Self_) => directory(&sandboxes.own, &path.path, is_open),
+                Some(sandbox_path::Type::Parent) => shared(&path.path, sandboxes, is_open || sandboxes.has_many_users),
                 _ => Err("'source.sandbox_path.type' is neither SELF nor PARENT".into()),
             }
         }
@@ -127,14 +128,14 @@ fn directory(root: &Path, path: &str, is_open: bool) -> Result<VolumeSource, Str
 }
 
 /// A directory of the executor's sandbox, which the containers of its groups share.
-fn shared(path: &str, sandboxes: &Sandboxes) -> Result<VolumeSource, String> {
+fn shared(path: &str, sandboxes: &Sandboxes, is_open: bool) -> Result<VolumeSource, String> {
     let parent = sandboxes.parent.as_ref();
     let parent = parent.ok_or("only containers of a task group have a parent with a sandbox")?;
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     let persistent = sandboxes.persistent.iter().find(|(name, _)| name == first);
     match persistent {
-        Some((_, volume)) => directory(volume, rest, sandboxes.has_many_users),
-        None => directory(parent, path, sandboxes.has_many_users),
+        Some((_, volume)) => directory(volume, rest, is_open),
+        None => directory(parent, path, is_open),
     }
 }
 
@@ -142,11 +143,7 @@ fn shared(path: &str, sandboxes: &Sandboxes) -> Result<VolumeSource, String> {
 pub(super) fn persistent(resources: &[Resource], layout: &crate::store::Layout) -> Vec<(String, PathBuf)> {
     let link = |resource: &Resource| {
         let disk = resource.disk.as_ref()?;
-        let role = resource
-            .reservations
-            .last()
-            .and_then(|reservation| reservation.role.clone());
-        let target = layout.volume(&role.unwrap_or_default(), &disk.persistence.as_ref()?.id);
+        let target = layout.volume(resource)?;
         let name = &disk.volume.as_ref()?.container_path;
         let is_inside = !name.is_empty() && !name.contains('/') && name != "." && name != "..";
         is_inside.then(|| (name.clone(), target))
@@ -196,6 +193,19 @@ mod tests {
             }),
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn a_directory_is_open_to_all_users_if_its_mode_says_so() {
+        let source = Source {
+            file_mode: Some(0o777),
+            ..sandbox(sandbox_path::Type::Parent, "cache")
+        };
+        let read = one("/cache", source).unwrap();
+        assert!(matches!(
+            read.volumes[0].source,
+            VolumeSource::Directory { is_open: true, .. }
+        ));
     }
 
     #[test]

@@ -135,12 +135,13 @@ impl Layout {
     }
 
     /// Directory of a persistent volume.
-    pub(crate) fn volume(&self, role: &str, id: &str) -> PathBuf {
-        self.work_dir
-            .join("volumes")
-            .join("roles")
-            .join(file_name(role))
-            .join(file_name(id))
+    pub(crate) fn volume(&self, resource: &proto::v1::Resource) -> Option<PathBuf> {
+        let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
+        let role = resource.reservations.last()?.role.as_deref()?;
+        let root = self
+            .work_dir
+            .join(crate::resources::disk_root(resource).unwrap_or_default());
+        Some(root.join("volumes/roles").join(file_name(role)).join(file_name(id)))
     }
 }
 
