@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::v1::agent_info::capability;
 use proto::v1::master::response::GetAgents;
 use proto::v1::master::response::get_agents::Agent as Listed;
 use proto::v1::quota::QuotaConfig;
@@ -153,6 +154,10 @@ impl Agent {
             host: Host {
                 node: names::node(&info.hostname, port),
                 ip,
+                knows_limits: listed
+                    .capabilities
+                    .iter()
+                    .any(|it| it.r#type() == capability::Type::TaskResourceLimits),
                 ports: BTreeMap::new(),
             },
             address,

@@ -74,6 +74,11 @@ impl ContainerTask {
         })
     }
 
+    /// Reads what [`ContainerTask::container_id`] wrote.
+    pub(crate) fn of_container_id(id: &str) -> Option<Self> {
+        Self::parse(id.strip_prefix("mesos://")?)
+    }
+
     /// As Kubernetes writes ids of containers.
     pub(crate) fn container_id(&self) -> String {
         format!("mesos://{self}")

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::names::ContainerTask;
 use crate::pod::environment::Host;
 use crate::pod::status::{Known, Outlook, judge};
-use crate::pod::{Intent, containers, intent};
+use crate::pod::{Intent, intent, unfinished};
 
 /// How often a kill is repeated until the container has ended.
 const KILL_AGAIN: Duration = Duration::from_secs(10);
@@ -112,8 +112,7 @@ impl Entry {
             attempt: intent.attempt.clone(),
             container: container.to_owned(),
         };
-        let containers = containers(&self.pod).iter();
-        containers
+        unfinished(&self.pod)
             .map(|container| (task(&container.name), intent.agent_id.clone()))
             .collect()
     }

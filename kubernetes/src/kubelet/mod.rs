@@ -157,6 +157,7 @@ impl Kubelet {
         let Some(Intent { attempt, agent_id, .. }) = intent(&pod) else {
             return Err(missing(format!("the pod {} has not been started", title(&pod))));
         };
+        let attempt = crate::pod::task_of(&pod, &attempt, container).attempt;
         let number = attempt.number.checked_sub(back).filter(|number| *number > 0);
         let number = number.ok_or_else(|| missing(format!("the pod {} was never started again", title(&pod))))?;
         let agent = self.agent(&agent_id).ok_or_else(|| {

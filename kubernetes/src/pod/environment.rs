@@ -14,6 +14,8 @@ pub(crate) struct Host {
     pub(crate) node: String,
     /// Address of the agent, which its containers share.
     pub(crate) ip: String,
+    /// Whether tasks there may have limits beyond their resources, as they may since Mesos 1.10.
+    pub(crate) knows_limits: bool,
     /// Ports there that the pod was given.
     pub(crate) ports: Assigned,
 }
@@ -213,7 +215,7 @@ mod tests {
         let host = Host {
             node: "n1".to_owned(),
             ip: "10.0.0.1".to_owned(),
-            ports: Assigned::new(),
+            ..Host::default()
         };
         variables(&pod, &containers(&pod)[0], &sources(), &host)
     }

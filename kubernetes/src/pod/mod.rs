@@ -21,10 +21,10 @@ pub(crate) mod task_group;
 pub(crate) mod user;
 pub(crate) mod volumes;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use k8s_openapi::jiff::Timestamp;
 
-use crate::names::{AGENT, ATTEMPT, Attempt, PORTS};
+use crate::names::{AGENT, ATTEMPT, Attempt, ContainerTask, PORTS};
 use ports::Assigned;
 
 /// The containers of a pod.
@@ -33,6 +33,36 @@ pub(crate) fn containers(pod: &Pod) -> &[Container] {
         .as_ref()
         .map(|spec| spec.containers.as_slice())
         .unwrap_or_default()
+}
+
+/// Whether only those of its containers are started again that have failed.
+pub(crate) fn restarts_on_failure(pod: &Pod) -> bool {
+    pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref()) == Some("OnFailure")
+}
+
+/// The stored status of a container that has done its work, and so takes no part in later attempts of its pod.
+fn finished<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
+    let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
+    let status = statuses.iter().find(|status| status.name == container)?;
+    let exit_code = status.state.as_ref()?.terminated.as_ref()?.exit_code;
+    (exit_code == 0 && restarts_on_failure(pod)).then_some(status)
+}
+
+/// The containers that an attempt consists of.
+pub(crate) fn unfinished(pod: &Pod) -> impl Iterator<Item = &Container> {
+    containers(pod)
+        .iter()
+        .filter(|container| finished(pod, &container.name).is_none())
+}
+
+/// The task of a container: that of this attempt, or the one in which it has finished.
+pub(crate) fn task_of(pod: &Pod, attempt: &Attempt, container: &str) -> ContainerTask {
+    let id = finished(pod, container).and_then(|status| status.container_id.as_deref());
+    id.and_then(ContainerTask::of_container_id)
+        .unwrap_or_else(|| ContainerTask {
+            attempt: attempt.clone(),
+            container: container.to_owned(),
+        })
 }
 
 /// The pod's uid; every pod that came from an API server has one.

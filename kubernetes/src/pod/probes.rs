@@ -193,6 +193,19 @@ mod tests {
     }
 
     #[test]
+    fn a_readiness_probe_keeps_its_scheme_and_thresholds() {
+        let probe = json!({"httpGet": {"port": 8443, "scheme": "HTTPS"}, "successThreshold": 2});
+        let check = check(
+            &container(json!({"name": "a", "readinessProbe": probe})),
+            &Assigned::new(),
+        )
+        .unwrap()
+        .unwrap();
+        assert_eq!((check.failure_threshold(), check.success_threshold()), (3, 2));
+        assert_eq!(check.http.unwrap().scheme(), "https");
+    }
+
+    #[test]
     fn a_port_without_a_name_is_refused() {
         let container = container(json!({"name": "a", "livenessProbe": {"tcpSocket": {"port": "web"}}}));
         let refused = health_check(&container, &Assigned::new()).unwrap_err();

@@ -16,7 +16,7 @@ use proto::v1::{TaskState, TaskStatus, check_info};
 
 use super::environment::Host;
 use super::task_group::{is_checked, network};
-use super::{Intent, containers, exit, is_deleted, is_over};
+use super::{Intent, containers, exit, is_deleted, is_over, restarts_on_failure, task_of};
 use crate::conditions::{Condition, set};
 use crate::names::ContainerTask;
 
@@ -101,12 +101,9 @@ pub(crate) fn judge(pod: &Pod, known: &Known<'_>) -> (PodStatus, Outlook) {
     let fates: Vec<(&Container, ContainerTask, Fate)> = containers(pod)
         .iter()
         .map(|container| {
-            let task = ContainerTask {
-                attempt: intent.attempt.clone(),
-                container: container.name.clone(),
-            };
+            let task = task_of(pod, &intent.attempt, &container.name);
             let report = known.reports.get(&container.name);
-            let fate = fate(container, &task, report, of_name(&container.name), &now);
+            let fate = fate(pod, container, &task, report, of_name(&container.name), &now);
             (container, task, fate)
         })
         .collect();
@@ -123,7 +120,7 @@ pub(crate) fn judge(pod: &Pod, known: &Known<'_>) -> (PodStatus, Outlook) {
     };
     let container_statuses: Vec<ContainerStatus> = fates
         .iter()
-        .map(|(container, task, fate)| container_status(container, task, fate, of_name(&container.name), &end))
+        .map(|(container, task, fate)| container_status(pod, container, task, fate, of_name(&container.name), &end))
         .collect();
 
     let is_unreachable = known
@@ -242,6 +239,7 @@ fn end(pod: &Pod, fates: &[(&Container, ContainerTask, Fate)], old: &[ContainerS
     let mut not_launched = 0;
     for (.., fate) in fates {
         match fate {
+            Fate::Ended(terminated) if terminated.exit_code == 0 && restarts_on_failure(pod) => {}
             Fate::Ended(terminated) => ended.push(terminated),
             Fate::NotLaunched(_) => not_launched += 1,
             Fate::Waiting(..) | Fate::Running { .. } => return End::NotYet,
@@ -314,6 +312,7 @@ fn pause(restarts: i32, ended: &[&ContainerStateTerminated]) -> SignedDuration {
 }
 
 fn fate(
+    pod: &Pod,
     container: &Container,
     task: &ContainerTask,
     report: Option<&TaskStatus>,
@@ -383,6 +382,8 @@ fn fate(
                 }
                 _ if report.reason() == Reason::MaxCompletionTimeReached => terminated(exit::of_signal(9), TIME_UP),
                 _ if is_memory => terminated(exit::of_signal(9), "OOMKilled"),
+                // Ended with a sibling that failed: however politely it went, its work is not done.
+                Some(0) if restarts_on_failure(pod) && !is_deleted(pod) => terminated(exit::of_signal(15), "Error"),
                 Some(0) => terminated(0, "Completed"),
                 Some(code) => terminated(code, "Error"),
                 None if report.state() == TaskState::TaskKilled => terminated(exit::of_signal(15), "Error"),
@@ -444,6 +445,7 @@ fn is_ready(container: &Container, report: &TaskStatus) -> bool {
 }
 
 fn container_status(
+    pod: &Pod,
     container: &Container,
     task: &ContainerTask,
     fate: &Fate,
@@ -477,7 +479,7 @@ fn container_status(
             }
         }
         Fate::Ended(terminated) => match end {
-            End::Again { message, .. } => {
+            End::Again { message, .. } if terminated.exit_code != 0 || !restarts_on_failure(pod) => {
                 last_state = Some(terminated_state(terminated));
                 waiting("CrashLoopBackOff", Some(message.clone()))
             }

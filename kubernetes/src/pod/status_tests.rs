@@ -54,7 +54,7 @@ impl Case {
         let host = Host {
             node: "n1".to_owned(),
             ip: "10.0.0.1".to_owned(),
-            ports: BTreeMap::new(),
+            ..Host::default()
         };
         let judge_with = |pod: &Pod, reports: &BTreeMap<String, TaskStatus>, now: i64| {
             let known = Known {
@@ -366,4 +366,33 @@ fn a_pod_without_a_place_says_why() {
     let (status, outlook) = judge(&pod, &known);
     assert_eq!(outlook, Outlook::Launch(None));
     assert_eq!(status.conditions.unwrap()[0].message.as_deref(), Some("0/3 agents fit"));
+}
+
+#[test]
+fn a_container_that_has_done_its_work_stays_so_while_a_sibling_starts_again() {
+    let mut case = Case::new("OnFailure");
+    case.hears("a", TaskState::TaskFinished, "")
+        .hears("b", TaskState::TaskFailed, "Command exited with status 3");
+    assert!(matches!(case.judged(), Outlook::Launch(_)));
+    let done = case.container(0).clone();
+    assert!(done.state.as_ref().unwrap().terminated.is_some());
+    assert!(crate::pod::unfinished(&case.pod).map(|it| it.name.as_str()).eq(["b"]));
+
+    case.attempt = 2;
+    case.reports.clear();
+    assert_eq!(case.judged(), Outlook::Active);
+    assert_eq!(case.hears("b", TaskState::TaskFinished, "").judged(), Outlook::Over);
+    assert_eq!(
+        (case.phase(), case.container(0), case.container(1).restart_count),
+        ("Succeeded", &done, 1)
+    );
+}
+
+#[test]
+fn a_container_that_is_ended_with_a_failing_sibling_has_not_done_its_work() {
+    let mut case = Case::new("OnFailure");
+    case.hears("a", TaskState::TaskKilled, "Command exited with status 0")
+        .hears("b", TaskState::TaskFailed, "Command exited with status 3")
+        .judged();
+    assert_eq!(crate::pod::unfinished(&case.pod).count(), 2);
 }

@@ -15,7 +15,7 @@ use super::environment::{Host, expand, variables};
 use super::probes::{check, direct, health_check};
 use super::sources::Sources;
 use super::volumes::mounts;
-use super::{Intent, containers, demand, ports, time_left, user};
+use super::{Intent, demand, ports, time_left, unfinished, user};
 use crate::names::{ContainerTask, HOST_IMAGE, NETWORK};
 use crate::placement::pool::Pool;
 
@@ -56,7 +56,7 @@ pub(crate) fn group(
         ..host.clone()
     };
     let grace = grace(pod);
-    let tasks = containers(pod).iter().map(|container| {
+    let tasks = unfinished(pod).map(|container| {
         let task = ContainerTask {
             attempt: intent.attempt.clone(),
             container: container.name.clone(),
@@ -70,7 +70,7 @@ pub(crate) fn group(
             task_id: task.to_string().into(),
             agent_id: intent.agent_id.as_str().into(),
             resources,
-            limits: limits(container, &demand),
+            limits: limits(container, &demand, host),
             command: Some(command(pod, container, sources, host)?),
             container: Some(container_info(pod, container, sources, host)?),
             health_check: health_check(container, &host.ports)?,
@@ -107,10 +107,16 @@ pub(crate) fn grace(pod: &Pod) -> KillPolicy {
 }
 
 /// Limits above the requests: only those say something that the resources do not.
-fn limits(container: &Container, demand: &demand::Demand) -> BTreeMap<String, Scalar> {
+fn limits(container: &Container, demand: &demand::Demand, host: &Host) -> BTreeMap<String, Scalar> {
     let requested: BTreeMap<&str, f64> = demand.amounts().collect();
-    let limits = demand::limits(container).into_iter();
-    let above = limits.filter(|(name, limit)| requested.get(name.as_str()).is_some_and(|amount| limit > amount));
+    let mut limits = demand::limits(container);
+    if host.knows_limits {
+        // Mesos takes the request for the limit of a task that names none; Kubernetes means that there is none.
+        limits.entry("mem".to_owned()).or_insert(f64::INFINITY);
+    }
+    let above = limits
+        .into_iter()
+        .filter(|(name, limit)| requested.get(name.as_str()).is_some_and(|amount| limit > amount));
     above.map(|(name, value)| (name, Scalar { value })).collect()
 }
 
@@ -279,6 +285,31 @@ mod tests {
         let moved = ["/bin/sh", "-c", "cd \"$0\" && exec \"$@\"", "/tmp", "true"];
         assert_eq!(b.command.as_ref().unwrap().arguments, moved);
         assert!(b.limits.is_empty());
+    }
+
+    #[test]
+    fn memory_is_limited_only_where_the_pod_says_so() {
+        let memory = |resources, knows_limits| {
+            let container = serde_json::from_value(json!({"name": "a", "resources": resources})).unwrap();
+            let host = Host {
+                knows_limits,
+                ..Host::default()
+            };
+            limits(&container, &demand::of_container(&container), &host)
+                .get("mem")
+                .map(|limit| limit.value)
+        };
+        assert_eq!(memory(json!({}), true), Some(f64::INFINITY));
+        assert_eq!(
+            memory(json!({"requests": {"memory": "64Mi"}}), true),
+            Some(f64::INFINITY)
+        );
+        assert_eq!(
+            memory(json!({"limits": {"memory": "64Mi"}}), true),
+            None,
+            "its resources say it"
+        );
+        assert_eq!(memory(json!({}), false), None, "masters would refuse the task");
     }
 
     #[test]

@@ -97,6 +97,8 @@ fn mount_of(
                 r#type: Some(source::sandbox_path::Type::Parent as i32),
                 path,
             }),
+            // As kubelets make it: the program of an image may change its user.
+            file_mode: Some(0o777),
             ..Source::default()
         };
         return Ok(vec![mounted(&mount.mount_path, mode, source)]);
