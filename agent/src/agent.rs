@@ -326,10 +326,15 @@ fn incompatible(config: &Config, former: &AgentInfo, present: &AgentInfo, layout
     })
 }
 
-fn cgroup_root(config: &Config, port: u16) -> Option<std::path::PathBuf> {
-    match cgroup::prepare(&config.cgroups_hierarchy, &port.to_string()) {
+fn cgroup_root(config: &Config, port: u16) -> Option<cgroup::Root> {
+    let (mount, name) = (&config.cgroups_hierarchy, port.to_string());
+    let root = cgroup::prepare(mount, &name).or_else(|reason| match config.cgroups_v1 {
+        true => cgroup::prepare_v1(mount, &name).map_err(|other| format!("{reason}; {other}")),
+        false => Err(format!("{reason}; cgroups v1 need --isolation=cgroups/cpu,cgroups/mem")),
+    });
+    match root {
         Ok(root) => {
-            tracing::info!(path = %root.display(), "tasks are limited by cgroups");
+            tracing::info!(path = %root.path.display(), "tasks are limited by cgroups");
             Some(root)
         }
         Err(reason) => {

@@ -91,8 +91,10 @@ pub struct Config {
     pub max_completed_executors_per_framework: usize,
     /// `--max_completed_tasks_per_executor`: completed tasks kept with a live executor.
     pub max_completed_tasks_per_executor: usize,
-    /// `--cgroups_hierarchy`: mount point of the unified cgroup hierarchy; without a usable one, tasks have no limits.
+    /// `--cgroups_hierarchy`: where control groups are mounted; without usable ones, tasks have no limits.
     pub cgroups_hierarchy: PathBuf,
+    /// `--isolation=cgroups/mem`: whether tasks are limited on a host with cgroups v1, too. Not by default, as in Mesos.
+    pub cgroups_v1: bool,
     /// `--image_dir`: images for containers, as `NAME:TAG.tar` (made by `docker save`) or `NAME:TAG/` (an OCI image layout). Without it,
     /// containers with images are refused.
     pub image_dir: Option<PathBuf>,
@@ -145,6 +147,7 @@ impl Config {
             max_completed_executors_per_framework: 1_000,
             max_completed_tasks_per_executor: 200,
             cgroups_hierarchy: PathBuf::from("/sys/fs/cgroup"),
+            cgroups_v1: false,
             image_dir: None,
             boot_id_file: PathBuf::from("/proc/sys/kernel/random/boot_id"),
             // The kernel's link to this binary works even after the file was replaced by an upgrade.

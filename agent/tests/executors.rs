@@ -3,6 +3,12 @@
 
 mod support;
 
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use proto::ext::resource::scalar;
 use proto::internal::{
     DrainSlaveMessage, ExecutorToFrameworkMessage, ExitedExecutorMessage, FrameworkToExecutorMessage, PingSlaveMessage,
     PongSlaveMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage,
@@ -246,4 +252,75 @@ async fn an_agent_follows_to_the_next_leader_and_a_ping_that_says_disconnected_m
     assert_eq!(report.tasks.len(), 1);
     second.kill("t");
     second.until("t", TaskState::TaskKilled).await;
+}
+
+/// The control group that limits the memory of a process, and the file with that limit; `None` if the agent has made none.
+fn memory_group(pid: u32) -> Option<(PathBuf, &'static str)> {
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
+    groups
+        .lines()
+        .filter(|line| line.contains("/mesoraft-agent-"))
+        .find_map(|line| match line.split_once(':')?.1.split_once(':')? {
+            ("memory", group) => Some((format!("/sys/fs/cgroup/memory{group}").into(), "memory.limit_in_bytes")),
+            ("", group) => Some((format!("/sys/fs/cgroup{group}").into(), "memory.max")),
+            _ => None,
+        })
+}
+
+#[tokio::test]
+async fn the_limit_of_a_custom_executor_grows_with_its_tasks_and_groups_below_it_end_with_it() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut master = Master::start().await;
+    let _agent = AgentProcess::start_after("export CGROUPS_V1=1", work_dir.path(), master.address);
+    master.register().await;
+    let with_memory = |task, megabytes| TaskInfo {
+        resources: vec![scalar("mem", megabytes)],
+        ..task
+    };
+    master.run(with_memory(custom("one"), 64.0));
+    master.until("one", TaskState::TaskRunning).await;
+    let processes = || support::process_ids(&work_dir.path().join("meta/frameworks"));
+    support::wait_until(|| !processes().is_empty()).await;
+    let executor = processes()[0];
+    let Some((group, limit)) = memory_group(executor.cast_unsigned()) else {
+        return eprintln!("NOT TESTED: control groups cannot be used here");
+    };
+    let megabytes = || {
+        std::fs::read_to_string(group.join(limit))
+            .unwrap()
+            .trim()
+            .parse::<u64>()
+            .unwrap()
+            >> 20
+    };
+    assert_eq!(megabytes(), 64);
+    let mut second = master.run_message(with_memory(custom("two"), 128.0));
+    second.launch_executor = Some(false);
+    master.send("RunTaskMessage", &second);
+    master.until("two", TaskState::TaskRunning).await;
+    assert_eq!(megabytes(), 192);
+
+    // As a container runtime does it: the process is no descendant of the executor.
+    let mut pod = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+    std::fs::create_dir_all(group.join("pods/one")).unwrap();
+    std::fs::write(group.join("pods/one/cgroup.procs"), pod.id().to_string()).unwrap();
+    kill(Pid::from_raw(executor), Signal::SIGKILL).unwrap();
+    master.until("two", TaskState::TaskFailed).await;
+    assert!(!group.exists(), "nothing is left when the resources are offered again");
+    assert_eq!(pod.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));
+
+    // With swap, the kernel would move it there instead.
+    if std::fs::read_to_string("/proc/swaps")
+        .unwrap_or_default()
+        .lines()
+        .count()
+        <= 1
+    {
+        master.run(with_memory(
+            shell("greedy", "exec dd if=/dev/zero of=/dev/null bs=200M count=1"),
+            32.0,
+        ));
+        let status = master.until("greedy", TaskState::TaskFailed).await;
+        assert_eq!(status.reason(), Reason::ContainerLimitationMemory);
+    }
 }

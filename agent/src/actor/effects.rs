@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::processes;
 use crate::store::layout::SANDBOX_LEVELS;
 use crate::store::{create_directories, remove_with_empty_parents};
+use crate::supervisor::cgroup::Cgroup;
 use crate::supervisor::spec::ProcessStatus;
 
 /// Events that may wait for a subscribed executor; one that is further behind is cut off and subscribes again.
@@ -68,6 +69,14 @@ impl Actor {
                         tracing::error!(process, "{text}");
                         self.book.process_changed(&process, &ProcessStatus::failed(text));
                     }
+                }
+            }
+            Effect::Resize(limits) => {
+                // The group of an executor that has just ended is gone.
+                if let Err(error) = Cgroup(&limits).resize()
+                    && limits.path.exists()
+                {
+                    tracing::warn!(%error, path = %limits.path.display(), "cannot change the limits of an executor");
                 }
             }
             Effect::Kill { directory, grace_ms } => processes::kill(&directory, grace_ms),

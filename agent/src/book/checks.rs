@@ -13,7 +13,7 @@ use super::model::{KillCause, Verdict};
 use super::process_spec::environment_of;
 use super::updates::status_of;
 use super::{Book, TaskEntry};
-use crate::supervisor::spec::{Check, CheckResult, HealthRule, Probe, ProcessStatus};
+use crate::supervisor::spec::{Check, CheckResult, HealthRule, Probe, ProcessStatus, Thresholds};
 
 /// Seconds where a check does not say, as the protocol has them: delay, interval, timeout, grace period.
 const DEFAULT_SECONDS: [f64; 4] = [15.0, 10.0, 20.0, 10.0];
@@ -40,13 +40,12 @@ fn health_check(check: &HealthCheck) -> Result<Check, String> {
         Some(HealthCheckType::Command) => command(check.command.as_ref().ok_or_else(|| missing("command"))?)?,
         Some(HealthCheckType::Http) => {
             let http = check.http.as_ref().ok_or_else(|| missing("http"))?;
-            let (port, path) = (port(http.port)?, path(http.path.as_deref())?);
-            let is_ipv6 = is_ipv6(http.protocol);
-            match http.scheme.as_deref().unwrap_or("http") {
-                "http" => Probe::Http { port, path, is_ipv6 },
-                "https" => Probe::Https { port, path, is_ipv6 },
-                other => return Err(format!("health check with scheme '{other}': expected http or https")),
-            }
+            get(
+                http.scheme.as_deref(),
+                port(http.port)?,
+                path(http.path.as_deref())?,
+                is_ipv6(http.protocol),
+            )?
         }
         Some(HealthCheckType::Tcp) => {
             let tcp = check.tcp.as_ref().ok_or_else(|| missing("tcp"))?;
@@ -73,6 +72,7 @@ fn health_check(check: &HealthCheck) -> Result<Check, String> {
             grace_ms,
             failures_max: check.consecutive_failures.unwrap_or(DEFAULT_FAILURES_MAX),
         }),
+        thresholds: Thresholds::default(),
     })
 }
 
@@ -82,11 +82,12 @@ fn plain_check(check: &CheckInfo) -> Result<Check, String> {
         Some(check_info::Type::Command) => command(&check.command.as_ref().ok_or_else(|| missing("command"))?.command)?,
         Some(check_info::Type::Http) => {
             let http = check.http.as_ref().ok_or_else(|| missing("http"))?;
-            Probe::Http {
-                port: port(http.port)?,
-                path: path(http.path.as_deref())?,
-                is_ipv6: false,
-            }
+            get(
+                http.scheme.as_deref(),
+                port(http.port)?,
+                path(http.path.as_deref())?,
+                false,
+            )?
         }
         Some(check_info::Type::Tcp) => Probe::Tcp {
             port: port(check.tcp.as_ref().ok_or_else(|| missing("tcp"))?.port)?,
@@ -102,7 +103,19 @@ fn plain_check(check: &CheckInfo) -> Result<Check, String> {
         interval_ms,
         timeout_ms,
         health: None,
+        thresholds: Thresholds {
+            failure: check.failure_threshold(),
+            success: check.success_threshold(),
+        },
     })
+}
+
+fn get(scheme: Option<&str>, port: u16, path: String, is_ipv6: bool) -> Result<Probe, String> {
+    match scheme.unwrap_or("http") {
+        "http" => Ok(Probe::Http { port, path, is_ipv6 }),
+        "https" => Ok(Probe::Https { port, path, is_ipv6 }),
+        other => Err(format!("check with scheme '{other}': expected http or https")),
+    }
 }
 
 fn kind(check: &CheckInfo) -> Option<check_info::Type> {
@@ -168,6 +181,8 @@ fn check_status(check: &CheckInfo, result: Option<CheckResult>) -> CheckStatusIn
         Some(check_info::Type::Http) => {
             let status_code = match result {
                 Some(CheckResult::HttpStatus(code)) => Some(code),
+                // Over https, of which curl's exit code tells no more than success.
+                Some(CheckResult::ExitCode(0)) => Some(200),
                 _ => None,
             };
             status.http = Some(check_status_info::Http { status_code });
@@ -265,6 +280,7 @@ mod tests {
         };
         let read = read(&task).unwrap();
         let expected = Check {
+            thresholds: Thresholds::default(),
             probe: Probe::Http {
                 port: 80,
                 path: "/ready".into(),

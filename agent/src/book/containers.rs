@@ -135,7 +135,7 @@ impl Book {
     }
 
     fn cgroup_of(&self, process: &str) -> Option<PathBuf> {
-        Some(self.groups.limits.as_ref()?.join(process))
+        Some(self.groups.limits.as_ref()?.path.join(process))
     }
 }
 

@@ -214,6 +214,7 @@ impl Book {
 
     /// Hands queued tasks to a subscribed executor, groups as groups.
     pub(super) fn deliver_tasks(&mut self, framework: &str, executor: &str) {
+        self.resize_executor(framework, executor);
         let Some(run) = self.executor_mut(framework, executor) else {
             return;
         };

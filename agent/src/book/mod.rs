@@ -12,6 +12,7 @@ mod executor_calls;
 mod garbage;
 mod kill;
 mod launch;
+mod limits;
 mod metrics;
 mod model;
 mod operations;

@@ -12,7 +12,7 @@ use secrecy::SecretSlice;
 use tokio::time::Instant;
 
 use super::stream::UpdateStream;
-use crate::supervisor::spec::ProcessSpec;
+use crate::supervisor::spec::{CgroupSpec, ProcessSpec};
 
 /// Who runs the tasks of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,6 +257,8 @@ pub(crate) enum Effect {
     },
     /// Start a process under a supervisor of its own.
     Start(Box<StartProcess>),
+    /// Change the limits of a process that runs.
+    Resize(CgroupSpec),
     /// Order a supervisor to end its process.
     Kill {
         /// The supervisor's directory.

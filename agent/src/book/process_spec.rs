@@ -1,35 +1,19 @@
-//! Work orders for supervisors: command, environment, user, files and limits of a process.
+//! Work orders for supervisors: command, environment, user and files of a process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use proto::v1::tty_info::WindowSize;
-use proto::v1::{CommandInfo, ContainerInfo, Resource, container_info, environment, value};
+use proto::v1::{CommandInfo, ContainerInfo, container_info, environment};
 
 use super::volumes::{self, Sandboxes};
 use super::{Book, Effect, Executor, Framework, ProcessOwner, StartProcess, checks};
 use crate::config::PROCESS_PATH;
-use crate::resources;
 use crate::store::layout::file_name;
-use crate::supervisor::spec::{CPU_PERIOD_MICROS, CgroupSpec, FILE_VERSION, Fetch, ImageSpec, ProcessSpec};
-
-/// `cpu.weight` of one whole cpu, the kernel's default.
-const CPU_WEIGHT_PER_CPU: f64 = 100.0;
-
-/// Range of `cpu.weight`.
-const CPU_WEIGHT_MIN_MAX: (f64, f64) = (1.0, 10_000.0);
-
-/// The kernel takes no smaller `cpu.max`.
-const CPU_MAX_MICROS_MIN: f64 = 1_000.0;
+use crate::supervisor::spec::{FILE_VERSION, Fetch, ImageSpec, ProcessSpec};
 
 /// Terminal of a task that does not say.
 const TERMINAL_SIZE: WindowSize = WindowSize { rows: 24, columns: 80 };
-
-/// Limits of a task by the name of the resource.
-type Limits = BTreeMap<String, value::Scalar>;
-
-/// `pids.max`: a fork bomb must not take the host with it.
-const PIDS_MAX: u64 = 32_768;
 
 impl Book {
     /// Orders the process of a task that the agent runs itself; the task gets the name of its process.
@@ -72,8 +56,7 @@ impl Book {
             variables.push(("TERM".into(), "xterm".into()));
         }
         variables.extend(environment_of(&command)?);
-        let all: Vec<&Resource> = entry.info.resources.iter().collect();
-        let limits = self.cgroup(&process_id, &all, &entry.info.limits);
+        let limits = self.task_cgroup(&process_id, &entry.info);
         let links = volumes::persistent(&entry.info.resources, &self.layout);
         let limit = entry.info.max_completion_time.map(|limit| millis(limit.nanoseconds));
         let grace = entry
@@ -163,9 +146,7 @@ impl Book {
         // An empty MESOS_LOCAL would count as set for some executors.
         variables.retain(|(name, value)| name != "MESOS_LOCAL" || !value.is_empty());
         variables.extend(environment_of(&command)?);
-        let tasks = run.tasks.values().flat_map(|entry| &entry.info.resources);
-        let all: Vec<&Resource> = run.info.resources.iter().chain(tasks).collect();
-        let limits = self.cgroup(&container_id, &all, &Default::default());
+        let limits = self.executor_cgroup(run);
         let links = volumes::persistent(&run.info.resources, &self.layout);
         let spec = ProcessSpec {
             version: FILE_VERSION,
@@ -234,25 +215,6 @@ impl Book {
     fn user(&self, command: &CommandInfo, framework_user: &str) -> Option<String> {
         let user = command.user.as_deref().unwrap_or(framework_user);
         (self.may_switch_user && !user.is_empty()).then(|| user.to_owned())
-    }
-
-    /// What a process may use: its resources, except where its task has a limit of its own, which may be infinite.
-    fn cgroup(&self, process: &str, resources: &[&Resource], limits: &Limits) -> Option<CgroupSpec> {
-        let root = self.groups.limits.as_ref()?;
-        let total = |name: &str| resources::scalar_total(resources, name);
-        let limit = |name: &str| limits.get(name).map(|limit| limit.value);
-        let memory = limit("mem").or_else(|| total("mem")).filter(|limit| limit.is_finite());
-        let memory = memory.map(|megabytes| (megabytes * 1024.0 * 1024.0) as u64);
-        let cpu_max = limit("cpus").filter(|limit| limit.is_finite() && *limit > 0.0);
-        let (min, max) = CPU_WEIGHT_MIN_MAX;
-        let weight = total("cpus").map(|cpus| (cpus * CPU_WEIGHT_PER_CPU).clamp(min, max) as u64);
-        Some(CgroupSpec {
-            path: root.join(process),
-            memory_bytes: memory.filter(|bytes| *bytes > 0),
-            cpu_weight: weight,
-            cpu_max_micros: cpu_max.map(|cpus| (cpus * CPU_PERIOD_MICROS as f64).max(CPU_MAX_MICROS_MIN) as u64),
-            pids_max: Some(PIDS_MAX),
-        })
     }
 
     /// The image of a container, if it has one.

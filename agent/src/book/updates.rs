@@ -94,6 +94,9 @@ impl Book {
         };
         let is_oldest = !is_shut_down && entry.stream.push(update);
         self.counts.task(new_state);
+        if is_terminal(new_state) {
+            self.resize_executor(framework, &executor_id);
+        }
         self.save_task(framework, task);
         if is_oldest {
             self.send_oldest(framework, task);

@@ -1,29 +1,56 @@
-//! Control groups (version 2) of one process: limits before it starts, a sure kill at its end.
+//! Control groups of one process: limits before it starts, a sure kill at its end.
 //!
-//! Must never be required: without a writable unified hierarchy the supervisor falls back to process groups.
+//! Must never be required: without a writable hierarchy the supervisor falls back to process groups.
+
+mod v1;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+pub(crate) use self::v1::prepare as prepare_v1;
 use super::spec::{CPU_PERIOD_MICROS, CgroupSpec};
 
 /// Controllers the agent asks for; each is optional.
 const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
 
+/// How long killed processes may take to go; the default of Mesos's `--cgroups_destroy_timeout`.
+const DESTROY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Version 1 does not tell when a group has become empty.
+const DESTROY_POLL: Duration = Duration::from_millis(5);
+
 /// Where processes of an agent are kept.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
     /// Below it each process has a group with limits; `None` where the host allows none.
-    pub(crate) limits: Option<PathBuf>,
+    pub(crate) limits: Option<Root>,
     /// Where supervisors go; see [`super::shelter`].
     pub(crate) supervisors: Vec<PathBuf>,
+}
+
+/// The group of an agent; its fields are those of [`CgroupSpec`].
+#[derive(Clone, Debug)]
+pub(crate) struct Root {
+    pub(crate) path: PathBuf,
+    pub(crate) v1_paths: Vec<PathBuf>,
+}
+
+fn create_root(mount: &Path, name: &str) -> Result<PathBuf, String> {
+    let root = mount.join(format!("mesoraft-agent-{name}"));
+    fs::create_dir_all(&root).map_err(|error| format!("cannot create {}: {error}", root.display()))?;
+    Ok(root)
 }
 
 /// Finds a place for the groups of this agent, creating `<mount>/mesoraft-agent-<name>`.
 ///
 /// Answers `Err` with the reason when the host has no writable unified hierarchy with at least one useful controller.
-pub(crate) fn prepare(mount: &Path, name: &str) -> Result<PathBuf, String> {
+pub(crate) fn prepare(mount: &Path, name: &str) -> Result<Root, String> {
     let offered = fs::read_to_string(mount.join("cgroup.controllers"))
         .map_err(|error| format!("{} is not a cgroup v2 hierarchy: {error}", mount.display()))?;
     let wanted: Vec<&str> = CONTROLLERS
@@ -36,27 +63,50 @@ pub(crate) fn prepare(mount: &Path, name: &str) -> Result<PathBuf, String> {
             mount.display()
         ));
     }
-    let root = mount.join(format!("mesoraft-agent-{name}"));
-    fs::create_dir_all(&root).map_err(|error| format!("cannot create {}: {error}", root.display()))?;
+    let root = create_root(mount, name)?;
     for directory in [mount, &root] {
         for controller in &wanted {
             fs::write(directory.join("cgroup.subtree_control"), format!("+{controller}"))
                 .map_err(|error| format!("cannot enable {controller} in {}: {error}", directory.display()))?;
         }
     }
-    Ok(root)
+    Ok(Root {
+        path: root,
+        v1_paths: Vec::new(),
+    })
 }
 
-/// The group of one process, while its supervisor lives.
+/// The group of one process, with the groups that the process makes below it.
 #[derive(Debug)]
-pub(crate) struct Cgroup {
-    path: PathBuf,
-}
+pub(crate) struct Cgroup<'a>(pub(crate) &'a CgroupSpec);
 
-impl Cgroup {
+impl<'a> Cgroup<'a> {
     /// Creates the group and sets its limits.
-    pub(crate) fn create(spec: &CgroupSpec) -> io::Result<Self> {
-        fs::create_dir_all(&spec.path)?;
+    pub(crate) fn create(spec: &'a CgroupSpec) -> io::Result<Self> {
+        let group = Cgroup(spec);
+        group.directories().try_for_each(fs::create_dir_all)?;
+        group.set_limits(spec.memory_bytes)?;
+        Ok(group)
+    }
+
+    /// Gives a group in use these limits. That of memory is never lowered, as in Mesos: the kernel would kill for it, and an
+    /// executor does not free the memory of a task the moment that ends.
+    pub(crate) fn resize(&self) -> io::Result<()> {
+        let file = if self.is_v1() { v1::MEMORY_LIMIT } else { "memory.max" };
+        let present = unless_gone(fs::read_to_string(self.0.path.join(file)))?;
+        let present = present.trim().parse::<u64>().ok();
+        self.set_limits(
+            present
+                .zip(self.0.memory_bytes)
+                .map(|(present, wanted)| present.max(wanted)),
+        )
+    }
+
+    fn set_limits(&self, memory_bytes: Option<u64>) -> io::Result<()> {
+        let spec = self.0;
+        if self.is_v1() {
+            return v1::set_limits(spec, memory_bytes);
+        }
         // Hosts differ in the controllers they have; without one there is no such limit.
         let enabled = fs::read_to_string(spec.path.join("cgroup.controllers")).ok();
         let is_enabled = |file: &str| {
@@ -69,53 +119,137 @@ impl Cgroup {
             _ => Ok(()),
         };
         let text = |value: Option<u64>| value.map(|value| value.to_string());
-        set("memory.max", text(spec.memory_bytes))?;
+        set("memory.max", text(memory_bytes).or_else(|| Some("max".to_owned())))?;
         set("cpu.weight", text(spec.cpu_weight))?;
         let cpu_max = spec
             .cpu_max_micros
             .map(|micros| format!("{micros} {CPU_PERIOD_MICROS}"));
         set("cpu.max", cpu_max)?;
-        set("pids.max", text(spec.pids_max))?;
-        Ok(Cgroup {
-            path: spec.path.clone(),
-        })
+        set("pids.max", text(spec.pids_max))
+    }
+
+    fn is_v1(&self) -> bool {
+        !self.0.v1_paths.is_empty()
+    }
+
+    /// The group in each hierarchy.
+    fn directories(&self) -> impl Iterator<Item = &'a PathBuf> {
+        let unified = (!self.is_v1()).then_some(&self.0.path);
+        self.0.v1_paths.iter().chain(unified)
     }
 
     /// Moves the calling process into the group, so that what it starts is born there.
     pub(crate) fn enter(&self) -> io::Result<()> {
-        fs::write(self.path.join("cgroup.procs"), "0")
+        self.adopt(Pid::this())
     }
 
     /// Moves the calling process out again, into a neighbour that has no limits.
     pub(crate) fn leave(&self) -> io::Result<()> {
-        let neighbour = self.path.with_file_name("supervisors");
-        fs::create_dir_all(&neighbour)?;
-        fs::write(neighbour.join("cgroup.procs"), "0")
+        self.directories().try_for_each(|directory| {
+            let neighbour = directory.with_file_name("supervisors");
+            fs::create_dir_all(&neighbour)?;
+            fs::write(neighbour.join("cgroup.procs"), "0")
+        })
     }
 
-    /// Moves another process into the group at `path`.
-    pub(crate) fn adopt(path: &Path, pid: nix::unistd::Pid) -> io::Result<()> {
-        fs::write(path.join("cgroup.procs"), pid.to_string())
+    /// Moves a process into the group.
+    pub(crate) fn adopt(&self, pid: Pid) -> io::Result<()> {
+        self.directories()
+            .try_for_each(|directory| fs::write(directory.join("cgroup.procs"), pid.to_string()))
     }
 
-    /// Kills every process in the group.
+    /// Kills every process in the group and below it, and waits until they are gone.
     pub(crate) fn kill(&self) -> io::Result<()> {
-        fs::write(self.path.join("cgroup.kill"), "1")
+        // Before Linux 5.14 and with version 1 the kernel cannot kill a whole group. There it keeps the victims from forking.
+        for (file, value) in [("cgroup.kill", "1"), ("pids.max", "0")] {
+            write_where_known(self.directories(), file, value)?;
+        }
+        let deadline = Instant::now() + DESTROY_TIMEOUT;
+        loop {
+            let processes = self.processes()?;
+            if processes.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                return Err(io::Error::other(format!("{} processes do not end", processes.len())));
+            }
+            for process in processes {
+                match kill(process, Signal::SIGKILL) {
+                    Ok(()) | Err(Errno::ESRCH) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            std::thread::sleep(DESTROY_POLL);
+        }
+    }
+
+    fn processes(&self) -> io::Result<Vec<Pid>> {
+        let mut processes = Vec::new();
+        for group in deepest_first(&self.0.path)? {
+            let listed = unless_gone(fs::read_to_string(group.join("cgroup.procs")))?;
+            // 0 stands for a process of another pid namespace.
+            let ids = listed.lines().filter_map(|line| line.parse().ok()).filter(|id| *id > 0);
+            processes.extend(ids.map(Pid::from_raw));
+        }
+        Ok(processes)
     }
 
     /// Whether the kernel killed something in the group for want of memory.
     pub(crate) fn memory_limit_reached(&self) -> bool {
-        fs::read_to_string(self.path.join("memory.events")).is_ok_and(|events| {
+        let file = if self.is_v1() {
+            "memory.oom_control"
+        } else {
+            "memory.events"
+        };
+        fs::read_to_string(self.0.path.join(file)).is_ok_and(|events| {
             events
                 .lines()
                 .any(|line| line.strip_prefix("oom_kill ").is_some_and(|count| count.trim() != "0"))
         })
     }
 
-    /// Removes the group; fails while something still lives in it.
+    /// Removes the group and those below it; fails while something still lives in them.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        fs::remove_dir(&self.path)
+        for directory in self.directories() {
+            for group in deepest_first(directory)? {
+                unless_gone(fs::remove_dir(group))?;
+            }
+        }
+        Ok(())
     }
+}
+
+/// Writes a file in those of the directories whose hierarchy has it.
+fn write_where_known<'a>(
+    directories: impl IntoIterator<Item = &'a PathBuf>,
+    file: &str,
+    value: &str,
+) -> io::Result<()> {
+    let files = directories.into_iter().map(|directory| directory.join(file));
+    files
+        .filter(|file| file.exists())
+        .try_for_each(|file| fs::write(file, value))
+}
+
+/// A group and all below it, each before its parent.
+fn deepest_first(group: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries: Vec<_> = unless_gone(fs::read_dir(group).and_then(Iterator::collect))?;
+    let mut groups = Vec::new();
+    for entry in entries {
+        if entry.file_type()?.is_dir() {
+            groups.extend(deepest_first(&entry.path())?);
+        }
+    }
+    groups.push(group.to_owned());
+    Ok(groups)
+}
+
+/// A container runtime removes the groups it has made at the same time. Files that were open then answer ENODEV.
+fn unless_gone<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result.or_else(|error| match error.raw_os_error().map(Errno::from_raw) {
+        Some(Errno::ENOENT | Errno::ENODEV) => Ok(T::default()),
+        _ => Err(error),
+    })
 }
 
 #[cfg(test)]
@@ -128,7 +262,7 @@ mod tests {
     fn controllers_that_are_offered_are_enabled_for_the_groups_of_the_agent() {
         let mount = tempfile::tempdir().unwrap();
         fs::write(mount.path().join("cgroup.controllers"), "cpuset cpu io\n").unwrap();
-        let root = prepare(mount.path(), "5051").unwrap();
+        let root = prepare(mount.path(), "5051").unwrap().path;
         assert_eq!(root, mount.path().join("mesoraft-agent-5051"));
         for directory in [mount.path(), &root] {
             let enabled = fs::read_to_string(directory.join("cgroup.subtree_control")).unwrap();
@@ -147,10 +281,31 @@ mod tests {
     }
 
     #[test]
+    fn memory_of_a_group_in_use_is_raised_and_never_lowered() {
+        let group = tempfile::tempdir().unwrap();
+        let spec = |memory_bytes| CgroupSpec {
+            path: group.path().to_owned(),
+            memory_bytes,
+            ..Default::default()
+        };
+        Cgroup::create(&spec(Some(100))).unwrap();
+        for (wanted, expected) in [
+            (Some(300), "300"),
+            (Some(200), "300"),
+            (None, "max"),
+            (Some(400), "max"),
+        ] {
+            Cgroup(&spec(wanted)).resize().unwrap();
+            assert_eq!(fs::read_to_string(group.path().join("memory.max")).unwrap(), expected);
+        }
+    }
+
+    #[test]
     fn limits_that_are_given_are_set_and_no_others() {
         let root = tempfile::tempdir().unwrap();
         let spec = CgroupSpec {
             path: root.path().join("task"),
+            v1_paths: Vec::new(),
             memory_bytes: Some(1 << 25),
             cpu_weight: None,
             cpu_max_micros: Some(150_000),

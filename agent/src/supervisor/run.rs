@@ -261,7 +261,6 @@ fn begin_checks(spec: &ProcessSpec, pid: i32, reaper: &Arc<Reaper>, events: &Syn
     let subject = Arc::new(Subject {
         spec: spec.clone(),
         pid,
-        cgroup: spec.cgroup.as_ref().map(|cgroup| cgroup.path.clone()),
         reaper: reaper.clone(),
     });
     for check in spec.checks.clone() {

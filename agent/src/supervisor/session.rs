@@ -68,7 +68,9 @@ pub(super) fn run(
     let child = launcher::start(spec, &surroundings, &[], outputs)?;
     let pid = i32::try_from(child.id()).map_err(|_| format!("process id {} is out of range", child.id()))?;
     let began = spec.cgroup.as_ref().map_or(Ok(()), |cgroup| {
-        Cgroup::adopt(&cgroup.path, Pid::from_raw(pid)).map_err(|error| format!("cannot enter the cgroup: {error}"))
+        Cgroup(cgroup)
+            .adopt(Pid::from_raw(pid))
+            .map_err(|error| format!("cannot enter the cgroup: {error}"))
     });
     if let Err(error) = began.and_then(|()| reporter.report(&ProcessStatus::running(pid))) {
         kill_hard(Pid::from_raw(pid));

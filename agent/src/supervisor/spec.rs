@@ -46,11 +46,17 @@ pub(crate) struct Fetch {
 /// Period over which processor time is limited, the kernel's default.
 pub(crate) const CPU_PERIOD_MICROS: u64 = 100_000;
 
-/// Limits of one process and everything it starts; enforced where the host has cgroups v2.
+/// `cpu.weight` of one whole cpu, the kernel's default.
+pub(crate) const CPU_WEIGHT_PER_CPU: u64 = 100;
+
+/// Limits of one process and everything it starts, in the units of cgroups v2.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CgroupSpec {
-    /// Directory of the process's own group, created by the supervisor.
+    /// Directory of the process's own group, created by the supervisor. With cgroups v1, that in the hierarchy of memory.
     pub(crate) path: PathBuf,
+    /// With cgroups v1, its directory in each hierarchy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) v1_paths: Vec<PathBuf>,
     /// `memory.max` in bytes.
     pub(crate) memory_bytes: Option<u64>,
     /// `cpu.weight`, 1 to 10,000.
@@ -157,6 +163,16 @@ pub(crate) struct Check {
     pub(crate) timeout_ms: u64,
     /// It decides whether the process is healthy; otherwise its results are only told.
     pub(crate) health: Option<HealthRule>,
+    /// When a result is told.
+    #[serde(default)]
+    pub(crate) thresholds: Thresholds,
+}
+
+/// How many results in a row it takes to change from success to failure, and back; 0 counts as 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Thresholds {
+    pub(crate) failure: u32,
+    pub(crate) success: u32,
 }
 
 /// When a process is healthy.

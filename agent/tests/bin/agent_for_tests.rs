@@ -82,6 +82,7 @@ fn run(arguments: &[String]) -> ExitCode {
         ip: Ipv4Addr::LOCALHOST,
         port: port.parse().unwrap_or(0),
         resources: resources.clone(),
+        cgroups_v1: std::env::var_os("CGROUPS_V1").is_some(),
         image_dir: Some(std::path::Path::new(work_dir).join("image_dir")),
         registration_backoff_factor: std::time::Duration::from_millis(100),
         ..Config::new(masters.split(',').map(str::to_owned).collect(), work_dir.into())

@@ -83,7 +83,7 @@ async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
     let work_dir = tempfile::tempdir().unwrap();
     write_image(&work_dir.path().join("image_dir/demo:1"));
     let mut master = Master::start().await;
-    let _agent = AgentProcess::start(work_dir.path(), master.address);
+    let _agent = AgentProcess::start_after("umask 077", work_dir.path(), master.address);
     master.register().await;
     let with_image = |id: &str, name: &str, script: &str| {
         let volumes = vec![
@@ -136,6 +136,11 @@ async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
         assert_eq!(first.trim(), "sleep 1000");
         // Itself, the shell of this session, and what that starts.
         assert!(count.parse::<u32>().unwrap() <= 4, "it sees {count} processes");
+
+        let mut unprivileged = with_image("unprivileged", "demo:1", "grep marker /etc/of-image && ls /app");
+        unprivileged.command.as_mut().unwrap().user = Some("nobody".into());
+        master.run(unprivileged);
+        master.until("unprivileged", TaskState::TaskFinished).await;
     }
 
     master.run(with_image("second", "demo:1", "grep marker /etc/of-image"));

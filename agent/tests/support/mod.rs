@@ -383,7 +383,7 @@ impl Drop for AgentProcess {
 }
 
 /// Process ids in all status files of processes that were running below `directory`.
-fn process_ids(directory: &Path) -> Vec<i32> {
+pub(crate) fn process_ids(directory: &Path) -> Vec<i32> {
     let mut ids = Vec::new();
     for path in status_files(directory) {
         if let Ok(text) = std::fs::read(&path)

@@ -1,5 +1,7 @@
 //! `mesoraft agent`: one agent. Its flags are the fields of [`agent::Config`].
 
+mod isolation;
+
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -127,7 +129,7 @@ pub(crate) struct Args {
           action = clap::ArgAction::Set)]
     switch_user: bool,
 
-    /// Mount point of the unified cgroup hierarchy; without a usable one tasks have no limits
+    /// Where control groups are mounted; without usable ones tasks have no limits
     #[arg(
         long = "cgroups_hierarchy",
         env = "MESOS_CGROUPS_HIERARCHY",
@@ -135,6 +137,9 @@ pub(crate) struct Args {
         default_value = "/sys/fs/cgroup"
     )]
     cgroups_hierarchy: PathBuf,
+    /// Isolators of Apache Mesos. With cgroups/mem or cgroups/all, tasks are limited on hosts with cgroups v1, too
+    #[arg(long = "isolation", env = "MESOS_ISOLATION", value_name = "LIST", value_parser = isolation::parse)]
+    isolation: Option<isolation::Isolation>,
 
     /// Images for containers: NAME:TAG.tar (made by `docker save`) or NAME:TAG/ (an OCI image layout)
     #[arg(long = "image_dir", env = "MESOS_IMAGE_DIR", value_name = "DIR")]
@@ -343,6 +348,7 @@ impl Args {
             max_completed_tasks_per_executor: self.history.max_completed_tasks_per_executor,
             switch_user: self.switch_user,
             cgroups_hierarchy: self.cgroups_hierarchy,
+            cgroups_v1: self.isolation.is_some_and(|isolation| isolation.limits_memory),
             image_dir: self
                 .image_dir
                 .map(std::path::absolute)

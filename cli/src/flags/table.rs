@@ -9,38 +9,6 @@
 
 use super::mesos::{Fate, Flag, Group, flag};
 
-/// Isolators that add to what a container has, or do what is done here anyway. All others keep tasks from something.
-const HARMLESS_ISOLATORS: &[&str] = &[
-    "posix/cpu",
-    "posix/mem",
-    "posix/disk",
-    "posix/rlimits",
-    "cgroups/all",
-    "cgroups/blkio",
-    "cgroups/cpu",
-    "cgroups/cpuset",
-    "cgroups/hugetlb",
-    "cgroups/mem",
-    "cgroups/net_cls",
-    "cgroups/perf_event",
-    "cgroups/pids",
-    "filesystem/posix",
-    "filesystem/linux",
-    "docker/runtime",
-    "docker/volume",
-    "appc/runtime",
-    "csi/volume",
-    "disk/du",
-    "disk/xfs",
-    "environment_secret",
-    "gpu/nvidia",
-    "network/cni",
-    "volume/host_path",
-    "volume/image",
-    "volume/sandbox_path",
-    "volume/secret",
-];
-
 /// Flags of `mesos-master`.
 pub(super) const MASTER: &[Group] = &[
     Group(
@@ -240,8 +208,8 @@ pub(super) const AGENT: &[Group] = &[
     HELP,
     Group(
         Fate::Differs,
-        "the unified hierarchy (cgroups v2)",
-        &[flag("cgroups_hierarchy")],
+        "tasks are always limited with cgroups v2, and with v1 if `isolation` has `cgroups/mem` or `cgroups/all`",
+        &[flag("cgroups_hierarchy"), flag("isolation")],
     ),
     LOGGING_LEVEL,
     HOSTNAME_LOOKUP,
@@ -326,7 +294,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "cgroups v2 are used as the host has them",
+        "cgroups are used as the host has them",
         &[
             flag("cgroups_root"),
             flag("cgroups_enable_cfs"),
@@ -411,7 +379,6 @@ pub(super) const AGENT: &[Group] = &[
         Fate::Refused,
         "the agent does not enforce it",
         &[
-            flag("isolation").same_as(HARMLESS_ISOLATORS),
             flag("effective_capabilities").once("allowed_capabilities"),
             flag("bounding_capabilities"),
             flag("seccomp_profile_name"),

@@ -119,7 +119,7 @@ fn the_environment_is_read_as_by_mesos() {
                 ("MESOS_ISOLATION", "cgroups/cpu, cgroups/mem"),
                 ("MESOS_AUTHORIZER", "local"),
             ],
-            "agent",
+            "agent --isolation=cgroups/cpu, cgroups/mem",
         ),
         (
             "master",
@@ -178,9 +178,9 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
             "MESOS_AUTHENTICATE_HTTP_EXECUTORS: executors prove",
         ),
         (
-            "agent --isolation=cgroups/cpu,linux/seccomp",
+            "agent --seccomp_profile_name=default.json",
             &[],
-            "--isolation=linux/seccomp: the agent does not enforce it",
+            "--seccomp_profile_name: the agent does not enforce it",
         ),
         (
             "agent --modules=/etc/modules --hooks=x",

@@ -5,9 +5,9 @@
 
 mod health;
 mod http;
+mod results;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 
 use self::health::HealthRecord;
+use self::results::Results;
 use super::cgroup::Cgroup;
 use super::launcher::{self, Outputs, Surroundings};
 use super::reaper::Reaper;
@@ -44,7 +45,6 @@ pub(super) enum Finding {
 pub(super) struct Subject {
     pub(super) spec: ProcessSpec,
     pub(super) pid: i32,
-    pub(super) cgroup: Option<PathBuf>,
     pub(super) reaper: Arc<Reaper>,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn examine(checks: &[Check]) -> Result<(), String> {
     };
     let needs_curl = checks.iter().any(|check| matches!(check.probe, Probe::Https { .. }));
     if needs_curl && !is_there("curl") {
-        return Err("a health check over https takes the program 'curl', which this agent's host does not have".into());
+        return Err("a check over https takes the program 'curl', which this agent's host does not have".into());
     }
     Ok(())
 }
@@ -65,6 +65,7 @@ pub(super) fn examine(checks: &[Check]) -> Result<(), String> {
 pub(super) fn repeat(subject: &Subject, check: &Check, mut tell: impl FnMut(Finding) -> bool) {
     let started = Instant::now();
     let mut health = check.health.map(|rule| HealthRecord::new(rule, started));
+    let mut results = Results::default();
     let mut last = None;
     let mut pause = Duration::from_millis(check.delay_ms);
     loop {
@@ -82,7 +83,9 @@ pub(super) fn repeat(subject: &Subject, check: &Check, mut tell: impl FnMut(Find
         };
         let finding = match &mut health {
             Some(health) => health.note(result.is_success(), Instant::now()),
-            None => (last != Some(result)).then_some(Finding::Result(result)),
+            None => results
+                .note(result, check.thresholds)
+                .then_some(Finding::Result(result)),
         };
         last = Some(result);
         if let Some(finding) = finding
@@ -179,8 +182,8 @@ impl Subject {
         else {
             return Ok(None);
         };
-        if let Some(cgroup) = &self.cgroup
-            && let Err(error) = Cgroup::adopt(cgroup, started.pid)
+        if let Some(cgroup) = &self.spec.cgroup
+            && let Err(error) = Cgroup(cgroup).adopt(started.pid)
         {
             eprintln!("cannot move a check into the cgroup of its task: {error}");
         }

@@ -1,0 +1,73 @@
+//! What a process may use: the resources of its tasks, or their limits where they have any, which may be infinite.
+
+use proto::v1::{Resource, TaskInfo};
+
+use super::{Book, Effect, Executor, ExecutorKind};
+use crate::resources::scalar_total;
+use crate::supervisor::spec::{CPU_PERIOD_MICROS, CPU_WEIGHT_PER_CPU, CgroupSpec};
+
+/// Range of `cpu.weight`.
+const CPU_WEIGHT_MIN_MAX: (f64, f64) = (1.0, 10_000.0);
+
+/// The kernel takes no smaller `cpu.max`.
+const CPU_MAX_MICROS_MIN: f64 = 1_000.0;
+
+/// `pids.max`: a fork bomb must not take the host with it.
+const PIDS_MAX: u64 = 32_768;
+
+impl Book {
+    /// The control group of a task that the agent runs itself.
+    pub(super) fn task_cgroup(&self, process: &str, task: &TaskInfo) -> Option<CgroupSpec> {
+        let cpu_max = limit(task, "cpus").filter(|limit| limit.is_finite() && *limit > 0.0);
+        Some(CgroupSpec {
+            cpu_max_micros: cpu_max.map(|cpus| (cpus * CPU_PERIOD_MICROS as f64).max(CPU_MAX_MICROS_MIN) as u64),
+            ..self.cgroup(process, &[], &[task])?
+        })
+    }
+
+    /// The control group of a custom executor with the tasks it has now.
+    pub(super) fn executor_cgroup(&self, run: &Executor) -> Option<CgroupSpec> {
+        let live = run.tasks.values().filter(|entry| !entry.is_terminal());
+        let tasks: Vec<&TaskInfo> = live.map(|entry| &entry.info).collect();
+        self.cgroup(&run.container_id, &run.info.resources, &tasks)
+    }
+
+    /// Lets the limits of a custom executor follow its tasks. Until it has subscribed, its group may not exist.
+    pub(super) fn resize_executor(&mut self, framework: &str, executor: &str) {
+        let run = self
+            .frameworks
+            .get(framework)
+            .and_then(|known| known.executors.get(executor));
+        // Without tasks it may have no resources at all, which would lift its limits.
+        let run = run.filter(|run| run.kind == ExecutorKind::Custom && run.is_subscribed && !run.all_terminal());
+        let limits = run.and_then(|run| self.executor_cgroup(run));
+        self.effects.extend(limits.map(Effect::Resize));
+    }
+
+    fn cgroup(&self, process: &str, own: &[Resource], tasks: &[&TaskInfo]) -> Option<CgroupSpec> {
+        let root = self.groups.limits.as_ref()?;
+        let megabytes = tasks
+            .iter()
+            .filter_map(|task| limit(task, "mem").or_else(|| amount(&task.resources, "mem")));
+        let megabytes: f64 = megabytes.chain(amount(own, "mem")).sum();
+        let memory_bytes = megabytes.is_finite().then_some((megabytes * 1024.0 * 1024.0) as u64);
+        let cpus = amount(tasks.iter().flat_map(|task| &task.resources).chain(own), "cpus");
+        let (min, max) = CPU_WEIGHT_MIN_MAX;
+        Some(CgroupSpec {
+            path: root.path.join(process),
+            v1_paths: root.v1_paths.iter().map(|root| root.join(process)).collect(),
+            memory_bytes: memory_bytes.filter(|bytes| *bytes > 0),
+            cpu_weight: cpus.map(|cpus| (cpus * CPU_WEIGHT_PER_CPU as f64).clamp(min, max) as u64),
+            cpu_max_micros: None,
+            pids_max: Some(PIDS_MAX),
+        })
+    }
+}
+
+fn amount<'a>(resources: impl IntoIterator<Item = &'a Resource>, name: &str) -> Option<f64> {
+    scalar_total(&resources.into_iter().collect::<Vec<_>>(), name)
+}
+
+fn limit(task: &TaskInfo, name: &str) -> Option<f64> {
+    task.limits.get(name).map(|limit| limit.value)
+}
