@@ -193,7 +193,7 @@ impl Port {
 
     /// Finds out what a name stands for.
     async fn name(&self, rights: &Rights, shown: String) -> Name {
-        let real = match VirtualName::parse(&shown) {
+        let in_sandbox = match VirtualName::parse(&shown) {
             Some(name) => {
                 let (reply, answer) = oneshot::channel();
                 self.put(Input::FindSandbox {
@@ -203,13 +203,19 @@ impl Port {
                 })
                 .await;
                 let sandbox: Option<PathBuf> = answer.await.unwrap_or_default();
-                sandbox.map(|sandbox| sandbox.join(name.rest))
+                sandbox.map(|sandbox| (sandbox.join(name.rest), sandbox))
             }
             None => None,
         };
+        let (real, sandbox) = in_sandbox.unzip();
         let permitted = self.permitted(rights, Action::AccessSandboxes).await;
         let within = permitted.map(|runs| runs.into_iter().map(|run| run.sandbox).collect());
-        Name { shown, real, within }
+        Name {
+            shown,
+            real,
+            sandbox,
+            within,
+        }
     }
 
     async fn put(&self, input: Input) {

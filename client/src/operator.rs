@@ -38,7 +38,7 @@ const OPERATOR_PATH: &str = "/api/v1";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorError {
     /// The leader answered with an error.
-    #[error("{peer} refused with {status}: {text}")]
+    #[error("{peer} refused with {status}: {}", explained(text))]
     Refused {
         /// Who answered, `host:port`.
         peer: String,
@@ -71,6 +71,14 @@ pub enum OperatorError {
         /// What is wrong with it.
         reason: String,
     },
+}
+
+/// Masters and agents give no reason when their ACLs refuse something.
+fn explained(text: &str) -> &str {
+    match text {
+        "403 Forbidden." => "its ACLs (--acls) do not allow this to your principal",
+        _ => text,
+    }
 }
 
 /// A client of the operator API. Cheap to clone; clones share what they know of the leader.

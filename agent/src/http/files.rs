@@ -39,6 +39,9 @@ pub(crate) struct Name {
     pub(crate) shown: String,
     /// Where it is, unless that is the name itself.
     pub(crate) real: Option<PathBuf>,
+    /// The sandbox that a [`VirtualName`] stands for. No link leads out of it: a master that hands files through has judged its
+    /// reader by this sandbox alone.
+    pub(crate) sandbox: Option<PathBuf>,
     /// The sandboxes that the caller may read; `None`: all.
     pub(crate) within: Option<Vec<PathBuf>>,
 }
@@ -97,7 +100,15 @@ impl Files {
         {
             return Err(HttpResponse::with_body(403, "text/plain; charset=utf-8", ""));
         }
-        if existing == path { Ok(real) } else { Err(missing()) }
+        let stays_inside = name
+            .sandbox
+            .as_ref()
+            .is_none_or(|sandbox| as_in_layout.starts_with(sandbox));
+        if existing == path && stays_inside {
+            Ok(real)
+        } else {
+            Err(missing())
+        }
     }
 
     /// Runs blocking work off the event loop.

@@ -7,6 +7,7 @@ mod agent_rows;
 mod files;
 mod framework_rows;
 mod operator_rows;
+mod page_rows;
 mod row;
 mod rules;
 mod running;
@@ -30,6 +31,9 @@ const OPEN_CALLS: [&str; 6] = [
     "GET_LOGGING_LEVEL",
 ];
 
+/// Pages of which the same is true.
+const OPEN_PAGES: [&str; 3] = ["/ui/masters", "/ui/failovers", "/ui/agents"];
+
 /// Entries that filter lists of things which our agent does not have: nobody is shown any.
 const NOTHING_TO_HIDE: [&str; 2] = ["view_standalone_containers", "view_resource_providers"];
 
@@ -42,12 +46,14 @@ fn every_action_is_allowed_refused_and_closed_to_the_unproved() -> Result<()> {
         operator_rows::settings,
         operator_rows::reads,
         operator_rows::endpoints,
+        page_rows::reads,
         operator_rows::operations,
         framework_rows::rows,
         agent_rows::reads,
         agent_rows::containers,
         agent_rows::unimplemented,
         agent_rows::registration,
+        page_rows::changes,
         operator_rows::removals,
     ];
     for part in parts {
@@ -90,7 +96,7 @@ fn try_row(stage: &mut Stage, row: &Row) -> Result<()> {
     Ok(())
 }
 
-/// Every action of the product has a row and is in the manual, and so has every call of the master's API that is not open.
+/// Every action of the product has a row and is in the manual, and every call and page of the master that is not open has a row.
 fn check_nothing_is_missed(rows: &[Row]) -> Result<()> {
     let source = include_str!("../../../authorization/src/action.rs");
     let (_, table) = source.split_once("\nactions! {").context("no table of actions")?;
@@ -104,6 +110,13 @@ fn check_nothing_is_missed(rows: &[Row]) -> Result<()> {
     for action in actions {
         let manual = include_str!("../../../docs/authorization.md");
         ensure!(manual.contains(&format!("`{action}`")), "{action} is not in the manual");
+    }
+    let paths = include_str!("../../../pages/src/path.rs").split('"');
+    for page in paths.filter(|it| it.starts_with("/ui/") && !it.contains(['.', '?']) && !OPEN_PAGES.contains(it)) {
+        ensure!(
+            rows.iter().any(|row| row.name.split([' ', '?']).nth(1) == Some(page)),
+            "{page} has no row"
+        );
     }
     let call = schema::message("mesos.v1.master.Call")?;
     let types = call.child_enums().next().context("calls have no types")?;

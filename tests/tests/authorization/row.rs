@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http::{self, Reader, Response};
 use serde_json::{Value, json};
@@ -106,6 +106,11 @@ impl Request {
         let (mut response, mut reader) = self.open(stage.port(self.side))?;
         if self.name == "SUBSCRIBE" && response.status == 200 {
             response.body = reader.chunk()?.unwrap_or_default();
+        }
+        if response.header("content-type") == Some("text/event-stream") {
+            while !response.text().contains("event: page") {
+                response.body = reader.chunk()?.context("the stream ended")?;
+            }
         }
         Ok(response)
     }

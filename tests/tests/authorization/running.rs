@@ -84,8 +84,9 @@ fn check_sandboxes(stage: &Stage) -> Result<()> {
         (format!("{own}/absent"), 404, 404),
         (format!("{other}/file"), 200, 403),
         (format!("{other}/absent"), 404, 403),
-        (format!("{named}/link/file"), 200, 403),
-        (format!("{named}/../../../{below_executors}/file"), 200, 403),
+        (format!("{own}/link/file"), 200, 403),
+        (format!("{named}/link/file"), 404, 403),
+        (format!("{named}/../../../{below_executors}/file"), 404, 403),
     ] {
         for (principal, expected) in [(ADMIN, for_admin), (&Agent.allowed("access_sandboxes"), for_owner)] {
             act_as(Some(principal));
