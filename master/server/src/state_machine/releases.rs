@@ -87,3 +87,8 @@ async fn a_log_of_8f52d2f_gives_every_record_that_it_gave_there() {
 async fn a_snapshot_of_8f52d2f_and_the_log_behind_it_give_every_record_that_they_gave_there() {
     check("stored-by-8f52d2f-snapshot").await;
 }
+
+#[tokio::test]
+async fn a_history_of_leaderships_of_8df5aec_is_read_from_its_snapshot_and_its_log() {
+    check("stored-by-8df5aec-leaderships").await;
+}
