@@ -4,23 +4,26 @@
 //! An answer looks at every agent, but never holds up the actor for more than [`AGENTS_PER_TURN`] of them, however many people
 //! ask. So each agent is seen at one moment, and not all at the same.
 
-mod answers;
 mod question;
+mod reason;
 #[cfg(test)]
 mod tests;
 mod wording;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
+use authorization::Rights;
 use master_core::Registry;
 use master_core::allocator::{Demand, EXPLAINED_FRAMEWORKS_MAX};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::AgentRecord;
+use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, ReasonCount};
 
 use crate::actor::{self, Context};
-use crate::leadership::Leadership;
-pub use answers::{Count, Explanation, Fate, Filter, FrameworkOffers, PastOffer, Reason, Verdict};
-pub use question::Question;
+use crate::leadership::{Fate, Leadership};
+pub(crate) use question::Question;
+use reason::Reason;
 use wording::Row;
 
 /// Agents that the actor looks at before it goes on with its work.
@@ -31,9 +34,6 @@ const FILTERS_MAX: usize = 50;
 
 /// Roles of a framework that are explained without being asked for: each costs a look at every agent.
 const ROLES_MAX: usize = 8;
-
-/// Whether the reader may learn the name of a role.
-pub(crate) type SeesRole<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -47,24 +47,15 @@ pub(crate) enum Error {
 }
 
 /// For each agent, the first thing that speaks against what is asked for.
-pub(crate) async fn why_not(
-    context: &Context,
-    question: &Question,
-    sees_role: SeesRole<'_>,
-) -> Result<Explanation, Error> {
+pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rights) -> Result<Explanation, Error> {
     let registry = context.published.load().registry.clone();
     let demand = question.demand(&registry)?;
     let rows = rows(context, &registry, question, &demand).await?;
     let mut sorted: Vec<(Reason, &Row<'_>)> = rows.iter().map(|row| (row.reason(&registry), row)).collect();
     sorted.sort_by_key(|(reason, _)| *reason);
     let groups = sorted.chunk_by(|a, b| a.0 == b.0);
-    let mut counts: Vec<Count> = groups
-        .map(|group| Count {
-            reason: group[0].0,
-            agents: group.len(),
-        })
-        .collect();
-    counts.sort_by_key(|count| Reverse(count.agents));
+    let mut counts: Vec<(Reason, usize)> = groups.map(|group| (group[0].0, group.len())).collect();
+    counts.sort_by_key(|(_, agents)| Reverse(*agents));
     let mut summary = wording::summary(&counts, rows.len());
     let in_role = registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
     if demand.framework.is_none() && in_role.count() > EXPLAINED_FRAMEWORKS_MAX {
@@ -72,15 +63,22 @@ pub(crate) async fn why_not(
     }
     sorted.retain(|(reason, _)| question.reason.is_none_or(|wanted| wanted == *reason));
     let page = sorted.iter().skip(question.offset).take(question.limit);
+    let reasons = counts.into_iter().map(|(reason, agents)| ReasonCount {
+        reason: reason.name().to_owned(),
+        agents,
+    });
     Ok(Explanation {
         role: demand.role.to_string(),
+        resources: question.resources.clone(),
         summary,
-        agents_total: rows.len(),
-        counts,
-        agents: page
-            .map(|(_, row)| row.verdict(&registry, &demand, sees_role))
-            .collect(),
-        matching: sorted.len(),
+        reasons: reasons.collect(),
+        agents: List {
+            total: sorted.len(),
+            offset: question.offset,
+            limit: question.limit,
+            items: page.map(|(_, row)| row.verdict(&registry, &demand, rights)).collect(),
+        },
+        offers: None,
     })
 }
 
@@ -113,56 +111,55 @@ async fn rows<'a>(
 pub(crate) async fn framework_offers(
     context: &Context,
     framework_id: &FrameworkId,
-    sees_role: SeesRole<'_>,
-) -> Result<FrameworkOffers, Error> {
+    rights: &Rights,
+) -> Result<OfferRecord, Error> {
     let registry = context.published.load().registry.clone();
     let mut subscribed = question::roles_of(&registry, framework_id)?;
-    subscribed.retain(|role| sees_role(role));
+    subscribed.retain(|role| rights.sees_role(role));
     subscribed.truncate(ROLES_MAX);
-    let mut roles = Vec::new();
+    let mut roles = BTreeMap::new();
     for role in subscribed {
         let question = Question {
             role: role.to_owned(),
             framework: Some(framework_id.to_string()),
-            limit: 0,
             ..Question::default()
         };
-        roles.push(why_not(context, &question, sees_role).await?);
+        roles.insert(role.to_owned(), why_not(context, &question, rights).await?.summary);
     }
     let id = framework_id.clone();
     let mut declined = scan(context, &registry, move |leadership, ids| leadership.declined(&id, ids)).await?;
-    declined.retain(|filter| sees_role(&filter.role));
+    declined.retain(|filter| rights.sees_role(&filter.role));
     declined.sort_by_key(|filter| filter.until);
     let id = framework_id.clone();
     let history = actor::ask(context, move |leadership| leadership.offer_history(&id))
         .await
         .ok_or(Error::NotLeading)?;
-    let hostname = |id| registry.last_record(id).map_or("", |it| it.hostname()).to_owned();
-    let recent = history.recent().filter(|made| sees_role(&made.offer.role));
+    let named = |id: &AgentId| Named {
+        id: id.to_string(),
+        name: registry.last_record(id).map_or("", |it| it.hostname()).to_owned(),
+    };
+    let recent = history.recent().filter(|made| rights.sees_role(&made.offer.role));
     let recent = recent.map(|made| PastOffer {
-        offer_id: made.id.to_string(),
-        agent_id: made.offer.agent_id.to_string(),
-        hostname: hostname(&made.offer.agent_id),
+        agent: named(&made.offer.agent_id),
         role: made.offer.role.clone(),
         resources: made.offer.resources.unallocated().to_string(),
-        at: seconds(made.at),
-        fate: made.fate,
+        at: made.at,
+        outcome: made.fate.name().to_owned(),
     });
     let filters = declined.iter().take(FILTERS_MAX).map(|filter| Filter {
-        agent_id: filter.agent_id.to_string(),
-        hostname: hostname(&filter.agent_id),
+        agent: named(&filter.agent_id),
         role: filter.role.to_string(),
         resources: filter.resources.to_string(),
-        until: seconds(filter.until),
+        until: filter.until,
     });
-    Ok(FrameworkOffers {
+    Ok(OfferRecord {
         offered: history.total(),
         accepted: history.count(Fate::Accepted),
         declined: history.count(Fate::Declined),
         rescinded: history.count(Fate::Rescinded),
         outstanding: history.count(Fate::Outstanding),
         recent: recent.collect(),
-        filters_total: declined.len(),
+        filter_count: declined.len(),
         filters: filters.collect(),
         roles,
     })
@@ -183,9 +180,4 @@ async fn scan<T: Send + 'static>(
         found.extend(seen.ok_or(Error::NotLeading)?);
     }
     Ok(found)
-}
-
-/// Exact below 2^53 microseconds, the year 2255.
-pub(crate) fn seconds(micros: u64) -> f64 {
-    micros as f64 / 1e6
 }

@@ -6,56 +6,34 @@ use master_core::ids::FrameworkId;
 use master_core::registry::Amounts;
 use master_core::resources::{Resources, parse_ranges, role_syntax};
 use proto::v1::Attribute;
-use serde::{Deserialize, Serialize};
 
 use super::{Error, Reason};
-
-/// Agents on one page.
-const LIMIT_MAX: usize = 1_000;
 
 /// Bytes of the resources, and of the attributes: each item is compared with every agent.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 /// Why is this not offered?
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Question {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Question {
     /// Empty: the framework's only role, or `*` without a framework.
-    pub role: String,
+    pub(crate) role: String,
     /// Amounts on one agent, `cpus:4;mem:8192`; empty: any offer.
-    pub resources: String,
+    pub(crate) resources: String,
     /// What the agent must have, `rack:r1;os:linux`.
-    pub attributes: String,
+    pub(crate) attributes: String,
     /// The id of a framework; `None`: any of the role.
-    pub framework: Option<String>,
+    pub(crate) framework: Option<String>,
     /// Lists only the agents with this reason.
-    pub reason: Option<Reason>,
+    pub(crate) reason: Option<Reason>,
     /// Agents to skip.
-    pub offset: usize,
+    pub(crate) offset: usize,
     /// Agents to list.
-    pub limit: usize,
-}
-
-impl Default for Question {
-    fn default() -> Question {
-        Question {
-            role: String::new(),
-            resources: String::new(),
-            attributes: String::new(),
-            framework: None,
-            reason: None,
-            offset: 0,
-            limit: 50,
-        }
-    }
+    pub(crate) limit: usize,
 }
 
 impl Question {
     /// The part that the allocator answers.
     pub(super) fn demand(&self, registry: &Registry) -> Result<Demand, Error> {
-        if self.limit > LIMIT_MAX {
-            return Err(Error::Invalid(format!("A page lists at most {LIMIT_MAX} agents")));
-        }
         if self.resources.len().max(self.attributes.len()) > TEXT_BYTES_MAX {
             return Err(Error::Invalid(format!(
                 "Resources and attributes take at most {TEXT_BYTES_MAX} bytes each"

@@ -1,7 +1,8 @@
 //! Questions to a leading master. Each reason is set up in `master-core` and, with real processes, in `tests/tests/explain.rs`.
 
 use libprocess::{Message, Upid};
-use master_core::fixture::scalar;
+use master_core::allocator::{Finding, Shortage};
+use master_core::fixture::{Fixture, scalar};
 use prost::{Message as _, Name};
 use proto::internal::RegisterSlaveMessage;
 use proto::v1::{AgentInfo, Attribute, value};
@@ -64,26 +65,24 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
     let mut question = Question {
         resources: "cpus:1001".to_owned(),
         attributes: "rack:1".to_owned(),
+        limit: 50,
         ..Question::default()
     };
-    let answer = why_not(context, &question, &|_| true).await.unwrap();
-    let counts: Vec<_> = answer.counts.iter().map(|it| (it.reason, it.agents)).collect();
-    assert_eq!(
-        counts,
-        [(Reason::Attributes, 550), (Reason::TooSmall, 500), (Reason::Role, 50)]
-    );
+    let answer = why_not(context, &question, &Rights::default()).await.unwrap();
+    let counts: Vec<_> = answer.reasons.iter().map(|it| (&*it.reason, it.agents)).collect();
+    assert_eq!(counts, [("attributes", 550), ("too_small", 500), ("role", 50)]);
     assert_eq!(
         answer.summary,
         "It cannot be offered. Closest: role not subscribed (50 of 1100 agents)."
     );
-    assert!(answer.agents.iter().map(|it| it.reason).eq([Reason::Role; 50]));
+    assert!(answer.agents.items.iter().map(|it| &*it.reason).eq(["role"; 50]));
 
     (question.reason, question.offset) = (Some(Reason::TooSmall), 480);
-    let answer = why_not(context, &question, &|_| true).await.unwrap();
-    assert_eq!((answer.matching, answer.agents.len()), (500, 20));
-    for verdict in answer.agents {
-        let cpus = verdict.hostname.parse::<usize>().unwrap() + 1;
-        assert_eq!(verdict.detail, format!("It has only cpus:{cpus} in all."));
+    let answer = why_not(context, &question, &Rights::default()).await.unwrap();
+    assert_eq!((answer.agents.total, answer.agents.items.len()), (500, 20));
+    for verdict in answer.agents.items {
+        let cpus = verdict.subject.name.parse::<usize>().unwrap() + 1;
+        assert_eq!(verdict.text, format!("It has only cpus:{cpus} in all."));
     }
     master.shutdown(false).await;
 }
@@ -91,19 +90,47 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
 #[tokio::test]
 async fn what_is_wrong_with_a_question_is_named() {
     let master = master().await;
-    for (question, cause) in [
-        (r#"{"resources":"cpus"}"#, "Invalid resources 'cpus'"),
-        (r#"{"resources":"cpus:-1"}"#, "Invalid resources 'cpus:-1'"),
-        (r#"{"resources":"ports:[80-80]"}"#, "only plain amounts"),
-        (r#"{"resources":"cpus(db):1"}"#, "only plain amounts"),
-        (r#"{"attributes":"rack"}"#, "expected NAME:VALUE"),
-        (r#"{"role":"/web"}"#, "'/web'"),
-        (r#"{"framework":"f"}"#, "There is no framework 'f'"),
-        (r#"{"limit":1001}"#, "at most 1000"),
+    for (role, resources, attributes, framework, cause) in [
+        ("", "cpus", "", None, "Invalid resources 'cpus'"),
+        ("", "cpus:-1", "", None, "Invalid resources 'cpus:-1'"),
+        ("", "ports:[80-80]", "", None, "only plain amounts"),
+        ("", "cpus(db):1", "", None, "only plain amounts"),
+        ("", "", "rack", None, "expected NAME:VALUE"),
+        ("", "", &"a:b;".repeat(300), None, "at most 1024 bytes"),
+        ("/web", "", "", None, "'/web'"),
+        ("", "", "", Some("f"), "There is no framework 'f'"),
     ] {
-        let question = serde_json::from_str(question).unwrap();
-        let problem = why_not(master.context(), &question, &|_| true).await.unwrap_err();
+        let question = Question {
+            role: role.to_owned(),
+            resources: resources.to_owned(),
+            attributes: attributes.to_owned(),
+            framework: framework.map(str::to_owned),
+            ..Question::default()
+        };
+        let problem = why_not(master.context(), &question, &Rights::default())
+            .await
+            .unwrap_err();
         assert!(problem.to_string().contains(cause), "{problem}");
     }
     master.shutdown(false).await;
+}
+
+#[test]
+fn roles_and_frameworks_that_the_reader_may_not_see_are_not_named() {
+    let mut log = Fixture::new();
+    let (framework, agent) = (log.framework(&[]), log.agent(0));
+    let shortage = Shortage {
+        name: "cpus".into(),
+        left: 1_000,
+    };
+    let found = (Finding::Reserved(shortage, "db".into()), Some(framework));
+    let row = Row::Asked(log.registry.agent(&agent).unwrap().record(), found);
+    let demand = Question::default().demand(&log.registry).unwrap();
+    let named = |rights| {
+        let verdict = row.verdict(&log.registry, &demand, &rights);
+        (verdict.text.contains("db"), verdict.framework.is_some())
+    };
+    assert_eq!(named(Rights::default()), (true, true));
+    let (acls, _) = authorization::Acls::parse(br#"{"permissive":false}"#).unwrap();
+    assert_eq!(named(Rights::new(Some(&acls.into()), None)), (false, false));
 }

@@ -1,12 +1,15 @@
 //! Findings in words. Only the rows of one page are ever put into words.
 
+use authorization::Rights;
 use master_core::Registry;
 use master_core::allocator::{Demand, Explained, Finding, Shortage};
 use master_core::registry::{AgentRecord, Machine};
 use master_core::resources::{thousandths_to_f64, top_level_role};
+use pages::view::{Named, Verdict};
 
+use super::Reason;
 use super::question::Wanted;
-use super::{Count, Reason, SeesRole, Verdict, seconds};
+use crate::http::visible::Visible;
 
 /// One line of an explanation.
 pub(super) enum Row<'a> {
@@ -46,14 +49,16 @@ impl Row<'_> {
         }
     }
 
-    pub(super) fn verdict(&self, registry: &Registry, demand: &Demand, sees_role: SeesRole<'_>) -> Verdict {
+    pub(super) fn verdict(&self, registry: &Registry, demand: &Demand, rights: &Rights) -> Verdict {
         let reason = self.reason(registry);
         let about = |agent_id: &str, hostname: &str, detail: &str| Verdict {
-            agent_id: agent_id.to_owned(),
-            hostname: hostname.to_owned(),
-            reason,
-            detail: detail.to_owned(),
-            framework_id: None,
+            subject: Named {
+                id: agent_id.to_owned(),
+                name: hostname.to_owned(),
+            },
+            reason: reason.name().to_owned(),
+            text: detail.to_owned(),
+            framework: None,
             until: None,
         };
         let of = |agent: &AgentRecord, detail: &str| about(agent.id.as_str(), agent.hostname(), detail);
@@ -65,13 +70,17 @@ impl Row<'_> {
                 about("", name.unwrap_or_default(), "The machine is down for maintenance.")
             }
             Row::Asked(agent, (finding, framework_id)) => {
-                let mut verdict = of(agent, &detail(finding, reason, demand, sees_role));
-                verdict.framework_id = framework_id.as_ref().map(ToString::to_string);
+                let mut verdict = of(agent, &detail(finding, reason, demand, rights));
+                let framework = framework_id.as_ref().and_then(|id| registry.framework(id));
+                verdict.framework = framework.filter(|it| rights.sees_framework(it)).map(|it| Named {
+                    id: it.id.to_string(),
+                    name: it.info.name.clone(),
+                });
                 if let Finding::Filtered(until) = finding {
-                    verdict.until = Some(seconds(*until));
+                    verdict.until = Some(*until);
                 }
                 if reason <= Reason::Filtered && registry.machine_of(agent).is_some() {
-                    verdict.detail += " Its offers announce maintenance, which frameworks may avoid.";
+                    verdict.text += " Its offers announce maintenance, which frameworks may avoid.";
                 }
                 verdict
             }
@@ -79,7 +88,7 @@ impl Row<'_> {
     }
 }
 
-fn detail(finding: &Finding, reason: Reason, demand: &Demand, sees_role: SeesRole<'_>) -> String {
+fn detail(finding: &Finding, reason: Reason, demand: &Demand, rights: &Rights) -> String {
     let role = &demand.role;
     let amount = |Shortage { name, left }: &Shortage| format!("{name}:{}", thousandths_to_f64(*left));
     match finding {
@@ -104,7 +113,7 @@ fn detail(finding: &Finding, reason: Reason, demand: &Demand, sees_role: SeesRol
         }
         Finding::NotSubscribed => format!("It has room, but no framework subscribes to role {role}."),
         Finding::InUse(short) => format!("Running tasks leave only {}.", amount(short)),
-        Finding::Reserved(short, owner) if sees_role(owner) => {
+        Finding::Reserved(short, owner) if rights.sees_role(owner) => {
             format!("A reservation for role {owner} leaves only {}.", amount(short))
         }
         Finding::Reserved(short, _) => format!("A reservation for another role leaves only {}.", amount(short)),
@@ -118,9 +127,9 @@ fn detail(finding: &Finding, reason: Reason, demand: &Demand, sees_role: SeesRol
 }
 
 /// The answer in short.
-pub(super) fn summary(counts: &[Count], total: usize) -> String {
+pub(super) fn summary(counts: &[(Reason, usize)], total: usize) -> String {
     let agents = if total == 1 { "agent" } else { "agents" };
-    let Some(Count { reason, agents: count }) = counts.iter().min_by_key(|count| count.reason) else {
+    let Some((reason, count)) = counts.iter().min() else {
         return "The cluster has no agents.".to_owned();
     };
     match reason {

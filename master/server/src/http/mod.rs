@@ -33,7 +33,7 @@ mod system;
 mod tests;
 mod version_info;
 mod view;
-mod visible;
+pub(crate) mod visible;
 mod web;
 mod weights;
 

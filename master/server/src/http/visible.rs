@@ -8,7 +8,7 @@ use master_core::resources::Resources;
 use proto::v1::master::response::{get_agents, get_frameworks};
 
 /// The `view_*` entries of the ACLs, applied to the master's own types.
-pub(super) trait Visible {
+pub(crate) trait Visible {
     fn sees_framework(&self, framework: &Framework) -> bool;
 
     /// Whether the tasks of this user are shown; never in a hidden framework.

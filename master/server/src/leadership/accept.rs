@@ -25,8 +25,8 @@ use super::Leadership;
 use super::planted_bugs;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
+use super::state::offer_history::Fate;
 use super::state::offers::Offer;
-use crate::explain::Fate;
 
 /// What an ACCEPT works on: one agent's offered resources, shrinking.
 pub(super) struct Pool {

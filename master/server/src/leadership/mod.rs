@@ -75,6 +75,7 @@ use state::agents::Agents;
 use state::frameworks::Frameworks;
 use state::inverse_offers::InverseOffers;
 use state::launches::Launches;
+pub(crate) use state::offer_history::Fate;
 use state::offers::Offers;
 use state::proposals::Proposals;
 use state::remainders::Remainders;

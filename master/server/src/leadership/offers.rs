@@ -12,10 +12,10 @@ use proto::v1::{self};
 use tokio::time::Instant;
 
 use super::Leadership;
+use super::state::offer_history::Fate;
 use super::state::offers::Offer;
 use super::stream::event;
 use super::timers::Timer;
-use crate::explain::Fate;
 
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {

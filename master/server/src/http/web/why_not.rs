@@ -1,12 +1,11 @@
 //! The allocator's reasons, as far as the reader may see them.
 
-use master_core::Timestamp;
-use pages::view::{Explanation, Named, OfferRecord, PastOffer, ReasonCount, Verdict};
+use pages::view::Explanation;
 
 use super::query::{Format, Query};
-use super::scene::{framework_name, visible_framework};
+use super::scene::visible_framework;
 use super::{Web, refusal};
-use crate::explain::{self, FrameworkOffers, Question};
+use crate::explain::{self, Question};
 use crate::leadership::reply::Answer;
 
 fn refused(error: explain::Error) -> Answer {
@@ -40,76 +39,21 @@ pub(super) async fn explanation(web: &Web, query: &Query) -> Result<Option<Expla
         return Ok(None);
     }
     let (question, registry) = (question(query)?, &web.context.published.load_full().registry);
-    let named = |id: &str| visible_framework(registry, query, &id.into()).map(framework_name);
-    let sees_role = |role: &str| query.rights.sees_role(role);
+    let is_hidden = |id: &str| visible_framework(registry, query, &id.into()).is_none();
     let offers = match question.framework.as_deref() {
-        Some(id) if named(id).is_none() => return Err(refused(explain::Error::UnknownFramework(id.to_owned()))),
+        Some(id) if is_hidden(id) => return Err(refused(explain::Error::UnknownFramework(id.to_owned()))),
         Some(id) => Some(
-            explain::framework_offers(&web.context, &id.into(), &sees_role)
+            explain::framework_offers(&web.context, &id.into(), &query.rights)
                 .await
                 .map_err(refused)?,
         ),
         None => None,
     };
-    let found = explain::why_not(&web.context, &question, &sees_role)
+    let found = explain::why_not(&web.context, &question, &query.rights)
         .await
         .map_err(refused)?;
-    if !sees_role(&found.role) {
+    if !query.rights.sees_role(&found.role) {
         return Err(refusal(403, "The ACLs do not let you see this role."));
     }
-    let verdicts = found.agents.into_iter().map(|verdict| Verdict {
-        subject: Named {
-            id: verdict.agent_id,
-            name: verdict.hostname,
-        },
-        reason: verdict.reason.name().to_owned(),
-        text: verdict.detail,
-        framework: verdict.framework_id.as_deref().and_then(named),
-        until: verdict.until.map(|until| Timestamp::from_seconds_f64(until).0),
-    });
-    let reasons = found.counts.iter().map(|count| ReasonCount {
-        reason: count.reason.name().to_owned(),
-        agents: count.agents,
-    });
-    Ok(Some(Explanation {
-        role: found.role,
-        resources: question.resources,
-        summary: found.summary,
-        reasons: reasons.collect(),
-        agents: query.window()?.list(found.matching, verdicts),
-        offers: offers.map(record),
-    }))
-}
-
-fn record(offers: FrameworkOffers) -> OfferRecord {
-    let recent = offers.recent.into_iter().map(|offer| PastOffer {
-        agent: Named {
-            id: offer.agent_id,
-            name: offer.hostname,
-        },
-        role: offer.role,
-        resources: offer.resources,
-        at: Timestamp::from_seconds_f64(offer.at).0,
-        outcome: offer.fate.name().to_owned(),
-    });
-    let filters = offers.filters.into_iter().map(|filter| pages::view::Filter {
-        agent: Named {
-            id: filter.agent_id,
-            name: filter.hostname,
-        },
-        role: filter.role,
-        resources: filter.resources,
-        until: Timestamp::from_seconds_f64(filter.until).0,
-    });
-    OfferRecord {
-        offered: offers.offered,
-        accepted: offers.accepted,
-        declined: offers.declined,
-        rescinded: offers.rescinded,
-        outstanding: offers.outstanding,
-        recent: recent.collect(),
-        filter_count: offers.filters_total,
-        filters: filters.collect(),
-        roles: offers.roles.into_iter().map(|role| (role.role, role.summary)).collect(),
-    }
+    Ok(Some(Explanation { offers, ..found }))
 }

@@ -3,18 +3,39 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use master_core::ids::OfferId;
-
 use super::offers::Offer;
-use crate::explain::Fate;
 
 /// Offers that are remembered for each framework: one screen.
 const RECENT_MAX: usize = 20;
 
+/// What came of an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// Not answered yet.
+    Outstanding,
+    /// Accepted with at least one operation.
+    Accepted,
+    /// Declined, or accepted without an operation.
+    Declined,
+    /// Taken back by the master.
+    Rescinded,
+}
+
+impl Fate {
+    /// As in JSON.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Fate::Outstanding => "outstanding",
+            Fate::Accepted => "accepted",
+            Fate::Declined => "declined",
+            Fate::Rescinded => "rescinded",
+        }
+    }
+}
+
 /// An offer, answered or not.
 #[derive(Clone, Debug)]
 pub(crate) struct Made {
-    pub(crate) id: OfferId,
     pub(crate) offer: Arc<Offer>,
     /// Microseconds of the wall clock.
     pub(crate) at: u64,
@@ -30,11 +51,11 @@ pub(crate) struct OfferHistory {
 }
 
 impl OfferHistory {
-    pub(super) fn made(&mut self, id: OfferId, offer: Arc<Offer>, at: u64) {
+    pub(super) fn made(&mut self, offer: Arc<Offer>, at: u64) {
         let fate = Fate::Outstanding;
         self.counts[fate as usize] += 1;
         self.recent.truncate(RECENT_MAX - 1);
-        self.recent.push_front(Made { id, offer, at, fate });
+        self.recent.push_front(Made { offer, at, fate });
     }
 
     pub(super) fn ended(&mut self, offer: &Arc<Offer>, fate: Fate) {

@@ -7,8 +7,7 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
 use planted::{Bug, is_planted};
 
-use super::offer_history::OfferHistory;
-use crate::explain::Fate;
+use super::offer_history::{Fate, OfferHistory};
 
 /// An offer that is neither answered nor taken back.
 #[derive(Clone, Debug)]
@@ -51,7 +50,7 @@ impl Offers {
     pub(crate) fn insert(&mut self, id: OfferId, offer: Offer, at: u64) {
         let offer = Arc::new(offer);
         let history = self.histories.entry(offer.framework_id.clone()).or_default();
-        history.made(id.clone(), Arc::clone(&offer), at);
+        history.made(Arc::clone(&offer), at);
         self.by_agent
             .entry(offer.agent_id.clone())
             .or_default()
