@@ -192,6 +192,10 @@ struct FleetFlags {
     #[arg(long = "rate_limits", env = "MESOS_RATE_LIMITS", value_name = "JSON")]
     rate_limits: Option<master_server::RateLimits>,
 
+    /// Encrypt the secrets of tasks in the log and in snapshots; the file has one key a line, 32 bytes in base64
+    #[arg(long = "secrets_key", env = "MESOS_SECRETS_KEY", value_name = "FILE")]
+    secrets_key: Option<PathBuf>,
+
     /// If more of the agents than this are not back after a failover, none of them is given up
     #[arg(
         long = "recovery_agent_removal_limit",
@@ -478,6 +482,7 @@ impl Args {
             agent_reregister_timeout: self.fleet.agent_reregister_timeout.0,
             agent_removal_rate_limit: self.fleet.agent_removal_rate_limit,
             rate_limits: self.fleet.rate_limits.clone(),
+            secrets_keys: read_secrets_keys(self.fleet.secrets_key.as_deref())?,
             recovery_agent_removal_limit: self.fleet.recovery_agent_removal_limit,
             allocation_interval: self.fleet.allocation_interval.0,
             offer_timeout: self.fleet.offer_timeout.map(|timeout| timeout.0),
@@ -563,4 +568,12 @@ mod tests {
             assert!(error.contains(expected), "{error}");
         }
     }
+}
+
+fn read_secrets_keys(file: Option<&std::path::Path>) -> anyhow::Result<master_server::SecretsKeys> {
+    let Some(file) = file else {
+        return Ok(Default::default());
+    };
+    master_server::SecretsKeys::read(file)
+        .map_err(|problem| anyhow::anyhow!("--secrets_key={}: {problem}", file.display()))
 }

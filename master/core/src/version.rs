@@ -20,7 +20,7 @@ pub struct Feature {
 
 /// Every feature, each with a version of its own: the first has 1, the next one more than the last. Append-only. Version 0 is
 /// what commit 8f52d2f can do.
-pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY];
+pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY, ENCRYPTED_SECRETS];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
 pub const RESTORATION: Feature = Feature {
@@ -32,6 +32,12 @@ pub const RESTORATION: Feature = Feature {
 pub const LEADERSHIP_HISTORY: Feature = Feature {
     since: 2,
     name: "the history of leaderships",
+};
+
+/// Secrets in stored tasks and executors may be encrypted: whoever leads has to decrypt them for agents.
+pub const ENCRYPTED_SECRETS: Feature = Feature {
+    since: 3,
+    name: "encrypted secrets",
 };
 
 /// The version up to which this program can do everything.

@@ -153,6 +153,8 @@ pub struct Config {
     pub max_operator_event_stream_subscribers: usize,
     /// `--credentials`: file with the principals this master knows and their secrets; its changes are taken up.
     pub credentials: Option<PathBuf>,
+    /// `--secrets_key`: keys that encrypt the secrets of tasks in the log and in snapshots.
+    pub secrets_keys: crate::SecretsKeys,
     /// `--authenticate_agents`: only agents that prove a principal may register (false).
     pub authenticate_agents: bool,
     /// `--authenticate_frameworks`: the same for frameworks of v0 drivers (false).
@@ -233,6 +235,7 @@ impl Default for Config {
             roles: None,
             max_operator_event_stream_subscribers: 1_000,
             credentials: None,
+            secrets_keys: crate::SecretsKeys::default(),
             authenticate_agents: false,
             authenticate_frameworks: false,
             authenticate_http_frameworks: false,
@@ -298,7 +301,10 @@ impl Config {
             .chain([("credentials", self.credentials.is_some())]);
         let set = flags.filter(|(_, is_set)| *is_set).map(|(flag, _)| format!("--{flag}"));
         let acls = self.acls.as_ref().map(|acls| format!("--acls={}", acls.checksum()));
-        set.chain(acls).collect::<Vec<_>>().join(" ")
+        set.chain(acls)
+            .chain(self.secrets_keys.settings())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Checks each setting and how they relate.

@@ -26,6 +26,7 @@ mod master;
 mod metrics;
 mod raising;
 mod rate_limits;
+mod secrets;
 mod snapshot_file;
 mod state_machine;
 mod sums;
@@ -37,6 +38,7 @@ pub use initial_state::{InitialState, InitialStateError};
 pub use logging_level::LogControl;
 pub use master::{Master, StartError};
 pub use rate_limits::RateLimits;
+pub use secrets::SecretsKeys;
 pub use snapshot_file::{
     ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, write_snapshot,
 };

@@ -20,7 +20,8 @@ pub(super) struct Place<'a> {
 }
 
 /// Executors that earlier tasks of the same ACCEPT bring along. They are on no books yet, but for the tasks that follow
-/// they are there: their resources are taken once, and their description may not change.
+/// they are there: their resources are taken once, and their description may not change. One that is on the books
+/// as well counts as it is here, where its secrets are not encrypted.
 #[derive(Clone, Debug, Default)]
 pub struct StartingExecutors(BTreeMap<ExecutorId, v1::ExecutorInfo>);
 
@@ -36,11 +37,15 @@ impl Place<'_> {
     /// The executor of this id that the agent already runs or is about to, as it is launched.
     pub(super) fn existing(&self, executor: &v1::ExecutorInfo) -> Option<v1::ExecutorInfo> {
         let id = ExecutorId::from(&executor.executor_id);
-        let running = self.registry.executor(self.agent_id, self.framework_id, &id);
         // What the registry stores was encoded from this type; undecodable would be as good as none.
-        running
-            .and_then(|running| running.info.decode().ok())
-            .or_else(|| self.starting.0.get(&id).cloned())
+        let running = || {
+            self.registry
+                .executor(self.agent_id, self.framework_id, &id)?
+                .info
+                .decode()
+                .ok()
+        };
+        self.starting.0.get(&id).cloned().or_else(running)
     }
 
     /// Whether the agent can be told of these resources. One that was replaced by an older version may not know its own reservations.

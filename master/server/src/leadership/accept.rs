@@ -18,7 +18,7 @@ use proto::internal::StatusUpdate;
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
 use proto::v1::task_status::{Reason, Source};
-use proto::v1::{self, TaskInfo, TaskState, TaskStatus};
+use proto::v1::{self, ExecutorInfo, TaskInfo, TaskState, TaskStatus};
 use replicated_log::ProposeError;
 
 use super::Leadership;
@@ -189,6 +189,9 @@ impl Leadership {
         for mut task in tasks {
             let admitted = validate::launch_format(&task).and_then(|()| self.authorize_task(pool, &task));
             complete_task(&mut task, &pool.framework_id, &pool.role);
+            if let Some(executor) = &task.executor {
+                self.decrypt_running(pool, executor);
+            }
             let task_id = TaskId::from(&task.task_id);
             let in_flight = self.launches.has_task(&pool.framework_id, &task_id);
             let checked = if in_flight {
@@ -226,6 +229,24 @@ impl Leadership {
         }
     }
 
+    /// Lets validation compare an executor with the plain form of the one that runs under its id.
+    fn decrypt_running(&self, pool: &mut Pool, executor: &ExecutorInfo) {
+        let keys = &self.context.config.secrets_keys;
+        if keys.is_empty() {
+            return;
+        }
+        let running = self
+            .registry
+            .executor(&pool.agent_id, &pool.framework_id, &(&executor.executor_id).into());
+        match running.map(|running| keys.open(&pool.framework_id, &running.info)) {
+            Some(Ok(running)) => pool.starting.add(&running),
+            Some(Err(problem)) => {
+                tracing::warn!(framework_id = %pool.framework_id, problem, "a running executor cannot be given further tasks");
+            }
+            None => {}
+        }
+    }
+
     fn launch_group(&mut self, pool: &mut Pool, group: operation::LaunchGroup) {
         let operation::LaunchGroup {
             mut executor,
@@ -234,6 +255,7 @@ impl Leadership {
         let admitted = validate::launch_group_format(&executor, &task_group)
             .and_then(|()| self.authorize_group(pool, &executor, &task_group.tasks));
         allocate_to(&mut executor.resources, &pool.role);
+        self.decrypt_running(pool, &executor);
         for task in &mut task_group.tasks {
             task.executor.get_or_insert_with(|| executor.clone());
             complete_task(task, &pool.framework_id, &pool.role);

@@ -337,12 +337,12 @@ impl Leadership {
         };
         // All were taken by one command.
         let launched_at = launch.tasks.iter().map(|task| task.launched_at).max();
-        let tasks: Vec<TaskInfo> = launch
+        let keys = &self.context.config.secrets_keys;
+        let tasks = launch
             .tasks
             .iter()
             .filter_map(|task| task.launch.as_ref())
-            .filter_map(|payload| payload.task.decode().ok())
-            .collect();
+            .map(|payload| keys.open(&launch.framework_id, &payload.task));
         let circumstances = Circumstances {
             launched_at: launched_at.filter(|_| agent.deduplicates_launches),
             framework: framework.info.message().as_ref().clone(),
@@ -353,23 +353,21 @@ impl Leadership {
         };
         let launches: Vec<Result<Launch, String>> = match &launch.group {
             Some(executor) => {
-                let Ok(executor) = executor.decode() else { return };
-                vec![Launch::group(&circumstances, executor, tasks)]
+                let tasks: Result<Vec<TaskInfo>, String> = tasks.collect();
+                let executor = keys.open(&launch.framework_id, executor);
+                vec![executor.and_then(|executor| Launch::group(&circumstances, executor, tasks?))]
             }
-            None => tasks
-                .into_iter()
-                .map(|task| Launch::task(&circumstances, task))
-                .collect(),
+            None => tasks.map(|task| Launch::task(&circumstances, task?)).collect(),
         };
         for checked in launches {
             match checked {
                 Ok(checked) => self.send_launch(pid, &checked),
-                // Validation has let something through; better one task that stays in staging than an agent that ends.
+                // A key is missing, or validation has let something through that would end the agent.
                 Err(problem) => tracing::error!(
                     framework_id = %launch.framework_id,
                     agent_id = %launch.agent_id,
                     problem,
-                    "kept a launch from an agent that would not survive it"
+                    "a launch cannot be sent to its agent and stays in staging"
                 ),
             }
         }

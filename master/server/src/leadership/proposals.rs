@@ -103,7 +103,7 @@ pub(crate) fn unavailable(reason: &str) -> HttpResponse {
 impl Leadership {
     /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
     /// [`Leadership::proposal_failed`].
-    pub(super) fn propose(&mut self, kind: CommandKind, pending: Pending) {
+    pub(super) fn propose(&mut self, mut kind: CommandKind, pending: Pending) {
         if let Some(missing) = kind.feature().filter(|feature| !self.registry.has(*feature)) {
             self.proposal_failed(
                 pending,
@@ -121,6 +121,7 @@ impl Leadership {
                 return;
             }
         };
+        crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
         let now = Timestamp(self.context.seams.clock.now_micros());
         let command = Command {
             proposed_at: self.proposals.next_time(now, self.registry.cluster().clock),

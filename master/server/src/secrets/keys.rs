@@ -1,0 +1,140 @@
+//! The file of `--secrets_key`, and the encryption of one value.
+//!
+//! ```text
+//! mesoraft-encrypted:KEY:base64(nonce | ciphertext | tag)
+//! ```
+//! Text, because most of the fields it stands in are. XChaCha20-Poly1305, whose nonces are long enough to be drawn at random for as
+//! long as a key lives. The framework's id is authenticated along, so that no framework gets the value of another one decrypted.
+
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
+use sha2::{Digest, Sha256};
+
+const PREFIX: &str = "mesoraft-encrypted:";
+pub(super) const NONCE_BYTES: usize = 24;
+/// Room for many more keys than anybody needs at once.
+const FILE_BYTES_MAX: u64 = 16 << 10;
+
+/// The keys with which a master encrypts the secrets of tasks, the preferred one first; none by default.
+#[derive(Clone, Debug, Default)]
+pub struct SecretsKeys(Vec<Key>);
+
+#[derive(Clone)]
+pub(super) struct Key {
+    /// The beginning of its SHA-256, in hexadecimal.
+    id: String,
+    cipher: XChaCha20Poly1305,
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.id)
+    }
+}
+
+impl SecretsKeys {
+    /// Reads a file with one key a line, 32 bytes in base64. `#` begins a comment.
+    ///
+    /// Errors: what is wrong with the file, without any of its text.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        match read.map_err(|error| format!("cannot read it: {error}"))? as u64 {
+            ..=FILE_BYTES_MAX => Self::parse(&String::from_utf8_lossy(&bytes)),
+            _ => Err(format!("a file of keys has at most {FILE_BYTES_MAX} bytes")),
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        const ADVICE: &str = "`openssl rand -base64 32` makes one";
+        let lines = text.trim_start_matches('\u{feff}').lines();
+        let lines = lines.map(|line| line.split('#').next().unwrap_or_default().trim());
+        let keys = (1..)
+            .zip(lines)
+            .filter(|(_, line)| !line.is_empty())
+            .map(|(number, line)| {
+                Key::parse(line).ok_or_else(|| format!("line {number} is not a key of 32 bytes in base64; {ADVICE}"))
+            });
+        match keys.collect::<Result<Vec<_>, _>>()? {
+            keys if keys.is_empty() => Err(format!("it holds no key; {ADVICE}")),
+            keys => Ok(SecretsKeys(keys)),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A word for each key, by which masters compare what they have.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = String> {
+        self.iter().map(Key::setting)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Key> {
+        self.0.iter()
+    }
+
+    /// The plain value; `None` if it is not encrypted. Errors: why it cannot be decrypted.
+    pub(super) fn decrypt(&self, framework: &str, value: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let text = value
+            .strip_prefix(PREFIX.as_bytes())
+            .and_then(|rest| str::from_utf8(rest).ok());
+        let Some((id, encoded)) = text.and_then(|text| text.split_once(':')) else {
+            return Ok(None);
+        };
+        let key = self.iter().find(|key| key.id == id);
+        let key =
+            key.ok_or_else(|| format!("its secrets are encrypted with the key {id:.8}, which --secrets_key lacks"))?;
+        let plain = STANDARD.decode(encoded).ok().and_then(|bytes| {
+            let (nonce, msg) = bytes.split_first_chunk::<NONCE_BYTES>()?;
+            key.cipher
+                .decrypt(
+                    nonce.into(),
+                    Payload {
+                        msg,
+                        aad: framework.as_bytes(),
+                    },
+                )
+                .ok()
+        });
+        plain
+            .map(Some)
+            .ok_or_else(|| "an encrypted secret was changed, or belongs to another framework".to_owned())
+    }
+}
+
+impl Key {
+    fn parse(line: &str) -> Option<Key> {
+        let bytes = STANDARD.decode(line).ok()?;
+        Some(Key {
+            cipher: XChaCha20Poly1305::new_from_slice(&bytes).ok()?,
+            id: format!("{:.8x}", Sha256::digest(&bytes)),
+        })
+    }
+
+    pub(super) fn setting(&self) -> String {
+        format!("--secrets_key={}", self.id)
+    }
+
+    pub(super) fn encrypt(&self, framework: &str, nonce: [u8; NONCE_BYTES], msg: &[u8]) -> String {
+        let encrypted = self.cipher.encrypt(
+            &nonce.into(),
+            Payload {
+                msg,
+                aad: framework.as_bytes(),
+            },
+        );
+        let encrypted = encrypted.expect("the cipher takes 256 GiB, far more than a message can hold");
+        format!(
+            "{PREFIX}{}:{}",
+            self.id,
+            STANDARD.encode([&nonce[..], &encrypted].concat())
+        )
+    }
+}
