@@ -69,9 +69,8 @@ pub(crate) fn fuzz(arguments: &[String]) -> Result<bool> {
 }
 
 fn run(targets: &[&str], seconds: u64, seed: u32) -> Result<(u64, u64)> {
-    packages::ensure(packages::CPP)?;
     let host = host()?;
-    shell::must(&mut cargo(&["build", "--release", "--quiet", "--target", &host]))?;
+    shell::must(&mut compilation()?)?;
     let mut failed = 0;
     for name in targets {
         if !look(name, &host, (seconds / targets.len() as u64).max(1), seed)? {
@@ -79,6 +78,12 @@ fn run(targets: &[&str], seconds: u64, seed: u32) -> Result<(u64, u64)> {
         }
     }
     Ok((targets.len() as u64 - failed, failed))
+}
+
+/// Compiles the targets.
+pub(crate) fn compilation() -> Result<Command> {
+    packages::ensure(packages::CPP)?;
+    Ok(cargo(&["build", "--release", "--quiet", "--target", &host()?]))
 }
 
 /// Cargo in the workspace of the fuzzer, with its flags.

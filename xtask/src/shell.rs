@@ -32,6 +32,24 @@ where
     command
 }
 
+/// The same command, run with what others leave of the processors.
+pub(crate) fn nice(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"])
+        .arg(command.get_program())
+        .args(command.get_args());
+    if let Some(folder) = command.get_current_dir() {
+        nice.current_dir(folder);
+    }
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    nice
+}
+
 /// The command as a line that can be typed.
 pub(crate) fn line(command: &Command) -> String {
     std::iter::once(command.get_program())

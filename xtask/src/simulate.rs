@@ -64,6 +64,11 @@ pub(crate) fn clippy() -> Command {
     cargo(&["clippy", "--profile", PROFILE, "--all-targets", "--", "-D", "warnings"])
 }
 
+/// Compiles all that [`bounded`] runs.
+pub(crate) fn compilation() -> Command {
+    cargo(&["build", "--quiet", "--all-targets", "--profile", PROFILE])
+}
+
 /// Builds the simulator and says where it is.
 fn build() -> Result<PathBuf> {
     shell::must(&mut cargo(&["build", "--quiet", "--profile", PROFILE]))?;

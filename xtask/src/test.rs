@@ -138,7 +138,14 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     // What takes longest begins first: nobody waits for it at the end.
     let mut of_clusters: Vec<Program> = of_clusters;
     of_clusters.sort_by_key(|program| !program.is_named(LONGEST));
-    passed &= programs::run(of_clusters, &clusters, tally)?;
+    // Clusters mostly wait, and compilers have a use for that time.
+    let compilations = [simulate::compilation(), fuzz::compilation()?];
+    let compiler = std::thread::spawn(move || compilations.iter().try_for_each(|it| shell::must(&mut shell::nice(it))));
+    let have_passed = programs::run(of_clusters, &clusters, tally);
+    compiler
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    passed &= have_passed?;
     for (held, broken) in [planted::by_unit_tests()?, simulate::bounded()?, fuzz::bounded()?] {
         tally.passed += held;
         tally.failed += broken;
