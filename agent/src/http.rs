@@ -203,7 +203,10 @@ impl Port {
                 })
                 .await;
                 let sandbox: Option<PathBuf> = answer.await.unwrap_or_default();
-                sandbox.map(|sandbox| (sandbox.join(name.rest), sandbox))
+                match sandbox {
+                    Some(sandbox) => Some((name.within(&sandbox).await, sandbox)),
+                    None => None,
+                }
             }
             None => None,
         };

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::JSON;
 use crate::store::Layout;
+use crate::store::layout::file_name;
 
 /// Most bytes of one read; as in Mesos, 16 pages.
 const READ_BYTES_MAX: u64 = 16 * 4096;
@@ -56,6 +57,21 @@ pub(crate) struct VirtualName<'a> {
 }
 
 impl<'a> VirtualName<'a> {
+    /// Where it is. As in Mesos, `tasks/ID` names the directory of a grouped task, also if the id is escaped on our disk.
+    pub(crate) async fn within(self, sandbox: &Path) -> PathBuf {
+        let mut steps = self.rest.split('/');
+        if let (Some("tasks"), Some(task)) = (steps.next(), steps.next())
+            && file_name(task) != task
+        {
+            let mut escaped = sandbox.join("tasks").join(file_name(task));
+            if tokio::fs::metadata(&escaped).await.is_ok() {
+                escaped.extend(steps);
+                return escaped;
+            }
+        }
+        sandbox.join(self.rest)
+    }
+
     /// Reads `/frameworks/FRAMEWORK/executors/EXECUTOR/runs/latest[/REST]`.
     pub(crate) fn parse(name: &'a str) -> Option<Self> {
         let (framework, rest) = name.strip_prefix("/frameworks/")?.split_once("/executors/")?;

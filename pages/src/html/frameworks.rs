@@ -83,6 +83,7 @@ impl Page for Framework {
                 div {
                     (name(role)) " "
                     @if self.suppressed_roles.contains(role) { (badge("suppressed")) " " }
+                    span.dim { "· " }
                     a href=(path::with(path::WHY_NOT, &[("role", role), ("framework", &framework.id)])) { "Why no offers?" }
                 }
             }

@@ -65,6 +65,7 @@ impl Page for Masters {
             @if !self.leaderships.is_empty() {
                 h2 { "Who led when" }
                 (charts::timeline(&self.leaderships, visit.now))
+                @if self.leader.is_none() { p.dim { "Nobody leads now. The end of the last bar is recorded with the next election." } }
             }
         }
     }

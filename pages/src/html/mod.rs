@@ -170,7 +170,9 @@ impl Page for Failure {
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
         html! {
-            p.lead { (parts::prose(&self.text)) }
+            p.callout.plain { (parts::prose(&self.text)) }
+            // A mistyped question can be corrected where it stands.
+            @if visit.path == path::WHY_NOT { (why_not::form(visit)) }
             @if let Some(masters) = &self.masters { (masters.content(visit)) }
         }
     }

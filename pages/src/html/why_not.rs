@@ -7,6 +7,18 @@ use super::{Page, Visit};
 use crate::view::{Explanation, OfferRecord, Verdict};
 use crate::{path, text};
 
+pub(super) fn form(visit: &Visit<'_>) -> Markup {
+    html! {
+        form.row {
+            (field("Role", "role", "web, or * for the default role", visit))
+            (field("Resources", "resources", "cpus:4;mem:8192", visit))
+            (field("Attributes", "attributes", "rack:a", visit))
+            (field("Framework id", "framework", "Any in the role", visit))
+            button { "Explain" }
+        }
+    }
+}
+
 fn cells(verdict: &Verdict, visit: &Visit<'_>) -> Markup {
     html! {
         // A machine that is down for maintenance has no agent.
@@ -58,13 +70,7 @@ impl Page for Option<Explanation> {
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
         html! {
-            form.row data-keep {
-                (field("Role", "role", "web, or * for the default role", visit))
-                (field("Resources", "resources", "cpus:4;mem:8192", visit))
-                (field("Attributes", "attributes", "rack:a", visit))
-                (field("Framework id", "framework", "Any in the role", visit))
-                button { "Explain" }
-            }
+            (form(visit))
             @if let Some(explanation) = self {
                 p.callout.plain { strong { (parts::prose(&explanation.summary)) } }
                 h2 { "Agents" }

@@ -127,15 +127,18 @@ impl Browser {
         })
     }
 
-    /// Clicks the first link or button with this text, and waits for the page that it leads to.
+    /// Clicks the first link or button with this text.
+    pub(crate) fn push(&self, text: &str) -> Result<()> {
+        self.act(
+            &format!("(//a | //button)[normalize-space() = '{text}']"),
+            "click",
+            &json!({}),
+        )
+    }
+
+    /// The same, and waits for the page that it leads to.
     pub(crate) fn click(&self, text: &str) -> Result<()> {
-        self.leaving(|| {
-            self.act(
-                &format!("(//a | //button)[normalize-space() = '{text}']"),
-                "click",
-                &json!({}),
-            )
-        })
+        self.leaving(|| self.push(text))
     }
 
     /// Does something that leads to another page, and waits for that.

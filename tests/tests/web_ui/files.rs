@@ -74,7 +74,7 @@ fn memory_is_bounded(leader: u32, scheduler: &Scheduler, port: u16) -> Result<()
 fn the_log_of_a_grouped_task_ends_with_the_task(cluster: &Cluster, scheduler: &mut Scheduler, port: u16) -> Result<()> {
     let (offer, go) = (scheduler.next_offer()?, cluster.folder().join("go"));
     let mut member = task(
-        "member",
+        "member(1)",
         0.5,
         &format!(
             "echo first; until [ -e {} ]; do sleep 0.1; done; echo last",
@@ -88,14 +88,27 @@ fn the_log_of_a_grouped_task_ends_with_the_task(cluster: &Cluster, scheduler: &m
     scheduler
         .subscriber
         .accepted(json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]], "operations": [launch]}}))?;
-    let (position, _) = scheduler.subscriber.follow("member", "TASK_RUNNING", 0)?;
-    let path = scheduler.page("download", "member") + "&path=stdout&follow=true";
+    let (position, _) = scheduler.subscriber.follow("member(1)", "TASK_RUNNING", 0)?;
+    let path = scheduler.page("download", "member(1)") + "&path=stdout&follow=true";
     let mut log = open(port, &path)?;
     ensure!(log.chunk()? == Some(b"first\n".to_vec()));
     std::fs::write(go, "")?;
     ensure!(log.chunk()? == Some(b"last\n".to_vec()) && log.chunk()?.is_none());
-    scheduler.subscriber.follow("member", "TASK_FINISHED", position)?;
+    scheduler.subscriber.follow("member(1)", "TASK_FINISHED", position)?;
     ensure!(get(port, &path)?.text() == "first\nlast\n");
+    Ok(())
+}
+
+fn a_task_of_a_custom_executor_has_the_executors_files(scheduler: &mut Scheduler, port: u16) -> Result<()> {
+    let offer = scheduler.next_offer()?;
+    let executor = json!({"executor_id": {"value": "own"}, "command": {"value": "echo of the executor; sleep 1000"}});
+    let served = json!({"name": "", "task_id": {"value": "served"}, "agent_id": offer["agent_id"], "executor": executor, "resources": resources(0.25)});
+    scheduler.subscriber.launch(&offer, &json!([served]))?;
+    let mut log = open(
+        port,
+        &(scheduler.page("download", "served") + "&path=stdout&follow=true"),
+    )?;
+    ensure!(log.chunk()? == Some(b"of the executor\n".to_vec()));
     Ok(())
 }
 
@@ -127,6 +140,7 @@ fn files_are_handed_through_whole_as_they_grow_and_at_the_readers_pace() -> Resu
     let mut scheduler = Scheduler::subscribe(cluster.port(leader), &framework_info("files"))?;
     bytes_arrive_unchanged(&cluster, &mut scheduler, port)?;
     the_log_of_a_grouped_task_ends_with_the_task(&cluster, &mut scheduler, port)?;
+    a_task_of_a_custom_executor_has_the_executors_files(&mut scheduler, port)?;
     mistakes_get_a_sentence(&scheduler, port)?;
     memory_is_bounded(cluster.masters[leader].pid().context("no leader")?, &scheduler, port)?;
 

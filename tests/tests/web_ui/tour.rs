@@ -115,6 +115,11 @@ impl Tour {
             self.print(line)?;
         }
         pictures::take(&self.browser, "task")?;
+        for (button, next) in [("Live", "Paused"), ("Paused", "Live")] {
+            self.browser.push(button)?;
+            self.browser.sees("#live", next)?;
+        }
+        self.print("written after a pause")?;
         for link in ["Files", "conf/", "app"] {
             self.browser.click(link)?;
         }
@@ -140,6 +145,9 @@ impl Tour {
         browser.click("shop")?;
         browser.sees(".facts", "6 cpus")?;
         pictures::take(browser, "framework")?;
+        browser.click("Why no offers?")?;
+        browser.sees("main", "4 accepted, 0 declined")?;
+        pictures::take(browser, "offers")?;
         // Past "Skip to content" and the cluster's name.
         browser.leaving(|| browser.press(&[TAB, TAB, TAB, ENTER]))?;
         for words in [
@@ -174,6 +182,7 @@ impl Tour {
         }
         browser.click("Overview")?;
         browser.sees("#live", "Live")?;
+        browser.sees(".legend", "8 offered")?;
         pictures::take(browser, "overview")
     }
 
@@ -181,6 +190,9 @@ impl Tour {
         let browser = &self.browser;
         browser.prefer("dark")?;
         browser.click("Why not?")?;
+        browser.fill("resources", "cpus:many")?;
+        browser.click("Explain")?;
+        browser.sees(".callout", "many")?;
         for (field, value) in [
             ("role", "web"),
             ("resources", "cpus:2;mem:1024"),

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use master_core::Encoded;
 use pages::view::{Leader, Master, MasterRole, Masters, Problem, Quorum, Severity};
 use pages::{path, text};
+use proto::v1::MasterInfo;
 use replicated_log::{Presence, Status};
 use tokio::time::Instant;
 
@@ -71,24 +73,30 @@ impl Roll {
     }
 }
 
+fn address(info: &Encoded<MasterInfo>) -> String {
+    let info = info.decode().unwrap_or_default();
+    format!("{}:{}", info.hostname(), info.port)
+}
+
 pub(super) fn masters(web: &Web) -> Masters {
     let context = &web.context;
     let status = context.log.status().borrow().clone();
-    let addresses = locked(&web.roll.addresses).clone();
+    // A master that has died before anybody asked it is known if it has ever led.
+    let published = context.published.load();
+    let announced = published.registry.cluster().masters.iter();
+    let mut addresses: BTreeMap<_, _> = announced.map(|(node_id, info)| (*node_id, address(info))).collect();
+    addresses.extend(locked(&web.roll.addresses).clone());
     let is_named = *context.leader.borrow() != LeaderView::Unknown;
     let leader = context
         .last_leader
         .borrow()
         .as_ref()
         .filter(|_| is_named)
-        .map(|record| {
-            let info = record.master.decode().unwrap_or_default();
-            Leader {
-                node_id: record.node_id,
-                address: format!("{}:{}", info.hostname(), info.port),
-                term: record.term,
-                since: record.announced_at.0,
-            }
+        .map(|record| Leader {
+            node_id: record.node_id,
+            address: address(&record.master),
+            term: record.term,
+            since: record.announced_at.0,
         });
     let masters = members(&status, &locked(&web.roll.present), &addresses);
     let quorum = quorum(&masters);
