@@ -39,13 +39,16 @@ function probe(host) {
   return fetch(`//${host}/health`, options).then(() => host, () => undefined);
 }
 
-async function leaveIfGone() {
+async function leaveIfGone(signal) {
   if (await probe(location.host)) return;
   const others = document.body.dataset.masters.split(" ").filter((host) => host && host !== location.host);
   const other = (await Promise.all(others.map(probe))).find(Boolean);
   // The second look is for a load balancer, which has turned to another master by then.
   await sleep(RETRY_MS);
-  if (other && !(await probe(location.host))) location.replace(`//${other}${location.pathname}${location.search}${MOVED}`);
+  if (!other || (await probe(location.host)) || signal.aborted) return;
+  // Only once: without a leader the other master takes seconds to answer, and each new attempt would cancel the last.
+  session.abort();
+  location.replace(`//${other}${location.pathname}${location.search}${MOVED}`);
 }
 
 // Applies the updates of one stream; resolves when that has ended.
@@ -83,7 +86,7 @@ async function followPage(signal) {
     await receive(signal);
     if (signal.aborted) return;
     show("Reconnecting", "warn", "Lost contact with the leader. This page may be out of date; reconnecting…");
-    await Promise.all([leaveIfGone(), sleep(RETRY_MS)]);
+    await Promise.all([leaveIfGone(signal), sleep(RETRY_MS)]);
   }
 }
 
@@ -121,7 +124,7 @@ async function followLog(signal) {
     } catch {
       if (signal.aborted) return;
       notice.textContent = "The log was interrupted; reconnecting…";
-      await leaveIfGone();
+      await leaveIfGone(signal);
     }
     await sleep(RETRY_MS);
   }

@@ -81,7 +81,8 @@ impl Browser {
             &headers,
             body.to_string().as_bytes(),
             2 * PATIENCE,
-        )?;
+        )
+        .with_context(|| format!("{command} {body}"))?;
         let value = answer.json()?["value"].take();
         ensure!(answer.status == 200, "{command} {body}: {}", value["message"]);
         Ok(value)

@@ -248,6 +248,10 @@ impl Tour {
 
     /// Kills the leader while the log is open at `port`; returns which master that was.
     fn kill_the_leader_under(&mut self, port: u16) -> Result<usize> {
+        let running = self.cluster.awake().len();
+        wait_until("the leader knows where the page can turn", PATIENCE, || {
+            Ok(view(port, "/")?["quorum"]["healthy"] == running)
+        })?;
         self.browser.open(port, &self.shop.page("task", "checkout"))?;
         self.browser.sees("#live", "Live")?;
         let old = self.cluster.wait_for_leader()?;
@@ -274,28 +278,27 @@ impl Tour {
 
     fn lose_the_master_of_the_page(&mut self) -> Result<()> {
         let port = self.cluster.leader_port()?;
-        wait_until("the leader has heard of all masters", PATIENCE, || {
-            Ok(view(port, "/")?["quorum"]["healthy"] == 3)
-        })?;
         self.kill_the_leader_under(port)?;
         self.browser.sees("#notice", "stopped answering")?;
         self.print("written after the move")
     }
 
     fn lose_the_quorum(&mut self) -> Result<()> {
-        let leader = self.cluster.wait_for_leader()?;
-        self.cluster.masters[leader].kill9()?;
+        let port = self.cluster.leader_port()?;
+        let leader = self.kill_the_leader_under(port)?;
+        // The page moves to the last master by itself.
+        self.browser
+            .sees("main", "No quorum: 1 of 3 masters healthy, 2 needed.")?;
         let last = self.cluster.awake()[0];
         let port = self.cluster.port(last);
         wait_until("the last master knows no leader", PATIENCE, || {
             Ok(view(port, "/ui/masters")?["leader"].is_null())
         })?;
         expect_refusal(&get(port, "/")?, 503, "No leader elected")?;
-        self.browser.open(port, "/")?;
-        self.browser
-            .sees("main", "No quorum: 1 of 3 masters healthy, 2 needed.")?;
         pictures::take(&self.browser, "no-quorum")?;
         self.cluster.masters[leader].start()?;
+        self.print("written once the quorum is back")?;
+        self.browser.click("Overview")?;
         self.browser.sees("main", "1 framework is disconnected.").map(drop)
     }
 
