@@ -34,7 +34,13 @@ pub fn seams(folder: Option<&str>, port: Authority) -> Result<Seams> {
     };
     let (identity, ca_file) = (port.identity(folder), port.ca_file(folder));
     let settings = match port {
-        Authority::Api => Settings::api(Some(identity), Some(ca_file)),
+        Authority::Api => Settings {
+            // The masters inherit it, and it decides most of what a handshake costs.
+            ecdh_curves: std::env::var("LIBPROCESS_SSL_ECDH_CURVES")
+                .ok()
+                .filter(|curves| curves != "auto"),
+            ..Settings::api(Some(identity), Some(ca_file))
+        },
         Authority::Raft => Settings::raft(identity, ca_file),
     };
     let network = TlsNetwork::new(real.network.clone(), settings)?;

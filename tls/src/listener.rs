@@ -62,6 +62,7 @@ pub(crate) struct TlsListener {
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
     /// By their arrival. Dropping a sender ends its handshake.
     under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
+    last_success: Instant,
     threads: Option<Runtime>,
     refused: RecurringBy<(IpAddr, String)>,
 }
@@ -84,6 +85,7 @@ impl TlsListener {
             current,
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
+            last_success: Instant::now(),
             threads: threads.transpose()?,
             refused: RecurringBy::default(),
         })
@@ -96,7 +98,8 @@ impl TlsListener {
                 .keys()
                 .next()
                 .filter(|_| self.under_way.len() >= self.room.places);
-            let free_at = oldest.map(|(arrived, _)| *arrived + self.room.kept_for);
+            // While some succeed, the others are slow because we are, and displacing them would throw work away.
+            let free_at = oldest.map(|(arrived, _)| self.last_success.max(*arrived) + self.room.kept_for);
             let arrival = async {
                 if let Some(free_at) = free_at {
                     sleep_until(free_at).await;
@@ -109,7 +112,10 @@ impl TlsListener {
                     let ((arrived, peer), opened) = done?;
                     self.under_way.remove(&(arrived, peer));
                     match opened {
-                        Ok(Some(stream)) => return Ok((stream, peer)),
+                        Ok(Some(stream)) => {
+                            self.last_success = Instant::now();
+                            return Ok((stream, peer));
+                        }
                         Ok(None) => {}
                         Err(error) => self.report(peer, &error),
                     }
