@@ -213,3 +213,33 @@ pub(crate) fn reason(error: &ErrorStack) -> String {
     let first = error.errors().iter().find_map(|error| error.reason());
     first.map_or_else(|| error.to_string(), str::to_owned)
 }
+
+#[cfg(test)]
+mod tests {
+    use seams::{Clock, SystemClock};
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_near_its_end_and_after_it() {
+        let now = (SystemClock.now_micros() / 1_000_000).cast_signed();
+        let day = |days: i64| Asn1Time::from_unix(now + days * 86_400).unwrap();
+        for (from, to, expected) in [
+            (-700, 32, None),
+            (-700, 29, Some("expires on")),
+            (-4, 6, None),
+            (-9, 1, Some("expires on")),
+            (-9, -1, Some("expired on")),
+        ] {
+            let mut draft = X509::builder().unwrap();
+            draft.set_not_before(&day(from)).unwrap();
+            draft.set_not_after(&day(to)).unwrap();
+            let context = Context {
+                ssl: SslContext::builder(SslMethod::tls()).unwrap().build(),
+                relied_on: vec![("cert.pem".into(), draft.build())],
+            };
+            let expected = expected.map(|verb| format!("a certificate in cert.pem {verb} {}", &*day(to)));
+            assert_eq!(context.expiring().unwrap().pop(), expected);
+        }
+    }
+}

@@ -14,7 +14,7 @@ use detection::ZnodePath;
 use replicated_log::{MemoryStore, Support};
 use thiserror::Error;
 
-use crate::exposure::Encryption;
+use crate::exposure::{Encryption, Protection};
 use crate::initial_state::InitialState;
 use crate::logging_level::LogControl;
 use crate::version::{self, VERSION};
@@ -298,7 +298,8 @@ impl Config {
     fn shared_settings(&self) -> String {
         let flags = self
             .authentication_flags()
-            .chain([("credentials", self.credentials.is_some())]);
+            .chain([("credentials", self.credentials.is_some())])
+            .chain([("ssl_require_client_cert", self.encryption.api == Protection::Mutual)]);
         let set = flags.filter(|(_, is_set)| *is_set).map(|(flag, _)| format!("--{flag}"));
         let acls = self.acls.as_ref().map(|acls| format!("--acls={}", acls.checksum()));
         set.chain(acls)

@@ -7,12 +7,17 @@ use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::framework::{Framework, Library};
 use cluster_tests::pki::Pki;
+use cluster_tests::wait::wait_until;
 use cluster_tests::{http, master};
 
 use crate::says;
 
 const CREDENTIAL: &str = "ops secret";
 const AUTHORIZATION: &str = "Basic b3BzOnNlY3JldA==";
+const GUEST: &str = "Basic Z3Vlc3Q6c2VjcmV0";
+const ACLS: &str = r#"{"view_flags":[{"principals":{"values":["guest"]},"flags":{"type":"NONE"}}]}"#;
+const RATE_LIMITS: &str = r#"{"limits":[{"principal":"ops","qps":200}]}"#;
+const SECRETS_KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 struct Run {
     cluster: Cluster,
@@ -110,6 +115,19 @@ fn every_protection_is_switched_on_under_load_and_nobody_is_lost() -> Result<()>
     run.restart_masters(&[&demands[..], &of_masters].concat())?;
     run.restart_agents(&[&demands[..], &[("http_credentials", &credentials)]].concat())?;
 
+    // Steps 6 and 7: what relies on them.
+    let audit_log = run.write("audit.log", "")?;
+    let secrets_key = run.write("secrets.key", SECRETS_KEY)?;
+    let rules = [("acls", ACLS), ("audit_log", &audit_log)];
+    run.restart_masters(
+        &[
+            &rules[..],
+            &[("rate_limits", RATE_LIMITS), ("secrets_key", &secrets_key)],
+        ]
+        .concat(),
+    )?;
+    run.restart_agents(&rules)?;
+
     let Run {
         mut cluster,
         mut framework,
@@ -122,5 +140,11 @@ fn every_protection_is_switched_on_under_load_and_nobody_is_lost() -> Result<()>
     says(&cluster, &["status", &pki.flag("operator")], 3, "demands a credential")?;
     says(&cluster, &["status", &proving], 3, "speaks TLS only")?;
     says(&cluster, &["members", "list"], 1, "speaks TLS only")?;
+    http::authorize(Some(GUEST));
+    ensure!(http::get(cluster.leader_port()?, "/flags", PATIENCE)?.status == 403);
+    wait_until("launches and refusals are audited", PATIENCE, || {
+        let lines = std::fs::read_to_string(&audit_log)?;
+        Ok(lines.contains("LAUNCH") && lines.contains(r#""principal":"guest""#))
+    })?;
     cluster.passed()
 }
