@@ -1,11 +1,16 @@
 // A Kubernetes control plane on this machine: stock programs, linked into one that is built once.
 //
 //	kube prepare DIR API ETCD PEERS CONTROLLERS   makes DIR/kubeconfig and what else the programs need; four free ports
-//	kube run NAME DIR                             runs one of them: etcd, kube-apiserver or kube-controller-manager
-//	kube kubectl ARGUMENTS...                     kubectl as everybody has it
+//	kube certify DIR ADDRESS SERVICE              adds the certificates that a cluster with kubelets needs
+//	kube run NAME DIR [FLAGS...]                  runs etcd, kube-apiserver or kube-controller-manager; FLAGS override
+//	kube coredns COREFILE                         CoreDNS with the plugins that a cluster needs
+//	kube PROGRAM ARGUMENTS...                     kubectl, kubelet, kube-proxy or kube-scheduler as everybody has them
+//
+// Started through a link that is named after one of the last four, it is that program.
 package main
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -28,29 +33,52 @@ import (
 	kubectl "k8s.io/kubectl/pkg/cmd"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controllers "k8s.io/kubernetes/cmd/kube-controller-manager/app"
+	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
+	scheduler "k8s.io/kubernetes/cmd/kube-scheduler/app"
+	kubelet "k8s.io/kubernetes/cmd/kubelet/app"
 )
 
-const usage = "expected prepare DIR API ETCD PEERS CONTROLLERS, run NAME DIR, or kubectl ARGUMENTS"
+const usage = "expected prepare DIR API ETCD PEERS CONTROLLERS, certify DIR ADDRESS SERVICE, run NAME DIR, coredns COREFILE, " +
+	"or kubectl, kubelet, kube-proxy or kube-scheduler with its arguments"
+
+// Programs that get exactly the arguments they are given.
+var stock = map[string]func() *cobra.Command{
+	"kubectl":        kubectl.NewDefaultKubectlCommand,
+	"kubelet":        func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
+	"kube-proxy":     proxy.NewProxyCommand,
+	"kube-scheduler": func() *cobra.Command { return scheduler.NewSchedulerCommand() },
+}
 
 // Whoever sets this wants the programs to end with their parent.
 const tied = "MESORAFT_LOCAL_PID"
 
 func main() {
+	if program := stock[filepath.Base(os.Args[0])]; program != nil {
+		start(program, os.Args)
+	}
 	arguments := os.Args[1:]
 	switch {
 	case len(arguments) == 6 && arguments[0] == "prepare":
 		if err := prepare(arguments[1], arguments[2:]); err != nil {
 			fail(err.Error())
 		}
-	case len(arguments) == 3 && arguments[0] == "run":
+	case len(arguments) == 4 && arguments[0] == "certify":
+		if err := certify(arguments[1], arguments[2], arguments[3]); err != nil {
+			fail(err.Error())
+		}
+	case len(arguments) == 2 && arguments[0] == "coredns":
+		if err := serveNames(arguments[1]); err != nil {
+			fail(err.Error())
+		}
+	case len(arguments) >= 3 && arguments[0] == "run":
 		if os.Getenv(tied) != "" {
 			if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
 				fail(err.Error())
 			}
 		}
-		run(arguments[1], arguments[2])
-	case len(arguments) > 0 && arguments[0] == "kubectl":
-		start(kubectl.NewDefaultKubectlCommand, arguments)
+		run(arguments[1], arguments[2], arguments[3:])
+	case len(arguments) > 0 && stock[arguments[0]] != nil:
+		start(stock[arguments[0]], arguments)
 	default:
 		fail(usage)
 	}
@@ -62,7 +90,7 @@ func start(program func() *cobra.Command, arguments []string) {
 	os.Exit(cli.Run(program()))
 }
 
-func run(name, dir string) {
+func run(name, dir string, flags []string) {
 	bytes, err := os.ReadFile(filepath.Join(dir, "ports"))
 	ports := strings.Fields(string(bytes))
 	if err != nil || len(ports) != 4 {
@@ -78,7 +106,7 @@ func run(name, dir string) {
 	}
 	switch name {
 	case "etcd":
-		etcdmain.Main([]string{name,
+		etcdmain.Main(append([]string{name,
 			"--data-dir=" + in("etcd"),
 			"--listen-client-urls=" + url(etcd),
 			"--advertise-client-urls=" + url(etcd),
@@ -88,9 +116,9 @@ func run(name, dir string) {
 			"--log-level=warn",
 			// One machine for trying things out: if it loses power, this cluster may start anew.
 			"--unsafe-no-fsync",
-		})
+		}, flags...))
 	case "kube-apiserver":
-		start(apiserver.NewAPIServerCommand, []string{name,
+		start(apiserver.NewAPIServerCommand, append([]string{name,
 			"--etcd-servers=" + url(etcd),
 			"--bind-address=127.0.0.1",
 			"--advertise-address=127.0.0.1",
@@ -106,9 +134,9 @@ func run(name, dir string) {
 			"--allow-privileged",
 			// Nobody can be told of an API server on the loopback device.
 			"--endpoint-reconciler-type=none",
-		})
+		}, flags...))
 	case "kube-controller-manager":
-		start(controllers.NewControllerManagerCommand, []string{name,
+		start(controllers.NewControllerManagerCommand, append([]string{name,
 			"--kubeconfig=" + in("kubeconfig"),
 			"--leader-elect=false",
 			"--bind-address=127.0.0.1",
@@ -120,7 +148,7 @@ func run(name, dir string) {
 			// The defaults, 20 and 30, are for clusters whose control plane serves others besides.
 			"--kube-api-qps=200",
 			"--kube-api-burst=400",
-		})
+		}, flags...))
 	default:
 		fail("there is no program " + name)
 	}
@@ -158,7 +186,7 @@ func prepare(dir string, ports []string) error {
 	)
 }
 
-// newKey makes the key that signs the tokens of service accounts, unless there is one.
+// newKey makes a private key, unless there is one.
 func newKey(file string) error {
 	if _, err := os.Stat(file); err == nil {
 		return nil

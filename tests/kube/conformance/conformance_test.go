@@ -1,5 +1,4 @@
-// Package conformance holds the end-to-end specifications of Kubernetes itself, as far as they can say anything about pods on Mesos agents:
-// those of the network, of storage drivers and of clouds are not even linked.
+// Package conformance holds the end-to-end specifications of Kubernetes itself.
 //
 //	go test -c -o conformance.test ./conformance
 package conformance
@@ -26,8 +25,10 @@ import (
 	_ "k8s.io/kubernetes/test/e2e/framework/node/init"
 	_ "k8s.io/kubernetes/test/e2e/instrumentation"
 	_ "k8s.io/kubernetes/test/e2e/kubectl"
+	_ "k8s.io/kubernetes/test/e2e/network"
 	_ "k8s.io/kubernetes/test/e2e/node"
 	_ "k8s.io/kubernetes/test/e2e/scheduling"
+	_ "k8s.io/kubernetes/test/e2e/storage"
 )
 
 func TestMain(m *testing.M) {
