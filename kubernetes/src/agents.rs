@@ -34,6 +34,7 @@ pub(crate) struct Agent {
     pub(crate) total: Demand,
     pub(crate) free: Demand,
     /// Intervals of ports, both ends included.
+    pub(crate) ports: Vec<(u64, u64)>,
     pub(crate) free_ports: Vec<(u64, u64)>,
     /// Attributes with their values as text, and the fault domain, as labels.
     pub(crate) labels: BTreeMap<String, String>,
@@ -163,6 +164,7 @@ impl Agent {
             address,
             is_active: listed.active && listed.deactivated != Some(true) && listed.drain_info.is_none(),
             is_draining: listed.drain_info.is_some(),
+            ports: intervals(&listed.total_resources),
             free_ports: free_ports(listed),
             total,
             free: Demand {
@@ -193,12 +195,13 @@ fn used_by(role: &str, listed: &GetAgents) -> BTreeMap<String, f64> {
     used
 }
 
+fn intervals(resources: &[Resource]) -> Vec<(u64, u64)> {
+    let ports = resources.iter().filter(|resource| resource.name == "ports");
+    let ranges = ports.flat_map(|resource| resource.ranges.iter().flat_map(|ranges| &ranges.range));
+    ranges.map(|range| (range.begin, range.end)).collect()
+}
+
 fn free_ports(listed: &Listed) -> Vec<(u64, u64)> {
-    let intervals = |resources: &[Resource]| -> Vec<(u64, u64)> {
-        let ports = resources.iter().filter(|resource| resource.name == "ports");
-        let ranges = ports.flat_map(|resource| resource.ranges.iter().flat_map(|ranges| &ranges.range));
-        ranges.map(|range| (range.begin, range.end)).collect()
-    };
     let mut free = intervals(&listed.total_resources);
     for (begin, end) in intervals(&listed.allocated_resources) {
         let without = |(first, last): (u64, u64)| {

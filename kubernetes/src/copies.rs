@@ -47,7 +47,8 @@ impl Copies {
     }
 }
 
-fn watched<K>(cluster: &Cluster, config: watcher::Config, watches: &mut JoinSet<()>) -> Store<K>
+/// A copy of the objects of one kind; the watch ends with `watches`.
+pub(crate) fn watched<K>(cluster: &Cluster, config: watcher::Config, watches: &mut JoinSet<()>) -> Store<K>
 where
     K: Resource<DynamicType = ()> + Clone + std::fmt::Debug + serde::de::DeserializeOwned + Send + Sync + 'static,
 {

@@ -9,12 +9,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use recurring::Recurring;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, WriteError, limited};
 
 /// Name of the Lease.
 const OBJECT: &str = "mesoraft-kubernetes";
+/// On the Lease: how its holder is reached.
+const CONTACT: &str = "mesoraft/contact";
+
 /// A candidate, or the holder.
 pub(crate) struct Election {
     api: Api<Lease>,
@@ -26,6 +30,10 @@ pub(crate) struct Election {
     /// As it was last written.
     held: Lease,
     api_server: String,
+    /// How this process is reached.
+    contact: Option<String>,
+    /// How the holder is, while that is another process.
+    holder: watch::Sender<Option<String>>,
 }
 
 impl Election {
@@ -36,6 +44,26 @@ impl Election {
             duration,
             held: Lease::default(),
             api_server: cluster.address(),
+            contact: None,
+            holder: watch::Sender::new(None),
+        }
+    }
+
+    /// Puts a text on the Lease whenever this process holds it. Returns that of the other process which does.
+    pub(crate) fn exchange_contacts(&mut self, own: String) -> watch::Receiver<Option<String>> {
+        self.contact = Some(own);
+        self.holder.subscribe()
+    }
+
+    fn note_holder(&self, lease: &Lease) {
+        let contact = lease
+            .metadata
+            .annotations
+            .as_ref()
+            .and_then(|annotations| annotations.get(CONTACT));
+        let other = contact.filter(|_| contact != self.contact.as_ref());
+        if self.holder.borrow().as_ref() != other {
+            self.holder.send_replace(other.cloned());
         }
     }
 
@@ -58,6 +86,7 @@ impl Election {
                     }
                 }
                 Ok(Some(lease)) => {
+                    self.note_holder(&lease);
                     let since = match &seen {
                         Some((spec, since)) if *spec == lease.spec => *since,
                         _ => {
@@ -126,11 +155,19 @@ impl Election {
         }
         spec.renew_time = Some(now);
         spec.lease_duration_seconds = i32::try_from(self.duration.as_secs().max(1)).ok();
+        if let Some(contact) = &self.contact {
+            lease
+                .metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(CONTACT.to_owned(), contact.clone());
+        }
         let options = PostParams::default();
         self.held = match is_new {
             true => limited(self.api.create(&options, &lease)).await?,
             false => limited(self.api.replace(OBJECT, &options, &lease)).await?,
         };
+        self.note_holder(&self.held);
         Ok(())
     }
 }

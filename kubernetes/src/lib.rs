@@ -1,12 +1,15 @@
 //! Kubernetes as a Mesos framework.
 //!
-//! The stock control plane (kube-apiserver, etcd, kube-controller-manager) decides what should run, Mesos offers decide where, and
-//! any Mesos agent runs it: a pod is a task group, a container a task. This crate is scheduler, node manager and kubelet API for
-//! all agents at once; [`run`] is all of it. No pod notices when the leading master dies.
+//! A stock control plane decides what should run, and Mesos offers decide where. No pod notices when the leading master dies.
+//! There are two kinds of nodes:
+//!
+//! * [`run_kubelets`]: an executor runs a stock kubelet on each agent, and kube-scheduler asks at every placement.
+//! * [`run`]: the agent runs a pod as a task group, and this crate is scheduler, node manager and kubelet API for all agents.
 //!
 //! | file or folder | job |
 //! | --- | --- |
-//! | `framework/` | the loop that joins pods and tasks |
+//! | `kubelets/`, `node/` | nodes that are kubelets: the framework, and its executor |
+//! | `framework/` | pods as task groups: the loop that joins them; the next four rows belong to it |
 //! | `pod/` | a pod as a task group, and tasks' states as the pod's status; pure |
 //! | `placement/` | which offer a pod goes to; pure |
 //! | `nodes.rs`, `agents.rs` | one Node for each agent |
@@ -27,8 +30,10 @@ mod copies;
 mod election;
 mod framework;
 mod kubelet;
+mod kubelets;
 mod metrics;
 mod names;
+mod node;
 mod nodes;
 mod placement;
 mod pod;
@@ -37,7 +42,6 @@ mod status_port;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use client::{Scheduler, SchedulerConfig};
 use futures_util::future::BoxFuture;
@@ -51,10 +55,11 @@ use proto::v1::framework_info::{Capability, capability};
 use seams::Seams;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 pub use config::Config;
 pub use kubelet::KubeletTls;
+pub use kubelets::KubeletsConfig;
+pub use node::{NodePrograms, check_machine, run_node_executor};
 
 use agents::Agents;
 use cluster::Cluster;
@@ -62,10 +67,8 @@ use copies::Copies;
 use election::Election;
 use framework::{Identity, Parts};
 use kubelet::{Kubelet, Running, Usage};
+use kubelets::{Extender, Kubelets};
 use metrics::Metrics;
-
-/// Pause before the API server is asked again at the start.
-const START_RETRY: Duration = Duration::from_secs(1);
 
 /// Why the framework ended. None of these heals by itself.
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +125,9 @@ pub enum RunError {
          --kubelet_client_ca, or listen on this machine only"
     )]
     OpenKubelet(SocketAddr),
+    /// A setting cannot be used; the sentence names it.
+    #[error("{0}")]
+    Settings(String),
     /// A watch ended that never ends.
     #[error("the watch of the API server ended for good")]
     Watch,
@@ -136,8 +142,36 @@ pub enum RunError {
 /// # Errors
 /// See [`RunError`].
 pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -> Result<(), RunError> {
+    run_either(config, None, seams, stop).await
+}
+
+/// Like [`run`], with nodes that are stock kubelets. [`Config::kubelet`] is where standbys reach this process.
+///
+/// # Errors
+/// See [`RunError`].
+pub async fn run_kubelets(
+    config: Config,
+    kubelets: KubeletsConfig,
+    seams: Seams,
+    stop: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    run_either(config, Some(kubelets), seams, stop).await
+}
+
+/// What a process keeps ready for its turn, by the kind of nodes.
+enum Mode {
+    Tasks(Copies),
+    Kubelets(Box<Kubelets>),
+}
+
+async fn run_either(
+    config: Config,
+    kubelets: Option<KubeletsConfig>,
+    seams: Seams,
+    stop: impl Future<Output = ()>,
+) -> Result<(), RunError> {
     let (sender, stopped) = oneshot::channel();
-    let mut running = run_until(config, seams, stopped);
+    let mut running = run_until(config, kubelets, seams, stopped);
     tokio::select! {
         result = &mut running => return result,
         () = stop => drop(sender),
@@ -147,13 +181,27 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
 
 /// Boxed, so that it is compiled here and not anew in every program that awaits it. The other half of `stopped` is dropped when
 /// the framework has to stop.
-fn run_until(config: Config, seams: Seams, stopped: oneshot::Receiver<()>) -> BoxFuture<'static, Result<(), RunError>> {
-    Box::pin(wait_and_lead(config, seams, stopped))
+fn run_until(
+    config: Config,
+    kubelets: Option<KubeletsConfig>,
+    seams: Seams,
+    stopped: oneshot::Receiver<()>,
+) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(wait_and_lead(config, kubelets, seams, stopped))
 }
 
-async fn wait_and_lead(config: Config, seams: Seams, stopped: oneshot::Receiver<()>) -> Result<(), RunError> {
-    kubelet::check(&config)?;
-    let cluster = connect(&config).await?;
+async fn wait_and_lead(
+    config: Config,
+    kubelets: Option<KubeletsConfig>,
+    seams: Seams,
+    stopped: oneshot::Receiver<()>,
+) -> Result<(), RunError> {
+    match &kubelets {
+        Some(kubelets) => kubelets.check().map_err(RunError::Settings)?,
+        None => kubelet::check(&config)?,
+    }
+    // An eviction that a budget refuses is answered with 429, which the client would repeat until it times out.
+    let cluster = connect(&config, kubelets.is_none()).await?;
     let metrics = Metrics::default();
     // Everything that goes on beside ends with this function.
     let mut beside = JoinSet::new();
@@ -166,8 +214,22 @@ async fn wait_and_lead(config: Config, seams: Seams, stopped: oneshot::Receiver<
     );
     let mut election = Election::new(&cluster, &config.namespace, identity, config.lease_duration);
     let mut stop = std::pin::pin!(async { drop(stopped.await) });
-    let copies = tokio::select! {
-        copies = Copies::keep(&cluster, &mut beside) => copies?,
+    let kind = if kubelets.is_some() { "kubelets" } else { "tasks" };
+    let prepared = async {
+        let mode = match kubelets {
+            None => Mode::Tasks(Copies::keep(&cluster, &mut beside).await?),
+            Some(own) => {
+                let extender = Extender::open(&own, config.kubelet, &mut election, &mut beside).await?;
+                Mode::Kubelets(Box::new(
+                    Kubelets::watch(own, extender, cluster.clone(), &mut beside).await?,
+                ))
+            }
+        };
+        // A standby of the wrong kind must not find out only when it is needed.
+        Identity::read(&cluster, &config.namespace, kind).await.map(|_| mode)
+    };
+    let mode = tokio::select! {
+        mode = prepared => mode?,
         () = &mut stop => return Ok(()),
     };
     loop {
@@ -177,13 +239,23 @@ async fn wait_and_lead(config: Config, seams: Seams, stopped: oneshot::Receiver<
         }
         tracing::info!("this process is the framework now");
         metrics.leading.set(1);
-        let leading = lead(
-            config.clone(),
-            seams.clone(),
-            cluster.clone(),
-            copies.clone(),
-            metrics.clone(),
-        );
+        let leading = async {
+            let identity = Identity::read(&cluster, &config.namespace, kind).await?;
+            match &mode {
+                Mode::Kubelets(kubelets) => kubelets.lead(&config, identity, seams.clone(), &metrics).await,
+                Mode::Tasks(copies) => {
+                    lead(
+                        config.clone(),
+                        identity,
+                        seams.clone(),
+                        cluster.clone(),
+                        copies.clone(),
+                        metrics.clone(),
+                    )
+                    .await
+                }
+            }
+        };
         let is_stopped = tokio::select! {
             ended = leading => return ended,
             () = election.lose() => false,
@@ -199,23 +271,15 @@ async fn wait_and_lead(config: Config, seams: Seams, stopped: oneshot::Receiver<
     }
 }
 
-/// Is the framework. Dropping the future ends that.
+/// Is the framework whose pods are task groups. Dropping the future ends that.
 async fn lead(
     config: Config,
+    identity: Identity,
     seams: Seams,
     cluster: Cluster,
     copies: Copies,
     metrics: Metrics,
 ) -> Result<(), RunError> {
-    let identity = loop {
-        match Identity::read(&cluster, &config.namespace).await {
-            Ok(identity) => break identity,
-            Err(error) => {
-                tracing::warn!(%error, "the API server does not say which framework this is; asking again");
-                sleep(START_RETRY).await;
-            }
-        }
-    };
     let mut beside = JoinSet::new();
     let (agents_sender, agents) = watch::channel(Arc::new(Agents::default()));
     let keeper = nodes::Nodes {
@@ -263,9 +327,9 @@ async fn lead(
     framework::run(parts, identity, pods, start).await
 }
 
-async fn connect(config: &Config) -> Result<Cluster, RunError> {
+async fn connect(config: &Config, retries: bool) -> Result<Cluster, RunError> {
     let refuse = |error: &dyn std::fmt::Display| RunError::Kubeconfig(error.to_string());
-    let settings = match &config.kubeconfig {
+    let mut settings = match &config.kubeconfig {
         Some(path) => {
             let file = Kubeconfig::read_from(path).map_err(|error| refuse(&error))?;
             let options = KubeConfigOptions::default();
@@ -274,6 +338,7 @@ async fn connect(config: &Config) -> Result<Cluster, RunError> {
         }
         None => kube::Config::infer().await.map_err(|error| refuse(&error))?,
     };
+    settings.default_retry = retries;
     let url = settings.cluster_url.clone();
     let client = Client::try_from(settings).map_err(|error| refuse(&error))?;
     Ok(Cluster::new(client, &url))

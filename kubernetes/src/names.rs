@@ -20,6 +20,10 @@ pub(crate) const ROLE: &str = "mesoraft/role";
 pub(crate) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// On every node of this framework, with the value `agent`.
 pub(crate) const NODE_LABEL: &str = "mesoraft/node";
+/// On every node whose kubelet this framework runs, with the value `true`.
+pub(crate) const KUBELET_LABEL: &str = "mesoraft/kubelet";
+/// On a pod of such a node: the task that it was bound with.
+pub(crate) const TASK: &str = "mesoraft/task";
 /// The image that is no image: the file system of the agent's host.
 pub(crate) const HOST_IMAGE: &str = "host";
 /// Port of agents that need no mention in the name of their node.

@@ -66,11 +66,67 @@ struct Written {
     status: NodeStatus,
 }
 
+/// The client by which agents are listed.
+pub(crate) fn operator(config: &Config, seams: Seams) -> Operator {
+    Operator::new(&config.masters, Encoding::Protobuf, seams).with_limit(MASTER_TIMEOUT)
+}
+
+/// The agents, with the quotas if the master tells them.
+pub(crate) async fn list_agents(operator: &Operator) -> Result<Agents, OperatorError> {
+    let (listed, quotas) = tokio::join!(operator.get_agents(), operator.get_quota());
+    let quotas = quotas.unwrap_or_else(|error| {
+        tracing::debug!(%error, "the quotas are not known");
+        QuotaStatus::default()
+    });
+    Ok(Agents::of(&listed?, &quotas.configs))
+}
+
+/// Marks agents gone whose nodes somebody has declared dead by the taint for that: only then may the pods of a StatefulSet run
+/// elsewhere. An agent that the master still hears is left alone.
+pub(crate) async fn give_up_dead(
+    stored: &Store<Node>,
+    agents: &Agents,
+    operator: &Operator,
+    given_up: &mut BTreeSet<String>,
+) {
+    for node in stored.state() {
+        let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let annotations = node.metadata.annotations.as_ref();
+        let agent_id = annotations.and_then(|annotations| annotations.get(AGENT));
+        let (Some(agent_id), true) = (agent_id, taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE)) else {
+            continue;
+        };
+        if given_up.contains(agent_id) {
+            continue;
+        }
+        let node = node.metadata.name.as_deref().unwrap_or_default();
+        if agents.get(agent_id).is_some_and(|agent| agent.is_active) {
+            tracing::warn!(
+                node,
+                agent_id,
+                "declared out of service, but its agent works: it is left alone"
+            );
+            continue;
+        }
+        match operator.mark_agent_gone(agent_id.as_str().into()).await {
+            Ok(()) => tracing::warn!(node, agent_id, "declared out of service: its agent is gone for good"),
+            // Nothing more can be done about an agent that the master does not have.
+            Err(OperatorError::Refused { status, text, .. }) if status != 503 => {
+                tracing::warn!(node, agent_id, status, text, "the master does not mark its agent gone");
+            }
+            Err(error) => {
+                tracing::info!(node, agent_id, %error, "its agent is not marked gone yet");
+                continue;
+            }
+        }
+        given_up.insert(agent_id.clone());
+    }
+}
+
 impl Nodes {
     /// Runs until the task is dropped.
     pub(crate) async fn run(self) {
-        let operator = Operator::new(&self.config.masters, Encoding::Protobuf, self.seams.clone());
-        let operator = operator.with_limit(MASTER_TIMEOUT);
+        let operator = operator(&self.config, self.seams.clone());
         let mut ticks = interval(self.config.agents_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written: BTreeMap<String, Written> = BTreeMap::new();
@@ -79,14 +135,8 @@ impl Nodes {
         let mut given_up: BTreeSet<String> = BTreeSet::new();
         loop {
             ticks.tick().await;
-            let (listed, quotas) = tokio::join!(operator.get_agents(), operator.get_quota());
-            let quotas = quotas.unwrap_or_else(|error| {
-                tracing::debug!(%error, "the quotas are not known");
-                QuotaStatus::default()
-            });
-            let is_connected = match listed {
-                Ok(listed) => {
-                    let agents = Agents::of(&listed, &quotas.configs);
+            let is_connected = match list_agents(&operator).await {
+                Ok(agents) => {
                     alive = agents.iter().map(|agent| agent.host.node.clone()).collect();
                     self.agents.send_if_modified(|known| {
                         let is_other = **known != agents;
@@ -104,49 +154,13 @@ impl Nodes {
             };
             self.write(is_connected, &mut written).await;
             if is_connected {
-                self.give_up_dead(&operator, &mut given_up).await;
+                let agents = Arc::clone(&self.agents.borrow());
+                give_up_dead(&self.stored, &agents, &operator, &mut given_up).await;
             }
             if renewed.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
                 renewed = Some(Instant::now());
                 self.renew(&alive).await;
             }
-        }
-    }
-
-    /// Marks agents gone whose nodes somebody has declared dead by the taint for that: only then may the pods of a StatefulSet run
-    /// elsewhere. An agent that the master still hears is left alone.
-    async fn give_up_dead(&self, operator: &Operator, given_up: &mut BTreeSet<String>) {
-        for node in self.stored.state() {
-            let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-            let annotations = node.metadata.annotations.as_ref();
-            let agent_id = annotations.and_then(|annotations| annotations.get(AGENT));
-            let (Some(agent_id), true) = (agent_id, taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE)) else {
-                continue;
-            };
-            if given_up.contains(agent_id) {
-                continue;
-            }
-            let node = node.metadata.name.as_deref().unwrap_or_default();
-            if self.agents.borrow().get(agent_id).is_some_and(|agent| agent.is_active) {
-                tracing::warn!(
-                    node,
-                    agent_id,
-                    "declared out of service, but its agent works: it is left alone"
-                );
-                continue;
-            }
-            match operator.mark_agent_gone(agent_id.as_str().into()).await {
-                Ok(()) => tracing::warn!(node, agent_id, "declared out of service: its agent is gone for good"),
-                // Nothing more can be done about an agent that the master does not have.
-                Err(OperatorError::Refused { status, text, .. }) if status != 503 => {
-                    tracing::warn!(node, agent_id, status, text, "the master does not mark its agent gone");
-                }
-                Err(error) => {
-                    tracing::info!(node, agent_id, %error, "its agent is not marked gone yet");
-                    continue;
-                }
-            }
-            given_up.insert(agent_id.clone());
         }
     }
 

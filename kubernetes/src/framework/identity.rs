@@ -9,29 +9,51 @@ use tokio::time::sleep;
 use crate::RunError;
 use crate::cluster::{Cluster, WriteError, limited};
 
-/// Pause before the id is written again.
+/// Pause before the id is read or written again.
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 /// Name of the ConfigMap.
 const OBJECT: &str = "mesoraft-framework";
 /// Its key.
 const KEY: &str = "framework_id";
+/// The key for the kind of nodes. Releases that know only tasks do not write it.
+const NODES_KEY: &str = "nodes";
 
 /// The id, as far as it is known, and where it is kept.
 pub(crate) struct Identity {
     api: Api<ConfigMap>,
     namespace: String,
+    nodes: &'static str,
     framework_id: Option<FrameworkId>,
 }
 
 impl Identity {
-    /// Reads the id, if there is one.
-    pub(crate) async fn read(cluster: &Cluster, namespace: &str) -> Result<Self, WriteError> {
+    /// Reads the id, if there is one, as soon as the API server answers. `nodes` is the value of `--nodes`.
+    ///
+    /// # Errors
+    /// The framework has nodes of the other kind, whose tasks this process would not understand.
+    pub(crate) async fn read(cluster: &Cluster, namespace: &str, nodes: &'static str) -> Result<Self, RunError> {
         let api: Api<ConfigMap> = cluster.in_namespace(namespace);
-        let stored = limited(api.get_opt(OBJECT)).await?;
-        let id = stored.and_then(|stored| stored.data?.remove(KEY));
+        let mut data = loop {
+            match limited(api.get_opt(OBJECT)).await {
+                Ok(stored) => break stored.and_then(|stored| stored.data).unwrap_or_default(),
+                Err(error) => {
+                    tracing::warn!(%error, "the API server does not say which framework this is; asking again")
+                }
+            }
+            sleep(RETRY).await;
+        };
+        let id = data.remove(KEY);
+        let stored = data.get(NODES_KEY).map_or("tasks", String::as_str);
+        if let Some(id) = id.as_ref().filter(|_| stored != nodes) {
+            return Err(RunError::Settings(format!(
+                "framework {id} was started with --nodes={stored}. To change to --nodes={nodes}, tear it down, which ends its \
+                 pods, and delete its Nodes and the ConfigMap {namespace}/{OBJECT}"
+            )));
+        }
         Ok(Identity {
             api,
             namespace: namespace.to_owned(),
+            nodes,
             framework_id: id.map(FrameworkId::from),
         })
     }
@@ -53,7 +75,13 @@ impl Identity {
                 name: Some(OBJECT.to_owned()),
                 ..ObjectMeta::default()
             },
-            data: Some([(KEY.to_owned(), framework_id.value.clone())].into()),
+            data: Some(
+                [
+                    (KEY.to_owned(), framework_id.value.clone()),
+                    (NODES_KEY.to_owned(), self.nodes.to_owned()),
+                ]
+                .into(),
+            ),
             ..ConfigMap::default()
         };
         // Nothing else can be done before: no pod may be launched under an id that the next process does not know.

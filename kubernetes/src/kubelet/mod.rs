@@ -6,7 +6,7 @@
 mod logs;
 mod metrics_api;
 mod remote;
-mod tls;
+pub(crate) mod tls;
 mod usage;
 
 use std::collections::BTreeMap;

@@ -26,7 +26,7 @@ const WAITING_MAX: usize = 64;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Connections whose callers have proved who they are.
-pub(super) struct Listener {
+pub(crate) struct Listener {
     address: SocketAddr,
     proved: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
 }
@@ -52,7 +52,19 @@ impl axum::serve::Listener for Listener {
 ///
 /// Errors: a sentence.
 pub(super) async fn listen(address: SocketAddr, tls: &KubeletTls) -> Result<Listener, String> {
-    let acceptor = TlsAcceptor::from(Arc::new(settings(address, tls)?));
+    accept(address, settings(address, tls)?.0).await
+}
+
+/// Listens for anybody, with a certificate that is made up and returned.
+///
+/// Errors: a sentence.
+pub(crate) async fn listen_self_signed(address: SocketAddr) -> Result<(Listener, CertificateDer<'static>), String> {
+    let (settings, certificate) = settings(address, &KubeletTls::default())?;
+    Ok((accept(address, settings).await?, certificate))
+}
+
+async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener, String> {
+    let acceptor = TlsAcceptor::from(Arc::new(settings));
     let listener = TcpListener::bind(address).await.map_err(|error| error.to_string())?;
     let address = listener.local_addr().map_err(|error| error.to_string())?;
     let (sender, proved) = mpsc::channel(WAITING_MAX);
@@ -90,7 +102,7 @@ pub(super) fn check(address: SocketAddr, tls: &KubeletTls) -> Result<(), String>
     settings(address, tls).map(drop)
 }
 
-fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<ServerConfig, String> {
+fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<(ServerConfig, CertificateDer<'static>), String> {
     // The same as for the API server; the one with post-quantum algorithms needs a C compiler and cmake.
     #[allow(deprecated)]
     let provider = Arc::new(crypto::ring::default_provider());
@@ -117,6 +129,7 @@ fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<ServerConfig, Strin
             (vec![made.cert.der().clone()], key.into())
         }
     };
+    let own = chain[0].clone();
     let mut settings = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
@@ -125,7 +138,7 @@ fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<ServerConfig, Strin
         .map_err(|error| error.to_string())?;
     // exec turns the connection into another one, which HTTP/2 cannot.
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(settings)
+    Ok((settings, own))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -1,9 +1,12 @@
 //! `mesoraft kubernetes`: Kubernetes as a framework. Its flags are the fields of [`kubernetes::Config`].
 
+mod kubelets;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use kubernetes::{Config, KubeletTls};
 use tracing::info;
 
@@ -13,9 +16,30 @@ use crate::logging::{self, LogFlags};
 use crate::process;
 use crate::shutdown::StopSignals;
 
+/// Defaults of `--port`. The second leaves the first to a real kubelet on the same machine.
+const KUBELET_PORT: u16 = 10250;
+const STANDBY_PORT: u16 = 10262;
+
+/// What runs pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Nodes {
+    /// The agents themselves: no container runtime is needed, and many fields of a pod are refused
+    Tasks,
+    /// A stock kubelet on each agent, with containerd, a pod network and kube-scheduler
+    Kubelets,
+}
+
 /// Flags of the framework.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<kubelets::Command>,
+
+    /// What runs pods
+    #[arg(long = "nodes", value_name = "KIND", default_value = "tasks")]
+    nodes: Nodes,
+
     #[command(flatten)]
     masters: MasterFlags,
 
@@ -43,13 +67,13 @@ pub(crate) struct Args {
     #[arg(long = "scheduler_name", value_name = "NAME", default_value = "default-scheduler")]
     scheduler_name: String,
 
-    /// Address at which the API server reaches this process for logs and exec
+    /// Address at which the API server reaches this process for logs and exec; with --nodes=kubelets, at which standbys do
     #[arg(long = "ip", value_name = "IP", default_value = "127.0.0.1")]
     ip: IpAddr,
 
-    /// Port at which it does
-    #[arg(long = "port", value_name = "PORT", default_value_t = 10250)]
-    port: u16,
+    /// Port at that address [default: 10250, with --nodes=kubelets 10262]
+    #[arg(long = "port", value_name = "PORT")]
+    port: Option<u16>,
 
     /// Port for /health and /metrics
     #[arg(long = "status_port", value_name = "PORT", default_value_t = 10255)]
@@ -86,10 +110,32 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     log: LogFlags,
+
+    #[command(flatten)]
+    kubelets: kubelets::KubeletsFlags,
 }
 
 /// Runs until it is stopped; pods run on. Exit code 1 when the framework cannot go on, with the reason and what to do.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
+    if let Some(command) = args.command {
+        return command.run(&args.log);
+    }
+    let (kubelets, port) = match (args.nodes, args.kubelets.given()) {
+        (Nodes::Tasks, None) => (None, KUBELET_PORT),
+        (Nodes::Tasks, Some(flag)) => bail!("{flag} needs --nodes=kubelets"),
+        (Nodes::Kubelets, _)
+            if args.kubelet_client_ca.is_some() || args.tls_cert_file.is_some() || args.ignore_security_context =>
+        {
+            bail!(
+                "--kubelet_client_ca, --tls_cert_file and --ignore_security_context belong to --nodes=tasks; kubelets take --kubelet_config"
+            )
+        }
+        (Nodes::Kubelets, _) if args.ip.is_unspecified() => bail!(
+            "--ip={}: expected the address at which standbys reach this process",
+            args.ip
+        ),
+        (Nodes::Kubelets, _) => (Some(args.kubelets.config()?), STANDBY_PORT),
+    };
     logging::start(&args.log)?;
     process::die_with_local()?;
     let masters = args.masters.masters()?;
@@ -110,7 +156,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             client_ca: args.kubelet_client_ca,
         },
         status: SocketAddr::new(args.ip, args.status_port),
-        ..Config::new(masters, SocketAddr::new(args.ip, args.port))
+        ..Config::new(masters, SocketAddr::new(args.ip, args.port.unwrap_or(port)))
     };
     super::run_to_end(async {
         let mut signals = StopSignals::catch()?;
@@ -118,7 +164,10 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             let signal = signals.next().await;
             info!(signal, "stopping; pods run on");
         };
-        kubernetes::run(config, seams, stop).await?;
+        match kubelets {
+            None => kubernetes::run(config, seams, stop).await?,
+            Some(kubelets) => kubernetes::run_kubelets(config, kubelets, seams, stop).await?,
+        }
         Ok(ExitCode::SUCCESS)
     })
 }

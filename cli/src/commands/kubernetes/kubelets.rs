@@ -1,0 +1,175 @@
+//! What belongs to `--nodes=kubelets`: its flags, and the commands that run on the agents' machines.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use client::ExecutorConfig;
+use kubernetes::{KubeletsConfig, NodePrograms};
+
+use crate::commands::{run_command, run_to_end};
+use crate::duration::MesosDuration;
+use crate::logging::{self, LogFlags};
+use crate::output::say;
+
+/// What the framework and `check` both have to know of a machine.
+#[derive(Debug, clap::Args)]
+pub(super) struct MachineFlags {
+    /// Kubeconfig with a bootstrap token, with which kubelets join; the token may be replaced at any time
+    #[arg(long = "bootstrap_kubeconfig", value_name = "FILE")]
+    bootstrap_kubeconfig: Option<PathBuf>,
+
+    /// The kubelet on the agents' machines
+    #[arg(long = "kubelet", value_name = "PROGRAM", default_value = "kubelet")]
+    kubelet: String,
+
+    /// kube-proxy there; empty if the pod network implements Services itself
+    #[arg(long = "kube_proxy", value_name = "PROGRAM", default_value = "kube-proxy")]
+    kube_proxy: String,
+
+    /// Socket of the container runtime there
+    #[arg(
+        long = "runtime_socket",
+        value_name = "PATH",
+        default_value = "/run/containerd/containerd.sock"
+    )]
+    runtime_socket: PathBuf,
+}
+
+impl MachineFlags {
+    fn programs(self) -> NodePrograms {
+        NodePrograms {
+            kubelet: self.kubelet,
+            kube_proxy: Some(self.kube_proxy).filter(|program| !program.is_empty()),
+            runtime_socket: self.runtime_socket,
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "With --nodes=kubelets")]
+pub(super) struct KubeletsFlags {
+    #[command(flatten)]
+    machine: MachineFlags,
+
+    /// This program on the agents' machines
+    #[arg(long = "executor", value_name = "PROGRAM", default_value = "mesoraft")]
+    executor: String,
+
+    /// Only agents with all of these attributes become nodes, such as pool:web;rack:r1 [default: all agents]
+    #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = attribute)]
+    attributes: Vec<(String, String)>,
+
+    /// Port on 127.0.0.1 at which kube-scheduler asks
+    #[arg(long = "extender_port", value_name = "PORT", default_value_t = 10261)]
+    extender_port: u16,
+
+    /// Name servers of pods: the address of the cluster's DNS Service
+    #[arg(
+        long = "cluster_dns",
+        value_name = "IPS",
+        value_delimiter = ',',
+        default_value = "10.96.0.10"
+    )]
+    cluster_dns: Vec<IpAddr>,
+
+    /// A KubeletConfiguration that overrides the defaults on every node
+    #[arg(long = "kubelet_config", value_name = "FILE")]
+    kubelet_config: Option<PathBuf>,
+
+    /// An argument for kube-proxy; may be repeated
+    #[arg(long = "kube_proxy_flag", value_name = "FLAG", allow_hyphen_values = true)]
+    kube_proxy_flags: Vec<String>,
+
+    /// Memory that is taken from Mesos for a container with neither request nor limit
+    #[arg(long = "container_memory", value_name = "SIZE", default_value = "64MB", value_parser = megabytes)]
+    container_megabytes: u64,
+
+    /// How long PodDisruptionBudgets may hold up a drain; pods also leave so long before a maintenance
+    #[arg(long = "drain_timeout", value_name = "DURATION", default_value = "1hrs")]
+    drain_timeout: MesosDuration,
+}
+
+fn attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once(':').map(|(name, value)| (name.trim(), value.trim())) {
+        Some((name, value)) if !name.is_empty() && !value.is_empty() && !value.contains([',', ':']) => {
+            Ok((name.to_owned(), value.to_owned()))
+        }
+        _ => Err("expected name:value, several of them separated by ';'".to_owned()),
+    }
+}
+
+fn megabytes(text: &str) -> Result<u64, String> {
+    match crate::size::bytes(text)? >> 20 {
+        0 => Err("expected at least 1MB; a number without a unit means bytes".to_owned()),
+        megabytes => Ok(megabytes as u64),
+    }
+}
+
+fn read(flag: &str, path: Option<&Path>) -> anyhow::Result<Option<String>> {
+    let text = path
+        .map(|path| std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read {}", path.display())));
+    text.transpose()
+}
+
+impl KubeletsFlags {
+    /// A flag without a default that was given.
+    pub(super) fn given(&self) -> Option<&'static str> {
+        let flags = [
+            ("--bootstrap_kubeconfig", self.machine.bootstrap_kubeconfig.is_some()),
+            ("--attributes", !self.attributes.is_empty()),
+            ("--kubelet_config", self.kubelet_config.is_some()),
+            ("--kube_proxy_flag", !self.kube_proxy_flags.is_empty()),
+        ];
+        flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
+    }
+
+    pub(super) fn config(mut self) -> anyhow::Result<KubeletsConfig> {
+        let bootstrap = self.machine.bootstrap_kubeconfig.take();
+        Ok(KubeletsConfig {
+            extender_port: self.extender_port,
+            attributes: self.attributes,
+            bootstrap_kubeconfig: bootstrap
+                .context("--nodes=kubelets needs --bootstrap_kubeconfig, with which kubelets join")?,
+            executor: self.executor,
+            programs: self.machine.programs(),
+            cluster_dns: self.cluster_dns,
+            kubelet_config: read("--kubelet_config", self.kubelet_config.as_deref())?,
+            kube_proxy_flags: self.kube_proxy_flags,
+            container_megabytes: self.container_megabytes,
+            drain_timeout: self.drain_timeout.0,
+        })
+    }
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {
+    /// Say what this machine lacks to become a node; exit code 1 if it lacks anything
+    Check(MachineFlags),
+    /// The executor that agents start; not for people
+    #[command(hide = true)]
+    Node,
+}
+
+impl Command {
+    pub(super) fn run(self, log: &LogFlags) -> anyhow::Result<ExitCode> {
+        match self {
+            Command::Check(flags) => run_command(async {
+                let bootstrap = read("--bootstrap_kubeconfig", flags.bootstrap_kubeconfig.as_deref())?;
+                let problems = kubernetes::check_machine(&flags.programs(), bootstrap.as_deref()).await;
+                if problems.is_empty() {
+                    say("this machine can become a node");
+                }
+                problems.iter().for_each(|problem| say(problem));
+                Ok(ExitCode::from(u8::from(!problems.is_empty())))
+            }),
+            Command::Node => {
+                logging::start(log)?;
+                let config = ExecutorConfig::from_env(|name| std::env::var(name).ok())?;
+                run_to_end(async { Ok(kubernetes::run_node_executor(config, tls::seams_from_environment()?).await?) })?;
+                Ok(ExitCode::SUCCESS)
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The node executor: makes an agent's machine a Kubernetes node, and keeps its pods within what Mesos has given.
+//!
+//! Its first task stands for the node itself, every other one for a pod. It starts no container; the kubelet does.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `protocol.rs` | what framework and executor tell each other |
+//! | `executor.rs` | the loop: tasks, orders, the end |
+//! | `services.rs`, `daemon.rs` | kubelet and kube-proxy: their settings, and keeping them running |
+//! | `check.rs` | what the machine lacks |
+//! | `groups.rs` | the pods' control groups inside the executor's |
+//! | `runtime.rs` | the container runtime (CRI) |
+//!
+//! Must never report the end of a task while a process of its pod runs, or need the API server to end pods.
+
+mod check;
+mod daemon;
+mod executor;
+mod groups;
+pub(crate) mod protocol;
+mod runtime;
+mod services;
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+pub use check::check_machine;
+pub use executor::run_node_executor;
+pub use protocol::NodePrograms;
+pub(crate) use services::Bootstrap;
+
+/// What outlives an executor: the kubelet's settings and its kubeconfig.
+const HOME: &str = "/var/lib/mesoraft-node";
+
+/// Replaces a file as a whole. Only its owner can read it.
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut options = std::fs::File::options();
+    let file = options.write(true).create(true).truncate(true).mode(0o600).open(&new);
+    file.and_then(|mut file| file.write_all(content))
+        .and_then(|()| std::fs::rename(&new, path))
+        .map_err(at(path))
+}
+
+/// Adds the path, which the errors of the system leave out.
+fn at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}

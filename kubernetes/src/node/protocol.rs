@@ -1,0 +1,96 @@
+//! What framework and node executor tell each other, as JSON. They may be of different releases: a new field needs a default.
+//!
+//! Mesos may lose messages, so each one states a fact that can be repeated.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Megabytes of the node's task that pods cannot use: they are for executor, kubelet and kube-proxy. Without this gap one greedy
+/// pod would take the whole container over its limit, and the agent would end the node.
+pub(crate) const DAEMONS_MEGABYTES: u64 = 256;
+/// Megabytes of the node's task. The rest is for the pause containers, and for pods whose task is still on its way.
+pub(crate) const NODE_MEGABYTES: u64 = DAEMONS_MEGABYTES + 128;
+/// Thousandths of a core of the node's task.
+pub(crate) const NODE_MILLICORES: u64 = 100;
+
+/// The programs of a node, as its machine has them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePrograms {
+    /// A path, or a name in `PATH`.
+    pub kubelet: String,
+    /// The same; `None` where the pod network implements Services itself.
+    pub kube_proxy: Option<String>,
+    /// Socket of the container runtime.
+    pub runtime_socket: PathBuf,
+}
+
+/// The data of a task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Assignment {
+    Node(Box<NodeSettings>),
+    Pod(Share),
+}
+
+/// What a node is started with. It is stored in the masters' log, so it holds no secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NodeSettings {
+    pub(crate) name: String,
+    pub(crate) ip: String,
+    /// How this executor was started. Every further task has to repeat it, even after the framework's flags have changed.
+    pub(crate) command: String,
+    pub(crate) programs: NodePrograms,
+    pub(crate) cluster_dns: Vec<IpAddr>,
+    /// The operator's KubeletConfiguration.
+    pub(crate) kubelet_config: Option<String>,
+    pub(crate) kube_proxy_flags: Vec<String>,
+    /// All that the agent has.
+    pub(crate) agent_millicores: u64,
+    pub(crate) agent_megabytes: u64,
+    pub(crate) drain_seconds: u64,
+}
+
+/// What a task adds to the node for one pod.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// The uid by which the kubelet knows the pod.
+    pub(crate) pod: String,
+    pub(crate) megabytes: u64,
+    pub(crate) grace_seconds: u64,
+}
+
+/// From the framework.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Order {
+    /// Send a [`Report`].
+    Report,
+    /// No pod of an earlier node of this name is left, so the kubelet may start, and join with this kubeconfig.
+    Join(String),
+    /// The pods of these tasks are over.
+    Release(Vec<String>),
+    /// End the node.
+    Stop,
+}
+
+/// From the executor.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// [`NodeSettings::command`].
+    pub(crate) command: String,
+    /// The kubelet was started at some time, so pods may run.
+    pub(crate) is_started: bool,
+    /// The kubelet runs and has its certificate.
+    pub(crate) has_joined: bool,
+    /// Why no pod can run, one sentence for each thing.
+    pub(crate) problems: Vec<String>,
+    /// Why only pods with `hostNetwork` can. That is how most pod networks are installed.
+    pub(crate) network_problem: Option<String>,
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value)
+        .expect("keys are strings, and paths were checked at the start")
+        .into()
+}
