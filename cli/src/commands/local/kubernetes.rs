@@ -3,10 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tokio::process::Command;
 
+use super::Args;
+use super::machines::{self, Machines};
 use super::plan::{Kind, Member, Plan, first_busy_port};
+use crate::commands::kubernetes::Nodes;
 use crate::output::say;
 
 /// Where the control plane's program comes from, below the folder of the sources.
@@ -14,22 +17,59 @@ const SOURCES: &str = "tests/kube";
 const PROGRAM: &str = "target/clients/kube/kube";
 /// Names another program instead.
 const VARIABLE: &str = "MESORAFT_KUBE";
-/// Its ports begin so far above the masters': API server, etcd, its peers, controllers, kubelet API, health and metrics.
+/// Its ports begin so far above the masters': API server, etcd, its peers, controllers, kubelet API, health and metrics, extender.
 const PORT_OFFSET: u16 = 200;
 
 /// What a user has to know.
 pub(super) struct ControlPlane {
     program: PathBuf,
     kubeconfig: PathBuf,
+    machines: Option<Machines>,
+}
+
+/// Whether the nodes are kubelets. A cluster keeps the kind that it began with.
+///
+/// Errors: kubelets are needed and cannot be had, or the cluster is of the other kind.
+async fn has_kubelets(args: &Args, work_dir: &Path, data: &Path) -> anyhow::Result<bool> {
+    let kind = if data.join(machines::SCRIPT).exists() {
+        Nodes::Kubelets
+    } else {
+        Nodes::Tasks
+    };
+    let before = work_dir.join("master-1").exists().then_some(kind);
+    // The demonstration looks at the processes of tasks, which it would not see on other machines.
+    let asked = args.nodes.or(args.demo.then_some(Nodes::Tasks));
+    if before.zip(asked).is_some_and(|(before, asked)| before != asked) {
+        bail!(
+            "the cluster in {} began with the other kind of --nodes: choose another --work_dir",
+            work_dir.display()
+        );
+    }
+    if asked.or(before) == Some(Nodes::Tasks) {
+        ensure!(args.image_dir.is_none(), "--image_dir needs --nodes=kubelets");
+        return Ok(false);
+    }
+    let Some(obstacle) = machines::obstacle(work_dir).await else {
+        return Ok(true);
+    };
+    ensure!(
+        asked.or(before).is_none() && args.image_dir.is_none(),
+        "for --nodes=kubelets, {obstacle}"
+    );
+    say(&format!(
+        "Pods run as plain tasks. For kubelets, with images and Services, {obstacle}"
+    ));
+    Ok(false)
 }
 
 /// Adds the processes to the plan. Builds their program if there is none yet.
 ///
 /// Errors: it cannot be built, with what to install; a port is in use.
-pub(super) async fn add(plan: &mut Plan, work_dir: &Path) -> anyhow::Result<ControlPlane> {
-    let program = program().await?;
+pub(super) async fn add(plan: &mut Plan, work_dir: &Path, flags: &Args) -> anyhow::Result<ControlPlane> {
     let data = work_dir.join("kubernetes");
-    let ports: Vec<u16> = (0..6).map(|index| plan.port + PORT_OFFSET + index).collect();
+    let has_kubelets = has_kubelets(flags, work_dir, &data).await?;
+    let program = program().await?;
+    let ports: Vec<u16> = (0..7).map(|index| plan.port + PORT_OFFSET + index).collect();
     if let Some(busy) = first_busy_port(&ports).await {
         bail!("--kubernetes: {busy}; choose others with --port");
     }
@@ -72,19 +112,44 @@ pub(super) async fn add(plan: &mut Plan, work_dir: &Path) -> anyhow::Result<Cont
         format!("--status_port={}", ports[5]),
     ];
     plan.members.push(member("kubernetes", ports[4], None, args));
-    Ok(ControlPlane { program, kubeconfig })
+    let mut machines = None;
+    if has_kubelets {
+        let added = Machines::add(plan, &program, &data, ports[6], flags.image_dir.as_deref()).await?;
+        machines.insert(added).seed(ports[0]);
+    }
+    Ok(ControlPlane {
+        program,
+        kubeconfig,
+        machines,
+    })
 }
 
 impl ControlPlane {
+    /// Removes what is left once all processes have ended.
+    pub(super) async fn clean(self) -> anyhow::Result<()> {
+        match self.machines {
+            Some(machines) => machines.clean().await,
+            None => Ok(()),
+        }
+    }
+
     /// Says how to use it.
     pub(super) fn introduce(&self) {
         let kubectl = format!("{} kubectl", self.program.display());
         say("Kubernetes needs a moment; with your own kubectl, or with this one:");
         say(&format!("  export KUBECONFIG={}", self.kubeconfig.display()));
         say(&format!("  {kubectl} get nodes"));
-        say(&format!(
-            "  {kubectl} create deployment web --image=host --replicas=6 -- sleep 1000000"
-        ));
+        let examples: &[&str] = match self.machines {
+            None => &["create deployment web --image=host --replicas=6 -- sleep 1000000"],
+            Some(_) => &[
+                "create deployment web --image=busybox:local --replicas=2 -- httpd -f -h /etc",
+                "expose deployment web --port=80",
+                "run client --image=host -it --rm -- sh -c 'while sleep 1; do curl -s web/hostname; done'",
+            ],
+        };
+        for example in examples {
+            say(&format!("  {kubectl} {example}"));
+        }
         say(&format!(
             "  {kubectl} get pods --watch      and kill the leading master meanwhile"
         ));
@@ -109,7 +174,9 @@ async fn program() -> anyhow::Result<PathBuf> {
         );
     };
     let program = root.join(PROGRAM);
-    if program.exists() {
+    // That of an earlier release has no kubelet.
+    let asked = Command::new(&program).args(["kubelet", "--version"]).output().await;
+    if asked.is_ok_and(|output| output.status.success()) {
         return Ok(program);
     }
     say("Building the Kubernetes control plane, once; this takes some minutes.");

@@ -3,6 +3,7 @@
 mod demo;
 mod kubernetes;
 mod leader;
+mod machines;
 mod narrator;
 mod plan;
 mod supervisor;
@@ -55,6 +56,19 @@ pub(crate) struct Args {
     #[arg(long = "kubernetes")]
     kubernetes: bool,
 
+    /// What runs its pods [default: kubelets where this machine has what they need]
+    #[arg(
+        long = "nodes",
+        value_name = "KIND",
+        requires = "kubernetes",
+        conflicts_with = "demo"
+    )]
+    nodes: Option<super::kubernetes::Nodes>,
+
+    /// Images for its kubelets, which cannot reach the internet: a directory of *.tar files from 'docker save'
+    #[arg(long = "image_dir", value_name = "DIR", requires = "kubernetes")]
+    image_dir: Option<PathBuf>,
+
     /// Run tasks, kill the leading master three times, show what survived, and stop
     #[arg(long = "demo", conflicts_with = "no_restart")]
     demo: bool,
@@ -77,7 +91,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
     let mut plan = Plan::new(args.masters, args.agents, args.port, &work_dir).await?;
     let control_plane = match args.kubernetes {
-        true => Some(kubernetes::add(&mut plan, &work_dir).await?),
+        true => Some(kubernetes::add(&mut plan, &work_dir, &args).await?),
         false => None,
     };
     let narrator = Narrator::start();
@@ -103,6 +117,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let left = supervisor.stop().await;
     if !left.is_empty() {
         complain(&format!("mesoraft local: these processes could not be ended: {left:?}"));
+    }
+    if let Some(control_plane) = control_plane {
+        control_plane.clean().await?;
     }
     let is_good = matches!(code, Ok(code) if code == ExitCode::SUCCESS);
     if is_temporary && is_good {
@@ -135,14 +152,18 @@ fn introduce(plan: &Plan, work_dir: &std::path::Path, is_temporary: bool, demo: 
     say(&format!("Data and logs: {} ({kept})", work_dir.display()));
     say("");
     let head = ["", "http", "raft", "data"].map(str::to_owned).to_vec();
-    let rows = plan.members.iter().map(|member| {
-        vec![
-            member.name.clone(),
-            format!("http://{}", member.address),
-            member.raft_address.clone().unwrap_or_else(|| "-".to_owned()),
-            member.data.display().to_string(),
-        ]
-    });
+    let rows = plan
+        .members
+        .iter()
+        .filter(|member| !member.address.is_empty())
+        .map(|member| {
+            vec![
+                member.name.clone(),
+                format!("http://{}", member.address),
+                member.raft_address.clone().unwrap_or_else(|| "-".to_owned()),
+                member.data.display().to_string(),
+            ]
+        });
     for line in table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()) {
         say(&format!("  {line}"));
     }

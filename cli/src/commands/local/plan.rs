@@ -50,7 +50,7 @@ pub(crate) struct Member {
     pub(crate) kind: Kind,
     /// Another program than this one.
     pub(crate) program: Option<PathBuf>,
-    /// Where it serves HTTP, `host:port`.
+    /// Where it serves HTTP, `host:port`; empty if it does not.
     pub(crate) address: String,
     /// Where its Raft port is, masters only.
     pub(crate) raft_address: Option<String>,
