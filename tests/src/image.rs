@@ -1,11 +1,16 @@
-//! Container images for tests, as `docker save` writes them.
+//! Container images for tests, as `docker save` writes them or in a registry.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
+
+use crate::cluster::PATIENCE;
+use crate::http;
 
 /// The files of an image.
 pub struct Layer {
@@ -18,6 +23,7 @@ impl Layer {
     pub fn of(root: &Path) -> Result<Self> {
         let mut layer = Builder::new(Vec::new());
         layer.follow_symlinks(false);
+        layer.sparse(false);
         layer.append_dir_all(".", root)?;
         Ok(Self::new(layer.into_inner()?))
     }
@@ -40,21 +46,88 @@ impl Layer {
     }
 
     fn new(archive: Vec<u8>) -> Self {
-        let digest = Sha256::digest(&archive)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let digest = digest(&archive);
         Layer { archive, digest }
+    }
+
+    /// Programs of the host with their libraries, each as `/bin/NAME`.
+    pub fn of_programs(programs: &[(&str, &Path)]) -> Result<Self> {
+        let mut layer = Builder::new(Vec::new());
+        layer.sparse(false);
+        for (name, file) in with_libraries(programs)? {
+            layer
+                .append_path_with_name(&file, name)
+                .with_context(|| format!("cannot read {}", file.display()))?;
+        }
+        Ok(Self::new(layer.into_inner()?))
+    }
+
+    /// The host's static busybox with all its commands.
+    pub fn of_busybox() -> Result<Self> {
+        let mut layer = Builder::new(Vec::new());
+        layer.sparse(false);
+        layer.append_path_with_name("/bin/busybox", "bin/busybox")?;
+        let listed = String::from_utf8(Command::new("/bin/busybox").arg("--list").output()?.stdout)?;
+        for name in listed.lines().filter(|name| *name != "busybox") {
+            layer.append_link(&mut header(EntryType::Symlink, 0), format!("bin/{name}"), "busybox")?;
+        }
+        Ok(Self::new(layer.into_inner()?))
+    }
+
+    fn configuration(&self, entrypoint: &[&str], command: &[&str]) -> String {
+        let configuration = json!({
+            "os": "linux",
+            "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+            "config": {"Entrypoint": entrypoint, "Cmd": command, "Env": ["PATH=/bin:/usr/bin:/sbin:/usr/sbin"]},
+            "rootfs": {"type": "layers", "diff_ids": [self.digest]},
+        });
+        configuration.to_string()
+    }
+
+    /// Uploads an image of this layer as `REPOSITORY:TAG` to the registry at a port of this machine.
+    pub fn push(&self, port: u16, name: &str, entrypoint: &[&str], command: &[&str]) -> Result<()> {
+        const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+        let (repository, tag) = name.split_once(':').context("an image without a tag")?;
+        let send = |method: &str, path: &str, kind: &str, body: &[u8]| {
+            let answer = http::request(port, method, path, &[("Content-Type", kind)], body, PATIENCE)?;
+            ensure!(answer.status < 300, "{method} {path}: {}", answer.text());
+            Ok(answer)
+        };
+        let upload = |kind: &str, content: &[u8], digest: &str| {
+            let begun = send("POST", &format!("/v2/{repository}/blobs/uploads/"), kind, b"")?;
+            let (_, place) = begun
+                .header("location")
+                .and_then(|url| url.split_once("/v2/"))
+                .context("no place for the upload")?;
+            send(
+                "PUT",
+                &format!("/v2/{place}&digest={digest}"),
+                "application/octet-stream",
+                content,
+            )?;
+            anyhow::Ok(json!({"mediaType": kind, "digest": digest, "size": content.len()}))
+        };
+        let configuration = self.configuration(entrypoint, command).into_bytes();
+        let manifest = json!({
+            "schemaVersion": 2,
+            "mediaType": MANIFEST,
+            "config": upload("application/vnd.oci.image.config.v1+json", &configuration, &digest(&configuration))?,
+            "layers": [upload("application/vnd.oci.image.layer.v1.tar", &self.archive, &self.digest)?],
+        });
+        send(
+            "PUT",
+            &format!("/v2/{repository}/manifests/{tag}"),
+            MANIFEST,
+            manifest.to_string().as_bytes(),
+        )
+        .map(drop)
     }
 
     /// Writes `NAME.tar` into the folder, an image of this layer with a program of its own.
     pub fn write(&self, folder: &Path, name: &str, entrypoint: &[&str], command: &[&str]) -> Result<()> {
-        let configuration = json!({
-            "config": {"Entrypoint": entrypoint, "Cmd": command, "Env": ["PATH=/bin:/usr/bin:/sbin:/usr/sbin"]},
-            "rootfs": {"diff_ids": [format!("sha256:{}", self.digest)]},
-        });
+        let configuration = self.configuration(entrypoint, command);
         let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
-        let (configuration, manifest) = (configuration.to_string(), manifest.to_string());
+        let manifest = manifest.to_string();
         let path = folder.join(format!("{name}.tar"));
         std::fs::create_dir_all(path.parent().context("an image without a folder")?)?;
         let mut archive = Builder::new(std::fs::File::create(path)?);
@@ -68,6 +141,29 @@ impl Layer {
         archive.finish()?;
         Ok(())
     }
+}
+
+/// The files of the host that these programs need, by their paths in an image.
+pub fn with_libraries(programs: &[(&str, &Path)]) -> Result<BTreeMap<String, PathBuf>> {
+    let mut files = BTreeMap::new();
+    for (name, program) in programs {
+        files.insert(format!("bin/{name}"), program.to_path_buf());
+        let listed = String::from_utf8(Command::new("ldd").arg(program).output()?.stdout)?;
+        files.extend(
+            listed
+                .split_whitespace()
+                .filter_map(|word| Some((word.strip_prefix('/')?.to_owned(), word.into()))),
+        );
+    }
+    Ok(files)
+}
+
+fn digest(content: &[u8]) -> String {
+    let digits: String = Sha256::digest(content)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    format!("sha256:{digits}")
 }
 
 fn header(kind: EntryType, size: usize) -> Header {

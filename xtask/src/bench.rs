@@ -146,7 +146,7 @@ const BENCHES: &[Bench] = &[
         package: "bench",
         program: "bench-kubernetes",
         what: "1,000 pods on 50 hollow agents, from created to Running; a leader killed, until the next pod runs",
-        needs: packages::GO,
+        needs: packages::NODES,
         has_control_plane: true,
         without: None,
         quick: &["--trials=2", "--pods=50", "--agents=5"],

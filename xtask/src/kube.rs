@@ -1,5 +1,5 @@
-//! Builds the Kubernetes control plane that the tests run: kube-apiserver, kube-controller-manager, etcd and kubectl in one
-//! program. And runs Kubernetes's own specifications.
+//! Builds the Kubernetes control plane that the tests run: all its programs, kubelet and kube-proxy in one
+//! file. And runs Kubernetes's own specifications.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +10,10 @@ use crate::{packages, shell};
 
 /// The page with what came of the specifications.
 const PAGE: &str = "docs/kubernetes/conformance.md";
+/// Runs them without kubelets.
+const TASKS: &str = "--nodes=tasks";
+/// The page for kubelets.
+const NODES_PAGE: &str = "docs/kubernetes/nodes-conformance.md";
 
 /// Makes sure that the control plane's program is there; returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
@@ -19,14 +23,24 @@ pub(crate) fn build() -> Result<PathBuf> {
     go(&folder.join("kube"), ".")
 }
 
+/// The same, with what the tests of kubelets run besides.
+pub(crate) fn build_for_nodes() -> Result<PathBuf> {
+    packages::ensure(packages::NODES)?;
+    let kube = build()?;
+    go(&kube.with_file_name("helm"), "helm.sh/helm/v4/cmd/helm")?;
+    go(&kube.with_file_name("metrics-server"), "./metrics-server")?;
+    Ok(kube)
+}
+
 fn go(program: &Path, package: &str) -> Result<PathBuf> {
     let mut command = Command::new(shell::root().join("tests/kube/build.sh"));
     shell::must(command.arg(program).arg(package))?;
     Ok(program.to_path_buf())
 }
 
-/// Runs the specifications, or those that the first argument selects, a regular expression; the page is written anew if all were run.
+/// Runs the specifications, or those that the last argument selects, a regular expression; the page is written anew if all were run.
 pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
+    packages::ensure(packages::NODES)?;
     packages::ensure(packages::CONFORMANCE)?;
     let kube = build()?;
     for (name, package) in [
@@ -44,7 +58,8 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
         "cluster-tests",
     ]))?;
     let page = match arguments {
-        [] => shell::root().join(PAGE),
+        [] => shell::root().join(NODES_PAGE),
+        [only] if only == TASKS => shell::root().join(PAGE),
         _ => shell::target().join("conformance.md"),
     };
     let binaries = shell::target().join("debug");

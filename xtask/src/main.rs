@@ -36,7 +36,7 @@ usage: cargo xtask <verb>
   chaos [--minutes M] [ARGUMENTS]
                   clusters of real processes under faults, with 3 and with 5 masters in turn, for M minutes (60); further
                   arguments go to `mesoraft chaos run`; histories are left under target/chaos
-  conformance [PATTERN]
+  conformance [--nodes=tasks] [PATTERN]
                   Kubernetes's own specifications on a local cluster (the better part of an hour), or some of them
   simulate        many seeds of the simulation on all cores: --seeds N [--seed S] [--minutes M]; one of them again:
                   simulate run --seed S [...]; the test of the tests: simulate planted [BUG...] [--seeds-max N]

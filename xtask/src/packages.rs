@@ -129,12 +129,41 @@ pub(crate) const GO: &[Need] = &[Need {
     present: || shell::quietly(Command::new("go").arg("version")),
 }];
 
-/// Programs that the images of Kubernetes's specifications are made of.
-pub(crate) const CONFORMANCE: &[Need] = &[
+/// What kubelets need, and the programs of the images that they run.
+pub(crate) const NODES: &[Need] = &[
+    Need {
+        what: "containerd",
+        packages: &["containerd", "runc"],
+        present: || has("containerd") && has("runc"),
+    },
+    Need {
+        what: "a pod network",
+        packages: &["containernetworking-plugins", "iproute2", "iptables", "nftables"],
+        present: || exist(&["/usr/lib/cni/bridge", "/sbin/ip", "/usr/sbin/iptables", "/usr/sbin/nft"]),
+    },
+    Need {
+        what: "a registry of images",
+        packages: &["docker-registry"],
+        present: || has("docker-registry"),
+    },
     Need {
         what: "busybox, linked statically",
         packages: &["busybox-static"],
-        present: || std::path::Path::new("/bin/busybox").exists(),
+        present: || exist(&["/bin/busybox"]) && !shell::quietly(Command::new("ldd").arg("/bin/busybox")),
+    },
+    Need {
+        what: "Redis",
+        packages: &["redis-tools"],
+        present: || exist(&["/usr/bin/redis-check-rdb"]),
+    },
+];
+
+/// Programs that the images of Kubernetes's specifications are made of.
+pub(crate) const CONFORMANCE: &[Need] = &[
+    Need {
+        what: "curl, dig and OpenBSD's netcat",
+        packages: &["curl", "bind9-dnsutils", "netcat-openbsd"],
+        present: || exist(&["/usr/bin/curl", "/usr/bin/dig", "/bin/nc.openbsd"]),
     },
     Need {
         what: "bash, linked statically",
@@ -142,6 +171,10 @@ pub(crate) const CONFORMANCE: &[Need] = &[
         present: || std::path::Path::new("/bin/bash-static").exists(),
     },
 ];
+
+fn exist(paths: &[&str]) -> bool {
+    paths.iter().all(|path| Path::new(path).exists())
+}
 
 fn has(program: &str) -> bool {
     shell::quietly(Command::new(program).arg("--version"))

@@ -20,9 +20,9 @@ const CLUSTER_FOLDER: &str = "tests";
 /// Test programs at the same time: they mostly wait for clusters, whose timers bear a busy machine.
 const AT_ONCE: usize = 3;
 /// The test program that takes longest.
-const LONGEST: &str = "kubernetes_under_fire";
-/// Longest time of one test program: several times what the slowest takes on two busy cores.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(15 * 60);
+const LONGEST: &str = "kubernetes_nodes";
+/// Longest time of one test program: twice what the slowest takes on two busy cores.
+const PROGRAM_LIMIT: Duration = Duration::from_secs(25 * 60);
 
 /// How many tests passed and failed, counted from the summaries of the test programs.
 #[derive(Default)]
@@ -110,7 +110,7 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     packages::ensure(packages::CURL)?;
     packages::ensure(packages::BROWSER)?;
     let mesos_go = mesos_go::build()?;
-    let kube = kube::build()?;
+    let kube = kube::build_for_nodes()?;
     let mut passed = true;
     // Everything in one go, so that each dependency is compiled once, with the features of the whole workspace. It also
     // makes the binary that the clusters run.

@@ -1,5 +1,7 @@
 //! A stock Kubernetes control plane of real processes: etcd, kube-apiserver, kube-controller-manager; and kubectl as a user has it.
 
+pub mod fleet;
+pub mod invariants;
 pub mod stage;
 
 use std::io::Write;
@@ -21,19 +23,33 @@ use crate::wait::{wait_for_slowly, wait_until};
 const START: Duration = Duration::from_secs(180);
 /// The running processes.
 pub struct ControlPlane {
-    folder: PathBuf,
+    api: Api,
     /// kube-apiserver.
     pub api_server: Node,
     /// kube-controller-manager.
     pub controllers: Node,
     etcd: Node,
+}
+
+impl std::ops::Deref for ControlPlane {
+    type Target = Api;
+
+    fn deref(&self) -> &Api {
+        &self.api
+    }
+}
+
+/// An API server, as its administrator uses it.
+pub struct Api {
+    /// Holds the kubeconfig.
+    folder: PathBuf,
     /// `kubectl proxy`: the API without TLS, for looking at it often.
     proxy: Node,
     proxy_port: u16,
 }
 
 /// The combined program.
-fn program() -> Result<PathBuf> {
+pub fn program() -> Result<PathBuf> {
     client("MESORAFT_KUBE", "kube/kube")
 }
 
@@ -57,28 +73,18 @@ impl ControlPlane {
         };
         let (etcd, api_server) = (process("etcd"), process("kube-apiserver"));
         let controllers = process("kube-controller-manager");
-        let proxy_port = free_port();
-        let arguments = vec![
-            "kubectl".to_owned(),
-            "proxy".to_owned(),
-            format!("--kubeconfig={}", folder.join("kubeconfig").display()),
-            format!("--port={proxy_port}"),
-        ];
-        let proxy = Node::new("proxy", &program, arguments, folder.join("proxy.log"));
         let mut control_plane = ControlPlane {
-            folder,
+            api: Api::new(folder)?,
             api_server,
             controllers,
             etcd,
-            proxy,
-            proxy_port,
         };
         control_plane.etcd.start()?;
         control_plane.api_server.start()?;
         wait_until("the API server listens", START, || {
             Ok(http::connect(port, PATIENCE).is_ok())
         })?;
-        control_plane.proxy.start()?;
+        control_plane.api.proxy.start()?;
         control_plane.wait_for_api_server()?;
         control_plane.controllers.start()?;
         wait_until("the controllers work", START, || {
@@ -86,12 +92,7 @@ impl ControlPlane {
                 control_plane.controllers.is_running(),
                 "kube-controller-manager has ended"
             );
-            let account = http::get(
-                proxy_port,
-                "/api/v1/namespaces/default/serviceaccounts/default",
-                PATIENCE,
-            )?;
-            Ok(account.status == 200)
+            control_plane.has_default_account()
         })?;
         Ok(control_plane)
     }
@@ -100,6 +101,30 @@ impl ControlPlane {
     pub fn restart_api_server(&mut self) -> Result<()> {
         self.api_server.start()?;
         self.wait_for_api_server()
+    }
+}
+
+impl Api {
+    /// Its proxy is not started yet.
+    fn new(folder: PathBuf) -> Result<Self> {
+        let proxy_port = free_port();
+        let arguments = vec![
+            "kubectl".to_owned(),
+            "proxy".to_owned(),
+            format!("--kubeconfig={}", folder.join("kubeconfig").display()),
+            format!("--port={proxy_port}"),
+        ];
+        let proxy = Node::new("proxy", program()?, arguments, folder.join("proxy.log"));
+        Ok(Api {
+            folder,
+            proxy,
+            proxy_port,
+        })
+    }
+
+    /// No pod can be created before.
+    fn has_default_account(&self) -> Result<bool> {
+        Ok(self.get("/api/v1/namespaces/default/serviceaccounts/default")?["kind"] == "ServiceAccount")
     }
 
     fn wait_for_api_server(&self) -> Result<()> {
@@ -192,8 +217,12 @@ impl ControlPlane {
 
     /// Waits until exactly so many pods of the app exist, all of them ready, and returns them.
     pub fn wait_for_ready(&self, app: &str, count: usize) -> Result<Vec<Value>> {
+        self.wait_for_ready_within(app, count, 2 * PATIENCE)
+    }
+
+    fn wait_for_ready_within(&self, app: &str, count: usize, bound: Duration) -> Result<Vec<Value>> {
         let mut last = Vec::new();
-        let found = wait_for_slowly(&format!("{count} pods of {app} are ready"), 2 * PATIENCE, || {
+        let found = wait_for_slowly(&format!("{count} pods of {app} are ready"), bound, || {
             last = self.pods(app)?;
             let are_ready = last.len() == count && last.iter().all(is_ready);
             Ok(are_ready.then(|| last.clone()))
@@ -201,10 +230,15 @@ impl ControlPlane {
         found.with_context(|| {
             let seen: Vec<String> = last
                 .iter()
+                .filter(|pod| !is_ready(pod))
                 .take(5)
                 .map(|pod| format!("{} {}", pod["metadata"]["name"], pod["status"]))
                 .collect();
-            format!("there are {} pods, among them:\n{}", last.len(), seen.join("\n"))
+            format!(
+                "there are {} pods, and these are not ready:\n{}",
+                last.len(),
+                seen.join("\n")
+            )
         })
     }
 }

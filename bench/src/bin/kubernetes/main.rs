@@ -1,6 +1,8 @@
 //! `bench-kubernetes`: pods on hollow agents, from created to Running, beside what the control plane and the master need by themselves;
 //! and how long after the death of the leading master the next pod runs.
 
+mod kubelets;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -15,6 +17,7 @@ use bench::table::Table;
 use bench::{machine, masters};
 use clap::Parser;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::kube::Api;
 use cluster_tests::kube::stage::{Stage, maker};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -30,7 +33,10 @@ struct Arguments {
     /// Hollow agents
     #[arg(long = "agents", default_value_t = 50)]
     agents: usize,
-    /// Kills of the leading master
+    /// Real pods on so many kubelets instead, beside the same kubelets without Mesos; at most 100 pods for each
+    #[arg(long = "kubelets")]
+    kubelets: Option<usize>,
+    /// Kills of the leading master; with --kubelets, single pods
     #[arg(long = "trials", default_value_t = 20)]
     trials: u32,
 }
@@ -52,8 +58,8 @@ struct Watch {
 }
 
 impl Watch {
-    fn start(stage: &Stage) -> Self {
-        let url = stage.control_plane.url("/api/v1/namespaces/default/pods?watch=true");
+    fn start(api: &Api) -> Self {
+        let url = api.url("/api/v1/namespaces/default/pods?watch=true");
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Seen::default());
         let watch = Watch {
             stop: stop.clone(),
@@ -139,11 +145,18 @@ fn container() -> Value {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    match arguments.kubelets {
+        Some(machines) => kubelets::run(machines, &arguments),
+        None => on_hollow_agents(&arguments),
+    }
+}
+
+fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
     let runtime = Runtime::new()?;
     let mut stage = Stage::set(Cluster::builder())?;
     let fleet = start_agents(&runtime, &stage.cluster, arguments.agents, 10)?;
     masters::settle(&mut stage.cluster)?;
-    let watch = Watch::start(&stage);
+    let watch = Watch::start(&stage.control_plane);
     // The framework knows the agents once the first pod runs.
     stage.control_plane.apply(&maker(
         "apps/v1",

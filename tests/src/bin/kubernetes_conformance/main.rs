@@ -1,6 +1,8 @@
 //! Runs the end-to-end specifications of Kubernetes that are tagged `[Conformance]` against pods on Mesos agents, and writes what came of
 //! each into a page. `cargo xtask conformance` builds what it needs and starts it; it takes the better part of an hour.
 
+mod kubelets;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -178,7 +180,7 @@ fn program(name: &str) -> Result<PathBuf> {
 }
 
 /// The files of all images.
-fn write_images(folder: &Path) -> Result<()> {
+fn image_root() -> Result<tempfile::TempDir> {
     let root = tempfile::tempdir()?;
     for directory in [
         "bin", "etc", "tmp", "usr", "var", "run", "proc", "sys", "dev", "root", "home",
@@ -186,7 +188,7 @@ fn write_images(folder: &Path) -> Result<()> {
         fs::create_dir(root.path().join(directory))?;
     }
     fs::copy(program("agnhost")?, root.path().join("agnhost"))?;
-    fs::copy(program("agnhost")?, root.path().join("agnhost-2"))?;
+    symlink("agnhost", root.path().join("agnhost-2"))?;
     let busybox = Command::new("busybox")
         .arg("--list")
         .output()
@@ -207,40 +209,59 @@ fn write_images(folder: &Path) -> Result<()> {
         "root:x:0:0:root:/root:/bin/sh\ndefault-user:x:1000:1000::/home:/bin/sh\n",
     )?;
     fs::write(root.path().join("etc/group"), "root:x:0:\n")?;
-    let layer = image::Layer::of(root.path())?;
-    for (name, entrypoint, command) in IMAGES {
-        layer.write(folder, name, entrypoint, command)?;
-    }
-    Ok(())
+    Ok(root)
 }
 
 fn main() -> Result<()> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let page = arguments.first().context("expected the path of the page to write")?;
-    let focus = arguments.get(1).map_or("\\[Conformance\\]", String::as_str);
+    let (flags, words): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
+    let page = words.first().context("expected the path of the page to write")?;
+    let focus = words.get(1).map_or("\\[Conformance\\]", String::as_str);
+    match flags.join(" ").as_str() {
+        "" | "--nodes=kubelets" => kubelets::run(page, focus),
+        "--nodes=tasks" => on_tasks(page, focus),
+        other => bail!("expected --nodes=tasks or --nodes=kubelets, not {other}"),
+    }
+}
+
+fn on_tasks(page: &str, focus: &str) -> Result<()> {
     network::enter_own(ADDRESS)?;
     let folder = tempfile::tempdir()?;
-    write_images(&folder.path().join("images"))?;
+    let layer = image::Layer::of(image_root()?.path())?;
+    for (name, entrypoint, command) in IMAGES {
+        layer.write(&folder.path().join("images"), name, entrypoint, command)?;
+    }
     let images = format!("--image_dir={}", folder.path().join("images").display());
     let mut stage = Stage::set(Cluster::builder().agents(3).agent_ip(ADDRESS).agent_flag(&images))?;
     stage.framework.kill9()?;
     stage.framework.add_argument("--ignore_security_context");
     stage.framework.start()?;
 
+    let about = "`cargo xtask conformance --nodes=tasks` runs them. The others are left out, each group for its reason; what it means \
+                 for pods is in [kubernetes.md](../kubernetes.md#what-a-container-is).";
+    fs::write(
+        page,
+        specifications(&stage.control_plane.kubeconfig(), focus, LEFT_OUT)?.page(about, LEFT_OUT),
+    )?;
+    stage.cluster.passed()
+}
+
+fn specifications(kubeconfig: &Path, focus: &str, left_out: &[(&str, &str)]) -> Result<Results> {
+    let folder = tempfile::tempdir()?;
     let report = folder.path().join("report.json");
-    let skip: Vec<String> = LEFT_OUT
+    let skip: Vec<String> = left_out
         .iter()
         .map(|(part, _)| part.replace('[', "\\[").replace(']', "\\]"))
         .collect();
     let status = Command::new(program("ginkgo")?)
         .args(["--procs", AT_ONCE, "--timeout=2h", "--no-color", "--silence-skips"])
         .arg(format!("--focus={focus}"))
-        .arg(format!("--skip={}", skip.join("|")))
+        .args(skip.iter().map(|part| format!("--skip={part}")))
+        .arg("--label-filter=Conformance")
         .arg(format!("--output-dir={}", folder.path().display()))
         .arg("--json-report=report.json")
         .arg(program("conformance.test")?)
         .arg("--")
-        .arg(format!("--kubeconfig={}", stage.control_plane.kubeconfig().display()))
+        .arg(format!("--kubeconfig={}", kubeconfig.display()))
         .arg(format!("--kubectl-path={}", kubectl(folder.path())?.display()))
         .args([
             "--provider=skeleton",
@@ -252,9 +273,8 @@ fn main() -> Result<()> {
     println!("ginkgo: {status}");
     let report: Value = serde_json::from_slice(&fs::read(&report).context("there is no report")?)?;
     let results = Results::of(&report)?;
-    fs::write(page, results.page())?;
     println!("{} passed, {} failed", results.count("passed"), results.count("failed"));
-    stage.cluster.passed()
+    Ok(results)
 }
 
 /// `kubectl` as a program of its own.
@@ -305,25 +325,24 @@ impl Results {
         self.0.values().filter(|(it, _)| it == state).count()
     }
 
-    fn page(&self) -> String {
+    fn page(&self, about: &str, left_out: &[(&str, &str)]) -> String {
         let left_out = |name: &str| {
-            LEFT_OUT
+            left_out
                 .iter()
                 .find(|(part, _)| name.contains(part))
                 .map(|(_, reason)| *reason)
         };
-        let (passed, failed) = (self.count("passed"), self.count("failed"));
+        let (passed, run) = (self.count("passed"), self.0.len() - self.count("skipped"));
         let mut text = format!(
-            "# Conformance\n\nPods on Mesos agents pass {passed} of the {} end-to-end specifications of Kubernetes 1.36.8 that are tagged `[Conformance]` and apply \
-             to them.\n`cargo xtask conformance` runs them. The others are left out, each group for its reason; those of the network and of storage drivers are \
-             not even\nbuilt. What it means for pods is in [kubernetes.md](../kubernetes.md#what-a-container-is).\n\n",
-            passed + failed
+            "# Conformance\n\nOf the {} end-to-end specifications of Kubernetes 1.36.8 that are tagged `[Conformance]`, {run} were run \
+             and {passed} passed.\n{about}\n\n",
+            self.0.len()
         );
         let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (name, (state, _)) in &self.0 {
             if state == "skipped" {
                 reasons
-                    .entry(left_out(name).unwrap_or("it skips itself on this cluster"))
+                    .entry(left_out(name).unwrap_or("it was not selected, or skips itself on this cluster"))
                     .or_default()
                     .push(name);
             }

@@ -1,0 +1,34 @@
+//! Kubernetes with stock kubelets, containerd and kube-scheduler on Mesos offers. A cluster takes long to start, so each test goes
+//! through several things on one.
+
+mod leaving;
+mod poor_hosts;
+mod sharing;
+mod under_fire;
+mod workloads;
+
+use cluster_tests::kube::stage::maker;
+use serde_json::{Value, json};
+
+/// The command line of [`server`].
+const SERVER: &str = "httpd -f -p 8080 -h /etc";
+
+/// A container that answers `/hostname` at port 8080.
+fn server(memory: &str) -> Value {
+    json!({
+        "name": "main",
+        "image": "busybox:1",
+        "command": SERVER.split(' ').collect::<Vec<_>>(),
+        "resources": {"requests": {"cpu": "10m"}, "limits": {"memory": memory}},
+    })
+}
+
+fn deployment(app: &str, replicas: usize, memory: &str) -> Value {
+    maker(
+        "apps/v1",
+        "Deployment",
+        app,
+        &server(memory),
+        &json!({"replicas": replicas}),
+    )
+}
