@@ -544,6 +544,14 @@ fn parse_members(text: &str) -> anyhow::Result<BTreeMap<u64, String>> {
     Ok(members)
 }
 
+fn read_secrets_keys(file: Option<&std::path::Path>) -> anyhow::Result<master_server::SecretsKeys> {
+    let Some(file) = file else {
+        return Ok(Default::default());
+    };
+    master_server::SecretsKeys::read(file)
+        .map_err(|problem| anyhow::anyhow!("--secrets_key={}: {problem}", file.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -568,12 +576,4 @@ mod tests {
             assert!(error.contains(expected), "{error}");
         }
     }
-}
-
-fn read_secrets_keys(file: Option<&std::path::Path>) -> anyhow::Result<master_server::SecretsKeys> {
-    let Some(file) = file else {
-        return Ok(Default::default());
-    };
-    master_server::SecretsKeys::read(file)
-        .map_err(|problem| anyhow::anyhow!("--secrets_key={}: {problem}", file.display()))
 }
