@@ -76,6 +76,10 @@ enum Command {
     Import(commands::import::Args),
     /// Hurt a cluster and check that nothing acknowledged is lost, duplicated or seen out of order
     Chaos(commands::chaos::Args),
+    /// Print the script with which a shell completes commands and flags
+    Completions(commands::completions::Args),
+    /// Write a man page for each command
+    Man(commands::man::Args),
     /// What an agent starts for each process it runs; not for people
     #[command(name = agent::SUBCOMMAND, hide = true)]
     AgentExecutor(commands::agent_executor::Args),
@@ -120,6 +124,8 @@ fn main() -> ExitCode {
         Command::Snapshot(args) => commands::snapshot::main(args),
         Command::Import(args) => commands::import::main(args),
         Command::Chaos(args) => commands::chaos::main(args),
+        Command::Completions(args) => commands::completions::main(&args),
+        Command::Man(args) => commands::man::main(&args),
         Command::AgentExecutor(args) => Ok(commands::agent_executor::main(args)),
     };
     result.unwrap_or_else(|error| {

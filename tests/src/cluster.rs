@@ -236,7 +236,7 @@ pub fn binary() -> Result<PathBuf> {
 }
 
 /// `target/<profile>`, in which the running test program lies (in `deps`).
-pub(crate) fn profile_folder() -> Result<PathBuf> {
+pub fn profile_folder() -> Result<PathBuf> {
     let program = std::env::current_exe().context("the test program has no path")?;
     let folder = program.ancestors().find(|folder| folder.join("deps").is_dir());
     Ok(folder

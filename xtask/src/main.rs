@@ -6,9 +6,11 @@
 mod bench;
 mod chaos;
 mod clients;
+mod fresh_root;
 mod fuzz;
 mod kube;
 mod mesos_go;
+mod package;
 mod packages;
 mod planted;
 mod programs;
@@ -31,6 +33,10 @@ usage: cargo xtask <verb>
                   with NAME only the cluster test file tests/tests/NAME.rs; with --tidy formatting and linters count, too
   clients         set up the framework clients (from PyPI, npm and the Go modules, under target/clients) and the Kubernetes control
                   plane, and print where they are
+  package [--program FILE] [--out DIR] [--quick]
+                  a .deb, a .tar.gz and an OCI image in DIR (target/dist), from a release build or from FILE; --quick hardly
+                  compresses them
+  fresh-root      set up the minimal Debian in which the tests install the packages, and print where it is
   bench [NAME]    run the benchmarks (or one of them) with release binaries and print their tables, with all goals at
                   the end; --quick runs them small and short
   chaos [--minutes M] [ARGUMENTS]
@@ -77,6 +83,11 @@ fn run(arguments: &[String]) -> Result<bool> {
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
             println!("{}", mesos_go::build()?.display());
             println!("{}", kube::build()?.display());
+            Ok(true)
+        }
+        "package" => package::package(rest),
+        "fresh-root" => {
+            println!("{}", fresh_root::build()?.display());
             Ok(true)
         }
         "bench" => bench::bench(rest),

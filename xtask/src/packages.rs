@@ -101,6 +101,39 @@ pub(crate) const BROWSER: &[Need] = &[Need {
     present: || has("chromedriver"),
 }];
 
+/// What builds the packages.
+pub(crate) const PACKAGING: &[Need] = &[
+    Need {
+        what: "objcopy",
+        packages: &["binutils"],
+        present: || has("objcopy"),
+    },
+    Need {
+        what: "dpkg-shlibdeps",
+        packages: &["dpkg-dev"],
+        present: || has("dpkg-shlibdeps"),
+    },
+    Need {
+        what: "umoci",
+        packages: &["umoci"],
+        present: || has("umoci"),
+    },
+];
+
+/// What installs and boots the servers on which the packages are tested.
+pub(crate) const SERVERS: &[Need] = &[
+    Need {
+        what: "mmdebstrap",
+        packages: &["mmdebstrap"],
+        present: || has("mmdebstrap"),
+    },
+    Need {
+        what: "systemd-nspawn",
+        packages: &["systemd-container"],
+        present: || has("systemd-nspawn"),
+    },
+];
+
 /// The rival of the write benchmark.
 pub(crate) const ETCD: &[Need] = &[Need {
     what: "etcd",

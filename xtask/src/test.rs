@@ -106,6 +106,8 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     let clients = clients::install()?;
     packages::ensure(packages::GO)?;
     packages::ensure(packages::ZOOKEEPER_CLIENT)?;
+    packages::ensure(packages::PACKAGING)?;
+    packages::ensure(packages::SERVERS)?;
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
     packages::ensure(packages::BROWSER)?;

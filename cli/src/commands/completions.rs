@@ -1,0 +1,24 @@
+//! `mesoraft completions`: a script with which a shell completes commands and flags.
+
+use std::process::ExitCode;
+
+use clap::CommandFactory;
+use clap_complete::Shell;
+
+use crate::Cli;
+use crate::output::say;
+
+/// Flags of `completions`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Shell that reads the script
+    shell: Shell,
+}
+
+/// Prints the script.
+pub(crate) fn main(args: &Args) -> anyhow::Result<ExitCode> {
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "mesoraft", &mut script);
+    say(String::from_utf8(script)?.trim_end());
+    Ok(ExitCode::SUCCESS)
+}
