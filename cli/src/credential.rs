@@ -7,7 +7,7 @@ use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
 use seams::Seams;
 
-use crate::tls_flags::{self, ClientTlsFlags};
+use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
 /// The same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
 #[derive(Clone, Debug, clap::Args)]
@@ -51,6 +51,11 @@ pub(crate) struct MasterFlags {
 }
 
 impl MasterFlags {
+    /// For commands that speak to the Raft port as well.
+    pub(crate) fn tls_dir(&self) -> &TlsDir {
+        &self.credential.tls.folder
+    }
+
     /// The masters, to be shown the credential.
     ///
     /// Errors: the credential's file cannot be used.

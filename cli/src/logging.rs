@@ -1,9 +1,14 @@
 //! Log output: to standard error, as text or JSON lines.
 
+mod recent;
+
 use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+
+use self::recent::Recent;
 
 /// Environment variable with a finer filter than `--logging_level`, in the syntax of `tracing`.
 const FILTER_VARIABLE: &str = "RUST_LOG";
@@ -70,6 +75,13 @@ type Refilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
 /// The filter this process was started with, and how to replace it.
 static STARTED: OnceLock<(String, Refilter)> = OnceLock::new();
 
+static RECENT: Recent = Recent::new();
+
+/// The latest lines that this process has logged.
+pub(crate) fn recent() -> String {
+    RECENT.text()
+}
+
 /// Makes this process log more, or as it was started again: 0 is that, 1 debug messages too, above it everything.
 pub(crate) fn set_verbosity(level: u32) {
     let Some((started_with, refilter)) = STARTED.get() else {
@@ -89,7 +101,7 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("{FILTER_VARIABLE}='{text}' is no log filter: {error}"))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(std::io::stderr.and(&RECENT));
     // The filter can only be replaced by somebody who knows the format; it fails only when nothing logs any more.
     let (started, refilter): (_, Refilter) = match flags.log_format {
         Format::Text => {

@@ -18,7 +18,10 @@ mod question;
 mod removal;
 mod shutdown;
 mod size;
+mod terminal;
 mod tls_flags;
+mod views;
+mod watch;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -56,6 +59,14 @@ enum Command {
     Run(commands::run::Args),
     /// Show who leads, how the replicas stand, and what runs
     Status(commands::status::Args),
+    /// Watch the cluster, its tasks and their logs in the terminal
+    Top(commands::top::Args),
+    /// List tasks, read their logs and files, run commands in them, kill them
+    Tasks(commands::tasks::Args),
+    /// List frameworks, show what they hold, tear them down
+    Frameworks(commands::frameworks::Args),
+    /// Say for each agent why it is not offered to a role or framework
+    Explain(commands::explain::Args),
     /// Print what happens in the cluster as it happens
     Events(commands::events::Args),
     /// Show and change the members of the replicated log
@@ -74,6 +85,10 @@ enum Command {
     Snapshot(commands::snapshot::Args),
     /// Read quotas, weights and agents of another master, for a new cluster to begin with
     Import(commands::import::Args),
+    /// Rehearse a failover and measure it
+    Drill(commands::drill::Args),
+    /// Collect what a bug report needs
+    Debug(commands::debug::Args),
     /// Hurt a cluster and check that nothing acknowledged is lost, duplicated or seen out of order
     Chaos(commands::chaos::Args),
     /// Print the script with which a shell completes commands and flags
@@ -114,6 +129,12 @@ fn main() -> ExitCode {
         Command::Kubernetes(args) => commands::kubernetes::main(*args),
         Command::Run(args) => commands::run::main(args),
         Command::Status(args) => commands::status::main(args),
+        Command::Top(args) => commands::top::main(args),
+        Command::Tasks(args) => commands::tasks::main(args),
+        Command::Frameworks(args) => commands::frameworks::main(args),
+        Command::Explain(args) => commands::explain::main(args),
+        Command::Drill(args) => commands::drill::main(args),
+        Command::Debug(args) => commands::debug::main(args),
         Command::Events(args) => commands::events::main(args),
         Command::Members(args) => commands::members::main(args),
         Command::Certs(args) => commands::certs::main(args),

@@ -4,11 +4,21 @@ use std::io::{BufRead, IsTerminal, Write};
 
 /// Whether the person at the terminal agrees. Scripts, which have none, are not asked.
 pub(crate) fn is_agreed(question: &str) -> bool {
-    let (input, errors) = (std::io::stdin(), std::io::stderr());
-    if !input.is_terminal() || !errors.is_terminal() {
-        return true;
-    }
-    ask(question, &mut input.lock(), &mut errors.lock())
+    !has_terminal() || ask(question, &mut std::io::stdin().lock(), &mut std::io::stderr().lock())
+}
+
+/// Refuses a mere part of a name where nobody is asked: once `web-1` is forgotten, it is a unique part of `web-10`.
+pub(crate) fn require_whole_name(typed: &str, id: &str, name: &str, yes: bool) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        typed == id || typed == name || (!yes && has_terminal()),
+        "'{typed}' matches {} only in part; with --yes or without a terminal, give the whole id or name",
+        crate::output::shown(id)
+    );
+    Ok(())
+}
+
+fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 fn ask(question: &str, input: &mut impl BufRead, output: &mut impl Write) -> bool {

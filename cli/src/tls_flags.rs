@@ -40,7 +40,7 @@ pub(crate) struct TlsDir {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClientTlsFlags {
     #[command(flatten)]
-    folder: TlsDir,
+    pub(crate) folder: TlsDir,
 
     /// Speak TLS [default: if one of these flags names a file, or a master begins with https://]
     #[arg(long = "ssl_enabled", env = "MESOS_SSL_ENABLED", value_name = "BOOL", global = true,

@@ -196,7 +196,8 @@ impl Http {
         }
     }
 
-    async fn send(&self, address: &str, request: Request) -> Result<Response, HttpError> {
+    /// Any request, with the credential.
+    pub(crate) async fn send(&self, address: &str, request: Request) -> Result<Response, HttpError> {
         Ok(self.client.request(address, self.authorized(request)).await?)
     }
 

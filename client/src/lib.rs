@@ -33,7 +33,7 @@ pub use events::{EventNotice, OperatorEvents};
 pub use executor::{Executor, ExecutorConfig, ExecutorConfigError, ExecutorEvents, ExecutorNotice};
 pub use leader::{LeaderChanges, LeaderFinder};
 pub use masters::{MasterList, MasterListError};
-pub use operator::{Operator, OperatorError, Snapshot};
+pub use operator::{Download, Operator, OperatorError, Snapshot};
 pub use outcome::CallOutcome;
 pub use scheduler::operations;
 pub use scheduler::{FrameworkUpdate, Notice, Notices, Scheduler, SchedulerConfig, SchedulerConfigError};

@@ -6,6 +6,7 @@
 
 mod agents;
 mod maintenance;
+mod pages;
 mod settings;
 mod snapshot;
 
@@ -19,6 +20,7 @@ use proto::v1::{MasterInfo, VersionInfo};
 use seams::Seams;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub use self::pages::Download;
 pub use self::snapshot::Snapshot;
 use crate::backoff::Backoff;
 use crate::encoding::Encoding;

@@ -49,6 +49,7 @@ pub(crate) fn package(arguments: &[String]) -> Result<bool> {
     let program = match program {
         Some(program) => program,
         None => {
+            packages::ensure(packages::OPENSSL)?;
             shell::must(&mut shell::cargo([
                 "build",
                 "--release",

@@ -475,7 +475,7 @@ impl Args {
             acls: self.access.acls()?,
             audit_log: self.access.audit_log()?,
             external_log_file: self.external_log_file,
-            log_control: Some(LogControl::new(crate::logging::set_verbosity)),
+            log_control: Some(LogControl::new(crate::logging::set_verbosity).with_recent(crate::logging::recent)),
             work_dir: Some(self.work_dir),
             agent_ping_timeout: self.fleet.agent_ping_timeout.0,
             max_agent_ping_timeouts: self.fleet.max_agent_ping_timeouts,

@@ -6,7 +6,11 @@ pub(crate) mod agents;
 pub(crate) mod certs;
 pub(crate) mod chaos;
 pub(crate) mod completions;
+pub(crate) mod debug;
+pub(crate) mod drill;
 pub(crate) mod events;
+pub(crate) mod explain;
+pub(crate) mod frameworks;
 pub(crate) mod import;
 pub(crate) mod kubernetes;
 pub(crate) mod local;
@@ -18,6 +22,8 @@ pub(crate) mod quota;
 pub(crate) mod run;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod tasks;
+pub(crate) mod top;
 pub(crate) mod weights;
 
 use std::process::ExitCode;
@@ -78,7 +84,7 @@ fn has_port(address: &str) -> bool {
 /// Reads where a member listens for the others.
 ///
 /// Errors: the text is not `<host>:<port>`.
-fn raft_address(text: &str) -> Result<String, String> {
+pub(crate) fn raft_address(text: &str) -> Result<String, String> {
     let text = text.trim();
     match has_port(text) {
         true => Ok(text.to_owned()),

@@ -3,6 +3,7 @@
 //! clap decides what a flag means. Before it, what is written as for Mesos becomes what clap knows: booleans and names
 //! ([`spelling`]), and the settings of an old installation ([`daemon`], by the [`table`] of all of Mesos's flags).
 
+mod config_file;
 mod daemon;
 mod mesos;
 mod spelling;
@@ -52,6 +53,13 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
         command = command.mut_subcommand(daemon.subcommand(), |command| {
             command.mut_args(|flag| flag.env(Resettable::Reset))
         });
+    }
+    if settings
+        .arguments
+        .first()
+        .is_some_and(|word| config_file::COMMANDS.iter().any(|name| word == name))
+    {
+        command = config_file::apply(command, environment).map_err(Unread::Refused)?;
     }
     let program = OsString::from(command.get_name().to_owned());
     let matches = command.try_get_matches_from(std::iter::once(program).chain(settings.arguments.iter().cloned()));

@@ -7,12 +7,27 @@ use std::time::Duration;
 
 /// Sets how much is logged: 0 as the process was started, 1 more, 2 and above everything.
 #[derive(Clone)]
-pub struct LogControl(Arc<dyn Fn(u32) + Send + Sync>);
+pub struct LogControl {
+    set: Arc<dyn Fn(u32) + Send + Sync>,
+    pub(crate) recent: Option<fn() -> String>,
+}
 
 impl LogControl {
     /// `set` is called with each new level.
     pub fn new(set: impl Fn(u32) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(set))
+        Self {
+            set: Arc::new(set),
+            recent: None,
+        }
+    }
+
+    /// Serves the latest lines of the log, which `recent` gives, at `/logging/recent`.
+    #[must_use]
+    pub fn with_recent(self, recent: fn() -> String) -> Self {
+        Self {
+            recent: Some(recent),
+            ..self
+        }
     }
 }
 
@@ -39,14 +54,14 @@ impl LoggingLevel {
     pub(crate) fn set(self: &Arc<Self>, control: &LogControl, level: u32, duration: Duration) {
         let change = self.changes.fetch_add(1, Ordering::Relaxed) + 1;
         self.level.store(level, Ordering::Relaxed);
-        (control.0)(level);
+        (control.set)(level);
         tracing::info!(level, ?duration, "the logging level was changed");
         let (this, control) = (Arc::clone(self), control.clone());
         tokio::spawn(async move {
             tokio::time::sleep(duration).await;
             if this.changes.load(Ordering::Relaxed) == change {
                 this.level.store(0, Ordering::Relaxed);
-                (control.0)(0);
+                (control.set)(0);
                 tracing::info!("the logging level is as it was");
             }
         });

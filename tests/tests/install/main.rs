@@ -227,6 +227,19 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
         "for n in 1 2 3; do ssh 10.0.0.$n cat /var/log/mesoraft/audit.jsonl; done | grep -i quota | grep agents",
     )?;
 
+    // Every command gets through with the certificates and the ACLs of the page.
+    first.run("mesoraft run --name=web --command='echo serving; sleep 1000' > /dev/null 2>&1 &")?;
+    first.eventually("mesoraft tasks logs web | grep serving; mesoraft tasks exec web -- true")?;
+    first.run(
+        "mesoraft drill failover
+         mesoraft tasks kill web --wait
+         mesoraft debug bundle all.tgz --agent=10.0.0.2:5051; tar xzf all.tgz
+         test -s mesoraft-debug-*/this-host/journal.log
+         mesoraft debug bundle little.tgz --credential=pki/agent.credential | grep 'recent.log.*403'
+         cut -d ' ' -f 2 pki/credentials pki/secrets.key > secrets
+         ! grep -rF -f secrets -e 'PRIVATE KEY' -e 'Not collected' mesoraft-debug-*",
+    )?;
+
     servers[2].run(leave.context("the page does not say how to uninstall")?)?;
     servers[2].run(
         "test ! -e /usr/bin/mesoraft; test -d /var/lib/mesoraft/replicated_log

@@ -134,17 +134,13 @@ impl Server {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// Runs a script as root in its home directory. Every command must succeed.
-    pub(crate) fn run(&self, script: &str) -> Result<String> {
-        self.attempt(script).with_context(|| self.journal())
-    }
-
     /// Runs a script until it succeeds.
     pub(crate) fn eventually(&self, script: &str) -> Result<String> {
-        wait_for_slowly(script, 2 * PATIENCE, || self.attempt(script).map(Some)).with_context(|| self.journal())
+        wait_for_slowly(script, 2 * PATIENCE, || self.run(script).map(Some))
     }
 
-    fn attempt(&self, script: &str) -> Result<String> {
+    /// Runs a script as root in its home directory. Every command must succeed.
+    pub(crate) fn run(&self, script: &str) -> Result<String> {
         let mut command = Command::new("nsenter");
         command
             .env_clear()
@@ -153,19 +149,14 @@ impl Server {
         command.args(["--all", "--target", &self.init, "timeout", "240", "bash", "-exc"]);
         output(command.arg(format!("cd; umask 022\n{script}")))
     }
-
-    fn journal(&self) -> String {
-        let journal = self.attempt("journalctl -n 40 -u 'mesoraft*'");
-        format!(
-            "on {}:\n{}",
-            self.nspawn.name(),
-            journal.unwrap_or_else(|error| error.to_string())
-        )
-    }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // The cause of a failure may be on any server.
+        if let Ok(journal) = self.run("journalctl -n 40 -o cat -u 'mesoraft*'") {
+            println!("--- {}\n{journal}", self.nspawn.name());
+        }
         let removed =
             self.nspawn
                 .terminate(PATIENCE)

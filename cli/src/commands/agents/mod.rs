@@ -13,8 +13,9 @@ use proto::v1::master::response::GetAgents;
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
-use crate::output::{Form, say};
+use crate::output::say;
 use crate::question::is_agreed;
+use crate::watch::ViewFlags;
 pub(super) use table::state;
 
 /// Flags of `agents`.
@@ -31,13 +32,12 @@ pub(crate) struct Args {
 enum Action {
     /// Show the agents and how they are used
     List {
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
-        output: Form,
+        #[command(flatten)]
+        view: ViewFlags,
     },
     /// Take an agent out of use and end what runs on it
     Drain {
-        /// Agent id, or host name
+        /// Agent id, its last part (S12), or host name
         agent: String,
         /// Longest time a task gets to end [default: what its own kill policy says]
         #[arg(long = "max_grace_period", value_name = "DURATION")]
@@ -51,17 +51,17 @@ enum Action {
     },
     /// Take an agent out of use; what runs on it goes on
     Deactivate {
-        /// Agent id, or host name
+        /// Agent id, its last part (S12), or host name
         agent: String,
     },
     /// Use an agent again that was deactivated or drained
     Reactivate {
-        /// Agent id, or host name
+        /// Agent id, its last part (S12), or host name
         agent: String,
     },
     /// Give an agent up for good: its tasks are over, and it is refused for ever
     Gone {
-        /// Agent id, or host name
+        /// Agent id, its last part (S12), or host name
         agent: String,
         /// Do not ask; without a terminal nobody is asked anyway
         #[arg(long)]
@@ -79,19 +79,16 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
-    let agents = operator.get_agents().await?;
+    let agents = async || anyhow::Ok(operator.get_agents().await?);
     match action {
-        Action::List { output } => match output {
-            Form::Json => say(&serde_json::to_string_pretty(&agents)?),
-            Form::Table => table::lines(&agents).iter().for_each(|line| say(line)),
-        },
+        Action::List { view } => view.show(agents, table::lines).await?,
         Action::Drain {
             agent,
             max_grace_period,
             mark_gone,
             wait,
         } => {
-            let id = named(&agents, &agent)?;
+            let id = named(&agents().await?, &agent)?;
             let grace = max_grace_period.map(|grace| grace.0);
             operator.drain_agent(id.clone(), grace, mark_gone).await?;
             if wait {
@@ -102,17 +99,17 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             }
         }
         Action::Deactivate { agent } => {
-            let id = named(&agents, &agent)?;
+            let id = named(&agents().await?, &agent)?;
             operator.deactivate_agent(id.clone()).await?;
             say(&format!("agent {id} is deactivated"));
         }
         Action::Reactivate { agent } => {
-            let id = named(&agents, &agent)?;
+            let id = named(&agents().await?, &agent)?;
             operator.reactivate_agent(id.clone()).await?;
             say(&format!("agent {id} is used again"));
         }
         Action::Gone { agent, yes } => {
-            let id = named(&agents, &agent)?;
+            let id = named(&agents().await?, &agent)?;
             let question = format!(
                 "Agent {id} ({agent}): its tasks are over at once, and it can never come back. This cannot be undone. Give it up?"
             );
@@ -129,13 +126,25 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
 /// The agent of this id or host name. What is no known host is taken as an id: unreachable agents are not listed.
 fn named(agents: &GetAgents, name: &str) -> anyhow::Result<AgentId> {
     let listed = agents.agents.iter().map(|agent| &agent.agent_info);
+    let listed = listed.chain(&agents.recovered_agents);
     let on_host: Vec<AgentId> = listed
-        .chain(&agents.recovered_agents)
+        .clone()
         .filter(|info| info.hostname == name)
         .filter_map(|info| info.id.clone())
         .collect();
     match &on_host[..] {
-        [] => Ok(AgentId::from(name)),
+        [] => {
+            // Not just any part: the id of an unreachable `…-S1` is a part of `…-S10`.
+            let ids = listed.filter_map(|info| info.id.as_ref());
+            match ids
+                .filter(|id| id.value.ends_with(&format!("-{name}")))
+                .collect::<Vec<_>>()[..]
+            {
+                [] => Ok(AgentId::from(name)),
+                [only] => Ok(only.clone()),
+                [first, second, ..] => bail!("'{name}' matches several agents, such as {first} and {second}"),
+            }
+        }
         [only] => Ok(only.clone()),
         several => {
             let ids: Vec<&str> = several.iter().map(|id| id.value.as_str()).collect();

@@ -68,7 +68,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Asks every replica, then the leader.
-async fn look(masters: &MasterList) -> Report {
+pub(super) async fn look(masters: &MasterList) -> Report {
     let operator = Operator::new(masters, Encoding::Protobuf, masters.seams()).with_limit(REPLICA_TIMEOUT);
     let mut addresses = masters.addresses().to_vec();
     if addresses.is_empty() {

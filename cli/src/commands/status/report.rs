@@ -104,10 +104,10 @@ impl Verdict {
 
 /// Everything `status` prints.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     pub(super) verdict: Verdict,
     /// Address of the leader.
-    pub(super) leader: Option<String>,
+    pub(crate) leader: Option<String>,
     pub(super) term: u64,
     /// Members that vote, and how many of them have to agree.
     pub(super) voters: u64,
@@ -117,9 +117,9 @@ pub(super) struct Report {
     pub(super) replicas: Vec<Replica>,
     pub(super) fleet: Option<Fleet>,
     /// What is wrong, one sentence each.
-    pub(super) problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
     /// What else an operator should know; the verdict does not depend on it.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Report {
@@ -197,7 +197,7 @@ impl Report {
     }
 
     /// For people.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("status    {}", self.verdict.word())];
         lines.push(match &self.leader {
             Some(leader) if self.term > 0 => format!("leader    {leader}, term {}", self.term),

@@ -42,6 +42,7 @@ pub(super) fn allows_route(rights: &Rights, route: Route) -> bool {
     match route {
         Route::Flags => rights.allows(Action::ViewFlags, None),
         Route::MetricsSnapshot | Route::Prometheus => path("/metrics/snapshot"),
+        Route::RecentLog => rights.allows(Action::AccessMesosLogs, None),
         Route::Logging => path("/logging/toggle"),
         Route::Files(files::Endpoint::Debug) => path("/files/debug"),
         Route::Registry => sees_all(&IN_REGISTRY),

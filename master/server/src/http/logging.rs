@@ -20,6 +20,14 @@ pub(super) fn toggle(context: &Context, caller: &Caller, request: &HttpRequest) 
     }
 }
 
+/// `/logging/recent`: the latest lines of this replica's log.
+pub(super) fn recent(context: &Context) -> HttpResponse {
+    match context.config.log_control.as_ref().and_then(|control| control.recent) {
+        Some(recent) => HttpResponse::text(200, recent()),
+        None => HttpResponse::status(404),
+    }
+}
+
 /// SET_LOGGING_LEVEL.
 pub(super) fn call(context: &Context, caller: &Caller, call: &call::SetLoggingLevel) -> HttpResponse {
     if !caller.may(Action::SetLogLevel) {

@@ -50,6 +50,7 @@ pub(super) enum Route {
     OfferConstraintsDebug,
     Files(files::Endpoint),
     Registry,
+    RecentLog,
     System,
     /// Answered by the leader.
     State,
@@ -95,6 +96,7 @@ impl Route {
             | Route::OfferConstraintsDebug
             | Route::Files(_)
             | Route::Registry
+            | Route::RecentLog
             | Route::System
             | Route::Maintenance(maintenance::Endpoint::Status)
             | Route::State
@@ -184,6 +186,7 @@ impl Edge {
             Route::Logging => return logging::toggle(&self.context, caller, &request),
             Route::Files(endpoint) => return files::endpoint(&self.context, caller, endpoint, &request).await,
             Route::Registry => return legacy::registry(&self.context, &request).await,
+            Route::RecentLog => return logging::recent(&self.context),
             Route::System => return system::stats(&request),
             Route::OfferConstraintsDebug => {
                 return legacy::offer_constraints_debug(&self.context, caller, &request).await;
@@ -291,6 +294,7 @@ fn routes() -> Routes<Route> {
         .route("/metrics", Route::Prometheus)
         .route("/raft/status", Route::RaftStatus)
         .route("/raft/snapshot", Route::Snapshot)
+        .route("/logging/recent", Route::RecentLog)
         .route("/logging/toggle", Route::Logging)
         .route("/allocator/offer_constraints_debug", Route::OfferConstraintsDebug)
         .route("/registrar(1)/registry", Route::Registry)

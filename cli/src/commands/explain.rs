@@ -1,0 +1,123 @@
+//! `mesoraft explain`: why resources are not offered, in the allocator's own reasons.
+
+use std::process::ExitCode;
+
+use pages::path;
+use pages::text::date;
+use pages::view::{Explanation, OfferRecord, Verdict};
+
+use crate::credential::MasterFlags;
+use crate::output::{columns, listing, shown};
+use crate::views;
+use crate::watch::ViewFlags;
+
+/// Flags of `explain`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Role that asks [default: the framework's only role, or *]
+    #[arg(long)]
+    role: Option<String>,
+    /// What one task needs, such as cpus:4;mem:8192 [default: anything]
+    #[arg(long)]
+    resources: Option<String>,
+    /// What the agent must have, such as rack:r1;os:linux
+    #[arg(long)]
+    attributes: Option<String>,
+    /// Framework that asks [default: any of the role]
+    #[arg(long)]
+    framework: Option<String>,
+    /// List only agents with this reason, such as filtered
+    #[arg(long)]
+    reason: Option<String>,
+    /// List at most this many agents; all are counted
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=views::PAGE_ROWS as i64))]
+    limit: u16,
+    #[command(flatten)]
+    view: ViewFlags,
+    #[command(flatten)]
+    masters: MasterFlags,
+}
+
+/// Prints the explanation; exit code 0 whatever it says.
+pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
+    super::run_command(async {
+        let operator = args.masters.operator()?;
+        let framework = views::framework_id(&operator, args.framework.as_deref()).await?;
+        let question = [
+            ("role", args.role.as_deref().unwrap_or_default()),
+            ("resources", args.resources.as_deref().unwrap_or_default()),
+            ("attributes", args.attributes.as_deref().unwrap_or_default()),
+            ("reason", args.reason.as_deref().unwrap_or_default()),
+            ("framework", &framework),
+            ("limit", &args.limit.to_string()),
+        ];
+        args.view
+            .show(async || views::read(&operator, path::WHY_NOT, &question).await, lines)
+            .await?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn lines(view: &Explanation) -> Vec<String> {
+    let counts = view
+        .reasons
+        .iter()
+        .map(|count| [count.reason.clone(), count.agents.to_string()]);
+    let agents = listing("agent", &view.agents, ["agent", "host", "reason", "detail"], row);
+    let mut parts = vec![
+        vec![shown(&view.summary)],
+        columns(["reason", "agents"], counts),
+        agents,
+    ];
+    parts.extend(view.offers.iter().flat_map(offers));
+    parts.join(&String::new())
+}
+
+/// What a framework was offered, and what it made of that.
+fn offers(record: &OfferRecord) -> Vec<Vec<String>> {
+    let counts = format!(
+        "Offers of this leader: {} accepted, {} declined, {} rescinded, {} open. Active filters: {}.",
+        record.accepted, record.declined, record.rescinded, record.outstanding, record.filter_count
+    );
+    let recent = record.recent.iter().map(|offer| {
+        [
+            date(offer.at),
+            offer.agent.label().to_owned(),
+            offer.outcome.clone(),
+            offer.resources.clone(),
+        ]
+    });
+    let filters = record.filters.iter().map(|filter| {
+        [
+            date(filter.until),
+            filter.agent.label().to_owned(),
+            filter.role.clone(),
+            filter.resources.clone(),
+        ]
+    });
+    let tables = [
+        columns(["offered at", "agent", "outcome", "resources"], recent),
+        columns(["filtered until", "agent", "role", "resources"], filters),
+    ];
+    std::iter::once(vec![counts])
+        .chain(tables.into_iter().filter(|lines| lines.len() > 1))
+        .collect()
+}
+
+fn row(verdict: &Verdict) -> [String; 4] {
+    let framework = verdict
+        .framework
+        .as_ref()
+        .map(|framework| format!(" (framework {})", framework.label()));
+    let until = verdict.until.map(|time| format!(" (until {})", date(time)));
+    let detail = [Some(verdict.text.clone()), framework, until]
+        .into_iter()
+        .flatten()
+        .collect();
+    [
+        verdict.subject.id.clone(),
+        verdict.subject.name.clone(),
+        verdict.reason.clone(),
+        detail,
+    ]
+}

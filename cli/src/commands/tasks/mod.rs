@@ -1,0 +1,195 @@
+//! `mesoraft tasks`: finding tasks, looking into them, and killing them.
+
+mod exec;
+mod logs;
+pub(super) mod table;
+
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use clap::Subcommand;
+use client::{Encoding, MasterList, Operator};
+use pages::path;
+use pages::view::{Directory, Task, TaskRow};
+
+use crate::credential::MasterFlags;
+use crate::output::{say, shown};
+use crate::question::{is_agreed, require_whole_name};
+use crate::views::{self, PAGE_ROWS, of_task};
+use crate::watch::{INTERVAL, ViewFlags};
+
+/// Flags of `tasks`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    masters: MasterFlags,
+
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List tasks, the newest first
+    List(ListArgs),
+    /// Show a task and the history of its states
+    Show {
+        #[command(flatten)]
+        task: TaskName,
+        #[command(flatten)]
+        view: ViewFlags,
+    },
+    /// Print the output of a task, or another file of its sandbox
+    Logs(logs::Args),
+    /// List the files in the sandbox of a task
+    Files {
+        #[command(flatten)]
+        task: TaskName,
+        /// Directory in the sandbox
+        directory: Option<String>,
+        #[command(flatten)]
+        view: ViewFlags,
+    },
+    /// Run a command in the container of a task
+    Exec(exec::Args),
+    /// Kill a task; its framework may start another
+    Kill {
+        #[command(flatten)]
+        task: TaskName,
+        /// Do not ask; without a terminal nobody is asked anyway
+        #[arg(long)]
+        yes: bool,
+        /// Return only when the task has ended
+        #[arg(long)]
+        wait: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct TaskName {
+    /// Id or name of the task, or a unique part of either
+    task: String,
+    /// Look only among the tasks of this framework
+    #[arg(long)]
+    framework: Option<String>,
+}
+
+impl TaskName {
+    async fn find(&self, operator: &Operator) -> anyhow::Result<TaskRow> {
+        views::task(operator, &self.task, self.framework.as_deref()).await
+    }
+}
+
+#[derive(Debug, clap::Args)]
+struct ListArgs {
+    /// Only tasks with this in their id or name
+    search: Option<String>,
+    /// Only tasks of this framework
+    #[arg(long)]
+    framework: Option<String>,
+    /// Only tasks on this agent
+    #[arg(long)]
+    agent: Option<String>,
+    /// active, ended, all, or one state such as running or failed
+    #[arg(long, default_value = "active")]
+    state: String,
+    /// Order of the list
+    #[arg(long, default_value = "newest", value_parser = ["newest", "oldest", "name", "state"])]
+    sort: String,
+    /// At most this many tasks
+    #[arg(long, value_name = "N", default_value = "100")]
+    limit: NonZeroUsize,
+    #[command(flatten)]
+    view: ViewFlags,
+}
+
+/// Does what is asked; exit code 0 when it is done, and for `exec` that of the command.
+pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
+    super::run_command(async { run(&args.masters.masters()?, args.action).await })
+}
+
+async fn run(masters: &MasterList, action: Action) -> anyhow::Result<ExitCode> {
+    let operator = &Operator::new(masters, Encoding::Protobuf, masters.seams());
+    match action {
+        Action::List(args) => list(operator, args).await?,
+        Action::Show { task, view } => {
+            let task = task.find(operator).await?;
+            view.show(async || details(operator, &task).await, table::details)
+                .await?;
+        }
+        Action::Logs(args) => logs::print(operator, args).await?,
+        Action::Files { task, directory, view } => {
+            let (task, directory) = (task.find(operator).await?, directory.unwrap_or_default());
+            view.show(async || files(operator, &task, &directory).await, table::files)
+                .await?;
+        }
+        Action::Exec(args) => return Ok(exec::run(masters, operator, args).await),
+        Action::Kill { task, yes, wait } => kill(operator, &task, yes, wait).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn list(operator: &Operator, args: ListArgs) -> anyhow::Result<()> {
+    let framework = views::framework_id(operator, args.framework.as_deref()).await?;
+    let agent = views::agent_id(operator, args.agent.as_deref()).await?;
+    let filter = [
+        ("q", args.search.as_deref().unwrap_or_default()),
+        ("framework", &framework),
+        ("agent", &agent),
+        ("state", if args.state == "all" { "" } else { &args.state }),
+        ("sort", &args.sort),
+    ];
+    let read = async || views::list(operator, path::TASKS, &filter, args.limit.get()).await;
+    args.view.show(read, table::list).await
+}
+
+pub(super) async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<Task> {
+    views::read(
+        operator,
+        path::TASK,
+        &of_task(task, &[("launched_at", &task.launched_at.to_string())]),
+    )
+    .await
+}
+
+/// The whole directory, however many pages it has.
+async fn files(operator: &Operator, task: &TaskRow, directory: &str) -> anyhow::Result<Directory> {
+    let page = async |offset: usize| {
+        let (offset, limit) = (offset.to_string(), PAGE_ROWS.to_string());
+        let parameters = of_task(task, &[("path", directory), ("offset", &offset), ("limit", &limit)]);
+        views::read::<Directory>(operator, path::FILES, &parameters).await
+    };
+    let mut all = page(0).await?;
+    for offset in (PAGE_ROWS..all.entries.total).step_by(PAGE_ROWS) {
+        all.entries.items.extend(page(offset).await?.entries.items);
+        all.entries.limit += PAGE_ROWS;
+    }
+    Ok(all)
+}
+
+async fn kill(operator: &Operator, name: &TaskName, yes: bool, wait: bool) -> anyhow::Result<()> {
+    let mut task = name.find(operator).await?;
+    require_whole_name(&name.task, &task.id, &task.name, yes)?;
+    let id = shown(&task.id);
+    if !task.ended {
+        let question = format!(
+            "Kill task {id} of {} on {}?",
+            shown(task.framework.label()),
+            shown(task.agent.label())
+        );
+        ensure!(yes || is_agreed(&question), "task {id} was not killed");
+        operator
+            .submit(path::ACTION, path::query(&of_task(&task, &[("action", "kill")])))
+            .await?;
+    }
+    while wait && !task.ended {
+        tokio::time::sleep(INTERVAL / 4).await;
+        task = details(operator, &task).await?.task;
+    }
+    match task.ended {
+        true => say(&format!("task {id} has ended: {}", task.state)),
+        false => say(&format!("task {id} is being killed")),
+    }
+    Ok(())
+}

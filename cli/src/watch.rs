@@ -1,0 +1,62 @@
+//! Showing an answer as a table or as JSON, once or whenever it changes.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use client::OperatorError;
+use serde::Serialize;
+
+use crate::output::{Form, complain, write};
+use crate::terminal::CLEAR;
+
+/// Between two looks at the cluster.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The flags of commands that show something that changes.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct ViewFlags {
+    /// Form of the answer
+    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    output: Form,
+
+    /// Show it again whenever it changes; with -o json, one line each time
+    #[arg(short = 'w', long)]
+    watch: bool,
+}
+
+impl ViewFlags {
+    /// Prints what `read` answers. A watch outlasts outages of the masters, and ends when nobody reads it any more.
+    pub(crate) async fn show<T: Serialize>(
+        self,
+        read: impl AsyncFn() -> anyhow::Result<T>,
+        lines: impl Fn(&T) -> Vec<String>,
+    ) -> anyhow::Result<()> {
+        let redraws = self.watch && self.output == Form::Table && std::io::stdout().is_terminal();
+        let (mut view, mut shown) = (read().await?, String::new());
+        loop {
+            let json = serde_json::to_string(&view)?;
+            if redraws || json != shown {
+                let text = match self.output {
+                    Form::Json if self.watch => json.clone(),
+                    Form::Json => serde_json::to_string_pretty(&view)?,
+                    Form::Table if redraws => format!("{CLEAR}{}", lines(&view).join("\n")),
+                    Form::Table if self.watch => lines(&view).join("\n") + "\n",
+                    Form::Table => lines(&view).join("\n"),
+                };
+                if write((text + "\n").as_bytes())?.is_break() || !self.watch {
+                    return Ok(());
+                }
+                shown = json;
+            }
+            view = loop {
+                tokio::time::sleep(INTERVAL).await;
+                match read().await {
+                    Err(error) if matches!(error.downcast_ref(), Some(OperatorError::Unavailable { .. })) => {
+                        complain(&format!("{error:#}; still trying"))
+                    }
+                    view => break view?,
+                }
+            };
+        }
+    }
+}
