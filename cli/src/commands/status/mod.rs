@@ -88,7 +88,13 @@ pub(super) async fn look(masters: &MasterList) -> Report {
     }
     let fleet = match leader(&replicas) {
         Some(leader) if leader.silent.is_none() || Quorum::of(Some(leader), &replicas).is_there() => {
-            Fleet::ask(&operator.with_limit(LEADER_TIMEOUT)).await
+            let fleet = Fleet::ask(&operator.clone().with_limit(LEADER_TIMEOUT)).await;
+            if let Err(Unseen::Failed(_)) = fleet {
+                // The leader may have lost its majority just before, and not have known it yet.
+                let addresses = replicas.iter().map(|replica| replica.address.clone()).collect();
+                replicas = ask(&operator, masters, addresses).await;
+            }
+            fleet
         }
         // It could not answer, and would take its time to say so.
         Some(_) => Err(Unseen::Failed("the leader has lost its majority".to_owned())),
