@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use crate::{packages, shell};
 
 /// What a server has before mesoraft comes.
-const PACKAGES: &str = "systemd,systemd-sysv,dbus,openssh-server,openssh-client,openssl,man-db";
+const PACKAGES: &str = "systemd,systemd-sysv,dbus,openssh-server,openssh-client,ca-certificates,man-db";
 
 /// Builds it, unless it is there already.
 pub(crate) fn build() -> Result<PathBuf> {

@@ -98,6 +98,7 @@ impl Server {
                 "ip netns add {name}
                  ip link add {name} up master site type veth peer name eth0 netns {name}
                  ip -n {name} address add 10.0.0.{number}/24 dev eth0
+                 ip -n {name} link set lo up
                  ip -n {name} link set eth0 up"
             ))?;
             script += &format!(" --network-namespace-path=/run/netns/{name}");

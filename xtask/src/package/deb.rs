@@ -25,8 +25,8 @@ pub(super) fn program(release: &Release) -> Result<PathBuf> {
     }
     let fields = format!(
         "Section: admin\n\
-         Depends: {}, systemd | systemd-sysusers\n\
-         Recommends: ca-certificates, curl, unzip\n\
+         Depends: {}, ca-certificates, systemd | systemd-sysusers\n\
+         Recommends: curl, unzip\n\
          Description: {SUMMARY}\n \
          The masters agree on frameworks, agents and tasks through a Raft log.\n \
          Agents and frameworks written for Apache Mesos connect unchanged.\n",

@@ -32,6 +32,7 @@ pub(super) fn archive(release: &Release) -> Result<PathBuf> {
         "--config.entrypoint=/usr/bin/mesoraft",
         "--config.cmd=--help",
         "--config.env=PATH=/usr/bin",
+        "--config.env=SSL_CERT_FILE=/usr/lib/ssl/cert.pem",
         "--config.exposedports=5050/tcp",
         "--config.exposedports=5150/tcp",
         &format!("--config.user={USER}:{USER}"),
@@ -56,6 +57,7 @@ fn layer(release: &Release) -> Result<PathBuf> {
     )?;
     tree.write("etc/group", &format!("root:x:0:\nmesoraft:x:{USER}:\n"))?;
     add_libraries(&tree, &release.program)?;
+    tree.write("usr/lib/ssl/cert.pem", &public_authorities()?)?;
     tree.normalize_modes()?;
     let layer = release.staging.join("layer.tar");
     shell::must(tar(&layer, &tree.root).arg("."))?;
@@ -70,10 +72,15 @@ fn layer(release: &Release) -> Result<PathBuf> {
     Ok(layer)
 }
 
+/// Those of the distribution, without any that were added on this host.
+fn public_authorities() -> Result<String> {
+    shell::output(Command::new("sh").args(["-c", "cat /usr/share/ca-certificates/mozilla/*.crt"]))
+}
+
 /// Adds this host's libraries with their licenses, and their versions where vulnerability scanners look for them.
 fn add_libraries(tree: &Tree, program: &Path) -> Result<()> {
     let linked = shell::output(Command::new("ldd").arg(program))?;
-    let mut packages = BTreeSet::new();
+    let mut packages = BTreeSet::from(["ca-certificates".to_owned()]);
     for library in linked.split_whitespace().filter(|word| word.starts_with('/')) {
         tree.copy(Path::new(library), library)?;
         // dpkg knows a file under either /lib or /usr/lib.
