@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proto::ext::resource::{allocated, scalar};
 use proto::v1::master::response::{GetAgents, get_agents};
 use proto::v1::scheduler::event;
-use proto::v1::{AgentInfo, Offer};
+use proto::v1::{AgentInfo, Attribute, Offer, value};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -309,6 +309,46 @@ impl World {
     fn repeat(&mut self, steps: &[Step], times: usize) {
         (0..times).flat_map(|_| steps).for_each(|step| self.take(step));
     }
+}
+
+#[test]
+fn only_agents_with_the_attributes_and_without_another_kubelet_become_nodes() {
+    let agent = |(name, pool): (&str, &str)| {
+        let attribute = Attribute {
+            name: "pool".to_owned(),
+            r#type: value::Type::Text.into(),
+            text: Some(value::Text { value: pool.to_owned() }),
+            ..Attribute::default()
+        };
+        let agent_info = AgentInfo {
+            id: Some(name.into()),
+            hostname: name.to_owned(),
+            attributes: vec![attribute],
+            ..AgentInfo::default()
+        };
+        get_agents::Agent {
+            agent_info,
+            active: true,
+            ..Default::default()
+        }
+    };
+    let agents = [("chosen", "web"), ("other", "batch"), ("taken", "web")]
+        .map(agent)
+        .to_vec();
+    let mut world = World::new();
+    world.state.config.attributes = vec![("pool".to_owned(), "web".to_owned())];
+    world.feed(vec![
+        Input::Agents(Arc::new(Agents::of(
+            &GetAgents {
+                agents,
+                ..GetAgents::default()
+            },
+            &[],
+        ))),
+        Input::Cluster([("taken".to_owned(), NodeFacts::Foreign)].into(), BTreeMap::new()),
+    ]);
+    world.take(&Step::Wait(1));
+    assert_eq!(world.state.vacant, ["chosen".to_owned()].into());
 }
 
 fn step() -> impl Strategy<Value = Step> {
