@@ -50,13 +50,8 @@ pub(crate) fn package(arguments: &[String]) -> Result<bool> {
         Some(program) => program,
         None => {
             packages::ensure(packages::OPENSSL)?;
-            shell::must(&mut shell::cargo([
-                "build",
-                "--release",
-                "--locked",
-                "--package",
-                "mesoraft",
-            ]))?;
+            let mut build = shell::cargo(["build", "--release", "--locked", "--package", "mesoraft"]);
+            shell::must(build.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only"))?;
             shell::target().join("release/mesoraft")
         }
     };

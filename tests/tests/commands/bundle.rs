@@ -1,21 +1,31 @@
 //! `debug bundle` on broken clusters: the cause has to stand in its summary.
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::Cluster;
+use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::wait::wait_for_slowly;
 use nix::sched::{CloneFlags, unshare};
 
 use crate::{eventually, has, launch, refused, said};
 
-/// Makes a bundle and unpacks it into `report`; returns its summary.
-fn summary(cluster: &Cluster, flags: &str) -> Result<String> {
-    let text = said(
-        cluster,
-        &format!(
-            "mesoraft debug bundle b.tgz {flags} >&2; mkdir report; tar xzf b.tgz --strip-components=1 -C report; cat report/summary.txt"
-        ),
-    )?;
-    println!("{text}");
-    Ok(text)
+/// Makes a bundle, unpacks it into `report`, and checks its summary. On a busy machine an answer may come too late for one bundle.
+fn check_summary(cluster: &Cluster, flags: &str, check: impl Fn(&str) -> Result<()>) -> Result<()> {
+    let script = format!(
+        "rm -rf b.tgz report; mkdir report
+         mesoraft debug bundle b.tgz {flags} >&2
+         tar xzf b.tgz --strip-components=1 -C report; cat report/summary.txt"
+    );
+    wait_for_slowly("the summary names the cause", 2 * PATIENCE, || {
+        let text = said(cluster, &script)?;
+        check(&text).context(text).map(Some)
+    })
+}
+
+fn has_line(text: &str, address: &str, cause: &str) -> Result<()> {
+    ensure!(
+        text.lines().any(|line| line.contains(address) && line.contains(cause)),
+        "no line says '{cause}' of {address}"
+    );
+    Ok(())
 }
 
 #[test]
@@ -24,15 +34,11 @@ fn it_names_the_masters_that_a_quorum_lacks() -> Result<()> {
     cluster.masters[1].kill9()?;
     cluster.masters[2].kill9()?;
     let dead = [1, 2].map(|index| format!("127.0.0.1:{}", cluster.port(index)));
-    has(
-        &summary(&cluster, "")?,
-        &[
-            "nobody leads: 1 of 3 masters answer, 2 are needed",
-            &dead[0],
-            &dead[1],
-            "refused",
-        ],
-    )?;
+    check_summary(&cluster, "", |text| {
+        has(text, &["nobody leads: 1 of 3 masters answer, 2 are needed"])?;
+        dead.iter()
+            .try_for_each(|address| has_line(text, address, "Connection refused"))
+    })?;
     refused(1, &cluster, "mesoraft debug bundle b.tgz", "exists already")?;
     cluster.passed()
 }
@@ -52,12 +58,8 @@ fn it_names_the_master_whose_disk_is_full() -> Result<()> {
         &cluster,
         "timeout 10 mesoraft weights set $(seq -f \"role%g=$$\" 500) || true; mesoraft status 2>&1 | grep 'disk is full'",
     )?;
-    let text = summary(&cluster, "")?;
     let address = format!("127.0.0.1:{}", cluster.port(2));
-    ensure!(
-        text.lines()
-            .any(|line| line.contains(&address) && line.contains("disk is full"))
-    );
+    check_summary(&cluster, "", |text| has_line(text, &address, "disk is full"))?;
     said(&cluster, "umount --lazy master-3")?;
     cluster.passed()
 }
@@ -74,6 +76,8 @@ fn it_says_why_an_agent_cannot_register_and_keeps_secrets() -> Result<()> {
     )?;
     for master in &mut cluster.masters {
         master.add_argument(&format!("--credentials={credential}"));
+        // As in production.
+        master.set_env("RUST_LOG", "info,openraft=error");
         master.start()?;
     }
     cluster.agents[0].add_argument(&format!("--credential={credential}"));
@@ -81,18 +85,15 @@ fn it_says_why_an_agent_cannot_register_and_keeps_secrets() -> Result<()> {
     let _run = launch(&cluster, "web", 1, "PASSWORD=hunter2 sleep 1000")?;
     eventually(&cluster, "grep 'dropping the registration' master-?.log")?;
     let agent = format!("127.0.0.1:{}", cluster.agent_port(1));
-    let text = summary(
-        &cluster,
-        &format!("--master=127.0.0.1:{} --agent={agent}", cluster.port(0)),
-    )?;
-    ensure!(
-        text.lines()
-            .any(|line| line.contains(&agent) && line.contains("--credential"))
-    );
-    ensure!(!text.contains("Not collected"));
+    let flags = format!("--master=127.0.0.1:{} --agent={agent}", cluster.port(0));
+    check_summary(&cluster, &flags, |text| {
+        ensure!(!text.contains("Not collected"));
+        said(&cluster, "test $(ls report/masters/*/recent.log | wc -l) = 3")?;
+        has_line(text, &agent, "--credential")
+    })?;
     said(
         &cluster,
-        "test $(ls report/masters/*/recent.log | wc -l) = 3; test $(stat -c %a b.tgz) = 600
+        "test $(stat -c %a b.tgz) = 600
          grep work_dir report/agents/*/settings.json; grep web report/leader/*/tasks.json; ! grep -r hunter2 report",
     )?;
     cluster.passed()

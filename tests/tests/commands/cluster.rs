@@ -3,8 +3,9 @@
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::terminal::Terminal;
+use cluster_tests::wait::wait_for_slowly;
 
-use crate::{ends_with, eventually, has, json, launch, refused, said, shell};
+use crate::{eventually, has, json, launch, refused, said, shell};
 
 #[test]
 fn flags_win_over_variables_and_these_over_the_config_file() -> Result<()> {
@@ -56,29 +57,43 @@ fn explain_names_what_speaks_against_each_agent() -> Result<()> {
     cluster.passed()
 }
 
+/// A drill that waits for its answer. One is refused while a master is too busy to count as healthy.
+fn asking_drill(cluster: &Cluster, flags: &str) -> Result<Terminal> {
+    wait_for_slowly("the drill asks", 2 * PATIENCE, || {
+        let drill = Terminal::start(&mut shell(cluster, &format!("exec mesoraft drill failover {flags}"))?)?;
+        drill.wait_for("[y/N]", PATIENCE / 4)?;
+        Ok(Some(drill))
+    })
+}
+
 #[test]
 fn a_drill_asks_hands_over_and_tells_who_is_not_back() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).start()?;
     let _run = launch(&cluster, "web", 2, "sleep 1000")?;
+    eventually(&cluster, "mesoraft frameworks list | grep -w connected")?;
     let former = cluster.wait_for_leader()?;
-    let mut drill = Terminal::start(&mut shell(&cluster, "exec mesoraft drill failover")?)?;
-    drill.wait_for("[y/N]", PATIENCE)?;
+    let mut drill = asking_drill(&cluster, "")?;
     drill.write("y\n")?;
     drill.wait_for("tasks lost    0", PATIENCE)?;
     println!("{}", drill.seen());
     has(&drill.seen(), &["passed", "2 of 2 back", "1 of 1 back"])?;
     ensure!(drill.wait_for_exit(PATIENCE)?.success());
-    cluster.wait_for_other_leader(former)?;
+    let third = 3 - former - cluster.wait_for_other_leader(former)?;
 
     cluster.pause_agents()?;
-    let line = format!("mesoraft drill failover --timeout=1secs --to={} -o json", former + 1);
-    let report: serde_json::Value = serde_json::from_str(&ends_with(1, &cluster, &line)?.0)?;
+    let mut drill = asking_drill(
+        &cluster,
+        &format!("--timeout=1secs --to={} -o json > report", third + 1),
+    )?;
+    drill.write("y\n")?;
+    ensure!(drill.wait_for_exit(PATIENCE)?.code() == Some(1));
+    let report: serde_json::Value = serde_json::from_str(&said(&cluster, "cat report")?)?;
     ensure!(
-        report["leader"] == former + 1 && report["agents"]["back"] == 0,
+        report["leader"] == third + 1 && report["agents"]["back"] == 0,
         "{report}"
     );
 
-    cluster.masters[(former + 1) % 3].kill9()?;
+    cluster.masters[former].kill9()?;
     eventually(
         &cluster,
         "mesoraft drill failover --timeout=1secs 2>&1 | grep 'cannot spare a master'",

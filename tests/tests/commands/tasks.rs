@@ -44,7 +44,7 @@ fn tasks_and_frameworks_are_found_by_a_part_of_their_name_and_ended() -> Result<
     }
     has(&said(&cluster, "mesoraft tasks show web-1")?, &["running", "killed"])?;
     has(
-        &said(&cluster, "mesoraft frameworks list")?,
+        &eventually(&cluster, "mesoraft frameworks list | grep -w connected")?,
         &["connected", "9 running"],
     )?;
     has(
@@ -53,6 +53,32 @@ fn tasks_and_frameworks_are_found_by_a_part_of_their_name_and_ended() -> Result<
     )?;
     has(&said(&cluster, "mesoraft frameworks teardown web")?, &["is removed"])?;
     ensure!(json(&cluster, "mesoraft tasks list")?["total"] == 1);
+    cluster.passed()
+}
+
+#[test]
+fn a_whole_id_is_found_among_more_matches_than_a_page_holds() -> Result<()> {
+    let mut cluster = Cluster::builder()
+        .masters(1)
+        .agents(1)
+        .master_flag("--agent_ping_timeout=5mins")
+        .start()?;
+    // The tasks stay staging, and cost no processes.
+    cluster.pause_agents()?;
+    let line = "exec mesoraft run --name=web --instances=2100 --resources='cpus:0.001;mem:1' --command=true";
+    let _run = Terminal::start(&mut shell(&cluster, line)?)?;
+    eventually(&cluster, "mesoraft tasks list | grep '100 of 2,100 tasks'")?;
+    ensure!(
+        said(
+            &cluster,
+            "mesoraft tasks list --limit=9999 | grep -o '^web-[0-9]*' | sort -u"
+        )?
+        .lines()
+        .count()
+            == 2100
+    );
+    ensure!(json(&cluster, "mesoraft tasks show web-1")?["task"]["id"] == "web-1");
+    refused(1, &cluster, "mesoraft tasks show eb-1", "matches 1111 tasks")?;
     cluster.passed()
 }
 

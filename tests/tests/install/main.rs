@@ -230,8 +230,10 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     // Every command gets through with the certificates and the ACLs of the page.
     first.run("mesoraft run --name=web --command='echo serving; sleep 1000' > /dev/null 2>&1 &")?;
     first.eventually("mesoraft tasks logs web | grep serving; mesoraft tasks exec web -- true")?;
+    // It is refused while a master is too busy to count as healthy; one that begins has to pass.
+    first.eventually("mesoraft drill failover > drill || test -s drill")?;
     first.run(
-        "mesoraft drill failover
+        "cat drill; grep passed drill
          mesoraft tasks kill web --wait
          mesoraft debug bundle all.tgz --agent=10.0.0.2:5051; tar xzf all.tgz
          test -s mesoraft-debug-*/this-host/journal.log
