@@ -94,7 +94,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("subpath with", "such a pod is refused before it has a node"),
     (
         "on default medium should have the correct mode",
-        "shared directories are open to the users of the pod's containers, not to everybody on the host",
+        "only mesoraft's agents open an emptyDir to all users",
     ),
     ("unprivileged when false", NOT_CONFINED),
     ("OIDC discovery", "needs cluster DNS"),
