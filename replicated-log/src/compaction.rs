@@ -14,6 +14,12 @@ use crate::status::Status;
 /// Pause between two looks: a quarter second of full load is some ten MiB.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// A start replays commands several times more slowly than it reads a snapshot. So when the log has grown by less than these bytes
+/// at each of so many looks, and there is time to spare, a snapshot is due after this part of the usual bytes.
+const CALM_BYTES: u64 = 64 << 10;
+const CALM_LOOKS: u32 = 8;
+const CALM_PART: u64 = 8;
+
 /// Asks for snapshots and purges for as long as this replica runs.
 pub(crate) async fn run<S: StateMachine>(
     config: Config,
@@ -23,6 +29,7 @@ pub(crate) async fn run<S: StateMachine>(
 ) {
     let mut asked_at = None;
     let mut purged_upto = 0;
+    let (mut applied_before, mut calm_looks) = (None, 0);
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (snapshot, applied) = {
@@ -33,8 +40,14 @@ pub(crate) async fn run<S: StateMachine>(
             )
         };
         // One question per snapshot: while it is written the log keeps growing.
-        let old_since = store.index_of_youngest(config.snapshot_every_bytes);
-        let is_due = old_since.is_some_and(|first| snapshot.is_none_or(|snapshot| snapshot + 1 < first));
+        let is_above = |bytes, index: Option<u64>| {
+            let old_since = store.index_of_youngest(bytes);
+            old_since.is_some_and(|first| index.is_none_or(|index| index + 1 < first))
+        };
+        let is_busy = is_above(CALM_BYTES, std::mem::replace(&mut applied_before, applied));
+        calm_looks = if is_busy { 0 } else { CALM_LOOKS.min(calm_looks + 1) };
+        let part = if calm_looks == CALM_LOOKS { CALM_PART } else { 1 };
+        let is_due = is_above(config.snapshot_every_bytes / part, snapshot);
         if is_due && applied > snapshot && asked_at != Some(snapshot) {
             asked_at = Some(snapshot);
             if raft.trigger().snapshot().await.is_err() {

@@ -76,7 +76,7 @@ pub struct Config {
     /// Entries between two snapshots. Default: 50,000.
     pub snapshot_every: u64,
     /// Bytes of commands between two snapshots, whatever the number of entries. Default: 256 MiB. The log is also in
-    /// memory, so this bounds both.
+    /// memory, so this bounds both. While little is written, an eighth of it counts.
     pub snapshot_every_bytes: u64,
     /// Bytes of commands kept behind a snapshot, whatever the number of entries. Default: 64 MiB.
     pub bytes_kept: u64,

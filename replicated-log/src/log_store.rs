@@ -262,7 +262,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.state().committed = committed;
-        self.0.writer.submit_hint(Change::Committed(committed)).await
+        self.0.writer.hint(Change::Committed(committed));
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {

@@ -8,6 +8,7 @@ mod address_book;
 mod admin_service;
 mod client;
 mod closable;
+mod commits;
 mod identity;
 mod peer_service;
 mod peers;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,6 +22,10 @@ use crate::removed::{REMOVED, members, removed_ids};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Status, StoredVote};
 use crate::type_config::{TypeConfig, position};
+
+/// Those who watch the status are woken at most this often for the mere progress of the log: it changes several times with each
+/// write, and most of them are on other threads. Whoever looks sees it at once.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(10);
 
 /// Says that the replica does nothing any more.
 pub(super) fn stopped(status: &watch::Sender<Status>) {
@@ -50,13 +55,15 @@ pub(super) fn status_loop<S: StateMachine>(
     let (contact, notices) = (peers.contact().clone(), peers.notices().clone());
     let work = async move {
         let mut leads_since = None;
+        let (mut told_at, mut is_untold) = (Instant::now(), false);
+        let mut look = std::pin::pin!(tokio::time::sleep(contact.interval()));
         loop {
             tokio::select! {
                 biased;
                 changed = metrics.changed() => if changed.is_err() { break },
                 changed = health.changed() => if changed.is_err() { break },
                 changed = cluster.changed() => if changed.is_err() { break },
-                () = tokio::time::sleep(contact.interval()) => {}
+                () = &mut look => {}
             }
             let mut status = status_of(&metrics.borrow_watched(), &store, &health.borrow_and_update());
             leads_since = leads_since.filter(|_| status.is_leader());
@@ -76,10 +83,22 @@ pub(super) fn status_loop<S: StateMachine>(
                 if status.disk_full && !published.disk_full {
                     store.counters().count(Event::DiskFullEpisodes);
                 }
-                let modified = *published != status;
-                *published = status;
-                modified
+                is_untold |= *published != status;
+                let before = std::mem::replace(published, status);
+                let tells = is_untold && (told_at.elapsed() >= PROGRESS_PAUSE || !only_progressed(before, published));
+                if tells {
+                    (told_at, is_untold) = (Instant::now(), false);
+                }
+                tells
             });
+            let due = if is_untold {
+                told_at + PROGRESS_PAUSE
+            } else {
+                Instant::now() + contact.interval()
+            };
+            if due != look.deadline() {
+                look.as_mut().reset(due);
+            }
             if sender.borrow().fatal.is_some() {
                 // The others shall see broken connections now and not wait for their timers.
                 stop.cancel();
@@ -89,6 +108,20 @@ pub(super) fn status_loop<S: StateMachine>(
         stopped(&sender);
     };
     (published, work)
+}
+
+/// Whether nothing has changed but how far the log has got within a term.
+fn only_progressed(before: Status, after: &Status) -> bool {
+    let terms = |status: &Status| [status.committed, status.applied].map(|at| at.map(|at| at.term));
+    terms(&before) == terms(after)
+        && *after
+            == Status {
+                last_log: after.last_log,
+                committed: after.committed,
+                applied: after.applied,
+                matched: after.matched.clone(),
+                ..before
+            }
 }
 
 fn report(node_id: u64, before: &Status, after: &Status) {

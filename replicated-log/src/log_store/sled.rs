@@ -2,12 +2,13 @@
 //!
 //! sled's `flush` on Linux ends in `sync_file_range`, which survives the death of the process but not the loss of
 //! power. So after each flush the file sled writes to is synced once more through a second handle, and only then is a
-//! change reported as durable. That file, `db`, holds all of it, whatever its size (`trees` says how, and `former` what becomes
+//! change reported as durable. That file, `db`, holds all but the latest small appends, whatever its size (`trees` says how, and `former` what becomes
 //! of directories in which it does not). What is in the trees is the concern of `layout`.
 //!
 //! | beside `db` | made durable |
 //! | --- | --- |
 //! | `conf`, `snap.*`, `blobs`, all names | at the end of each start, before anything is acknowledged; sled writes them at no other time |
+//! | `journal` | with each small append, in place of `db` (`journal`) |
 //! | `reached` | once a second while there are writes (`mark`) |
 
 #[cfg(test)]
@@ -16,6 +17,7 @@ mod crash;
 mod damage;
 mod files;
 mod former;
+mod journal;
 mod mark;
 mod open;
 #[cfg(test)]
@@ -26,6 +28,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub(crate) use self::former::{exists, place_of};
+use self::journal::{Backlog, Journal};
 use self::mark::Mark;
 pub(crate) use self::open::{open, read};
 use self::trees::SledTrees;
@@ -40,6 +43,7 @@ const FREE_BYTES_MIN: u64 = 64 << 20;
 /// The writing side of the store; owned by the writer thread.
 pub(crate) struct SledDisk {
     layout: Layout<SledTrees>,
+    journal: Journal,
     directory: PathBuf,
     /// The note of the last write that became durable.
     mark: Mark,
@@ -47,6 +51,10 @@ pub(crate) struct SledDisk {
 
 impl Disk for SledDisk {
     fn write(&mut self, changes: &[Change]) -> io::Result<()> {
+        if self.journal.append(self.writes() + 1, changes)? {
+            return Ok(());
+        }
+        catch_up(&mut self.layout, self.journal.hand_over())?;
         self.layout.write(changes)
     }
 
@@ -67,17 +75,52 @@ impl Disk for SledDisk {
 }
 
 impl SledDisk {
-    fn make_durable(&mut self) -> io::Result<()> {
-        self.layout.trees.sync()?;
-        #[cfg(test)]
-        if self.layout.trees.control.leave_out {
+    fn writes(&self) -> u64 {
+        self.layout.writes + self.journal.writes()
+    }
+
+    fn empty_journal(&mut self) -> io::Result<()> {
+        if self.journal.writes() == 0 || !self.has_space()? {
             return Ok(());
         }
-        self.mark.note(self.layout.writes)?;
+        catch_up(&mut self.layout, self.journal.hand_over())?;
+        self.make_durable()
+    }
+
+    fn make_durable(&mut self) -> io::Result<()> {
+        #[cfg(test)]
+        if self.layout.trees.control.leave_out {
+            return self.layout.trees.sync();
+        }
+        if self.journal.writes() > 0 {
+            self.journal.sync()?;
+        } else {
+            self.layout.trees.sync()?;
+            self.journal.begin_anew();
+        }
+        self.mark.note(self.writes())?;
         #[cfg(test)]
         self.layout.trees.control.after_sync();
         Ok(())
     }
+}
+
+impl Drop for SledDisk {
+    /// Releases that know no journal can take over the directory of a replica that has stopped in good order.
+    fn drop(&mut self) {
+        if let Err(error) = self.empty_journal() {
+            tracing::warn!(%error, "the latest entries stay in the journal until the next start");
+        }
+    }
+}
+
+/// A write of its own, under the number of the backlog's last: from then on the journal no longer counts, and a truncation may follow.
+fn catch_up(layout: &mut Layout<SledTrees>, backlog: Backlog) -> io::Result<()> {
+    let Some(skipped) = backlog.writes.checked_sub(1) else {
+        return Ok(());
+    };
+    layout.writes += skipped;
+    layout.write(&backlog.into_changes())
 }
 
 fn sled_error(error: ::sled::Error) -> io::Error {

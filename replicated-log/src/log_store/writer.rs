@@ -19,9 +19,6 @@ use crate::type_config::IoFlushed;
 /// purged, so a change costs some hundred bytes.
 const QUEUE_MAX: usize = 4096;
 
-/// Committed ids that wait for a change worth a flush.
-const HINTS_MAX: usize = 256;
-
 /// Pause between two looks at a full disk.
 const SPACE_POLL: Duration = Duration::from_millis(200);
 
@@ -69,6 +66,8 @@ pub(super) fn closed() -> io::Error {
 
 pub(super) struct Writer {
     jobs: Mutex<Option<mpsc::Sender<Job>>>,
+    /// Goes before the next job. Queued by itself it would wake the writer for nothing.
+    hint: Mutex<Option<Change>>,
     /// Becomes true when the loop has let go of the disk.
     ended: watch::Receiver<bool>,
     health: watch::Sender<StorageHealth>,
@@ -106,6 +105,7 @@ impl Writer {
         };
         let writer = Writer {
             jobs: Mutex::new(Some(jobs)),
+            hint: Mutex::default(),
             ended,
             health,
             #[cfg(test)]
@@ -143,6 +143,7 @@ impl Writer {
     pub(super) async fn submit(&self, job: Job) -> io::Result<()> {
         #[cfg(test)]
         let job = self.held_back(job);
+        self.queue_hint();
         self.jobs()?.send(job).await.map_err(|_| closed())
     }
 
@@ -157,19 +158,24 @@ impl Writer {
         }
     }
 
-    /// Queues a change nobody waits for and no promise rests on; leaves it out when the queue is full.
-    pub(super) async fn submit_hint(&self, change: Change) -> io::Result<()> {
-        let job = Job {
-            change,
-            done: Done::Nobody,
-        };
-        match self.jobs()?.try_send(job) {
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(closed()),
-            Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => Ok(()),
+    /// Has a change that no promise rests on written with the next one, in place of the last such change.
+    pub(super) fn hint(&self, change: Change) {
+        *self.hint.lock().unwrap_or_else(PoisonError::into_inner) = Some(change);
+    }
+
+    fn queue_hint(&self) {
+        let mut hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Some(change), Ok(jobs)) = (hint.take(), self.jobs()) {
+            // Left out when the queue is full.
+            drop(jobs.try_send(Job {
+                change,
+                done: Done::Nobody,
+            }));
         }
     }
 
     pub(super) async fn close(&self) {
+        self.queue_hint();
         drop(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).take());
         let mut ended = self.ended.clone();
         // An error means that the loop is gone, which is what is waited for.
@@ -192,7 +198,7 @@ impl<D: Disk> WriterLoop<D> {
             open = self.collect(&mut changes, &mut waiting).await;
             // A committed id alone is not worth a flush; it goes with the next change, or with the last.
             let worth_it = changes.iter().any(|change| !matches!(change, Change::Committed(_)));
-            if changes.is_empty() || (open && !worth_it && changes.len() < HINTS_MAX) {
+            if changes.is_empty() || (open && !worth_it) {
                 continue;
             }
             if is_planted(Bug::AcknowledgeBeforeSync) {

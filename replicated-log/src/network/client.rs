@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::peers::{Lane, Peers};
-use super::{proto, wire};
+use super::{commits, proto, wire};
 use crate::NodeId;
 use crate::counters::Event;
 use crate::removed::REMOVED;
@@ -184,7 +184,7 @@ impl<V: Send + 'static> RaftNetworkV2<TypeConfig> for Client<V> {
                 return Err(Unreachable::new(&AnyError::error("it stands for removed members")).into());
             }
             // A request that cannot be encoded ends the stream; the core then starts another.
-            let messages = input
+            let messages = commits::piggybacked(input, |request| request.entries.is_empty())
                 .map(|request| wire::append_request(&request))
                 .take_while(|message| std::future::ready(message.is_ok()));
             let messages = messages.filter_map(|message| std::future::ready(message.ok()));

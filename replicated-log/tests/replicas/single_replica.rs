@@ -156,3 +156,14 @@ async fn the_log_is_kept_small_in_bytes_too() {
     log.read_barrier().await.unwrap();
     assert_eq!(replica.machine.commands().len(), 20);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_calm_log_gets_its_snapshot_early() {
+    let mut config = configs(1, None).remove(0);
+    config.snapshot_every_bytes = 4 << 20;
+    let mut replica = Replica::new(config);
+    let log = replica.start().await;
+    wait_for(log, "it leads", |status| status.is_leader()).await;
+    log.propose(vec![b'x'; 1 << 20].into()).await.unwrap();
+    wait_for(log, "it has a snapshot", |status| status.snapshot.is_some()).await;
+}

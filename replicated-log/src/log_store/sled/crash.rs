@@ -36,6 +36,7 @@ fn append(range: std::ops::Range<u64>) -> Change {
 fn write(disk: &mut SledDisk, changes: &[Change]) {
     disk.write(changes).unwrap();
     disk.make_durable().unwrap();
+    disk.empty_journal().unwrap();
 }
 
 fn create(changes: &[Change]) -> TempDir {

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use super::super::layout::OpenError;
 use super::SLED_FILE;
 use super::files::damaged;
+use super::journal::JOURNAL_FILE;
 
 /// Name of the file in the store's directory.
 const MARK_FILE: &str = "reached";
@@ -64,7 +65,8 @@ impl Mark {
             None if recovered > 0 => Err(damaged(MARK_FILE, "it is missing")),
             Some(noted) if recovered < noted => {
                 let what = format!(
-                    "its end is missing: write {noted} had become durable, but it is readable up to write {recovered} only"
+                    "its end is missing, or that of file '{JOURNAL_FILE}': write {noted} had become durable, but the log is \
+                     readable up to write {recovered} only"
                 );
                 Err(damaged(SLED_FILE, &what))
             }

@@ -5,12 +5,13 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::super::layout::{self, OpenError};
+use super::super::layout::{self, Layout, OpenError};
 use super::super::{NodeRecord, Recovered};
 use super::files;
+use super::journal::{Backlog, Journal};
 use super::mark::Mark;
 use super::trees::SledTrees;
-use super::{SLED_FILE, SledDisk, former, sled_error};
+use super::{SLED_FILE, SledDisk, catch_up, former, sled_error};
 use crate::durable;
 
 /// For how long the lock may stay with a dying process before the start fails.
@@ -44,32 +45,47 @@ pub(crate) fn read(directory: &Path) -> Result<Option<(NodeRecord, Recovered)>, 
     let noted = Mark::read(directory)?;
     files::check(directory, noted.is_some_and(|noted| noted > 0))?;
     files::reading(|| {
-        let trees = open_trees(directory, noted)?;
+        let (trees, backlog) = open_trees(directory, noted)?;
         let Some(node) = layout::stored_identity(&trees)? else {
             return Ok(None);
         };
-        let (_, recovered) = layout::load(trees)?;
+        let (_, recovered) = load(trees, backlog)?;
         Ok(Some((node, recovered)))
     })
 }
 
-fn open_trees(directory: &Path, noted: Option<u64>) -> Result<SledTrees, OpenError> {
+fn open_trees(directory: &Path, noted: Option<u64>) -> Result<(SledTrees, Backlog), OpenError> {
     let db = open_when_unlocked(directory)?;
     let trees = SledTrees::open(db, open_sled_file(directory)?)?;
+    let writes = layout::writes(&trees)?;
+    let backlog = Backlog::read(directory, writes)?;
     // Before anything is written: what sled takes for a new store may be a damaged one.
-    Mark::check(noted, layout::writes(&trees)?)?;
-    Ok(trees)
+    Mark::check(noted, writes + backlog.writes)?;
+    Ok((trees, backlog))
+}
+
+fn load(trees: SledTrees, mut backlog: Backlog) -> Result<(Layout<SledTrees>, Recovered), OpenError> {
+    let (mut layout, mut recovered) = layout::load(trees)?;
+    // A crash may have come while sled was catching up.
+    let last = recovered.entries.last().map(|entry| entry.log_id.index);
+    backlog.entries.retain(|entry| Some(entry.log_id.index) > last);
+    recovered.entries.extend_from_slice(&backlog.entries);
+    recovered.committed = backlog.committed.or(recovered.committed);
+    catch_up(&mut layout, backlog)?;
+    layout.trees.sync()?;
+    Ok((layout, recovered))
 }
 
 fn open_checked(directory: &Path, noted: Option<u64>, node: &NodeRecord) -> Result<(SledDisk, Recovered), OpenError> {
-    let mut trees = open_trees(directory, noted)?;
+    let (mut trees, backlog) = open_trees(directory, noted)?;
     layout::check_identity(&mut trees, node)?;
-    let mark = Mark::open(directory)?;
+    let (mark, journal) = (Mark::open(directory)?, Journal::open(directory)?);
     trees.sync()?;
     durable::sync_everything(directory)?;
-    let (layout, recovered) = layout::load(trees)?;
+    let (layout, recovered) = load(trees, backlog)?;
     let disk = SledDisk {
         layout,
+        journal,
         directory: directory.to_owned(),
         mark,
     };

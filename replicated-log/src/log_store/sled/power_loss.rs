@@ -5,6 +5,7 @@
 //! `fdatasync` calls. After the "power cut" only that copy is opened. This works on any machine; that our call
 //! reaches the right file is shown by the last test, on a file system of its own, where FUSE is there.
 
+mod journal;
 mod sizes;
 
 use std::fs;
@@ -57,7 +58,9 @@ impl Machine {
             let (copying, surviving, real) = (Arc::clone(&copying), surviving.clone(), real.clone());
             Arc::new(move || {
                 let _copying = copying.lock().unwrap();
-                fs::copy(real.join("db"), surviving.join("db")).unwrap();
+                for name in ["db", "journal"] {
+                    fs::copy(real.join(name), surviving.join(name)).unwrap();
+                }
             })
         });
         Machine {
@@ -146,8 +149,8 @@ async fn truncation_and_purge_survive_in_order() {
     machine.append(65..70).await;
     let recovered = machine.after_power_cut(&cuts.path().join("cut")).unwrap();
     assert_eq!(recovered.purged, Some(entry(25).log_id));
-    // Whole records are purged: the one that holds 25 stays.
-    assert_eq!(indexes(&recovered), (20..70).collect::<Vec<_>>());
+    // Whole records are purged, here of eleven entries: the one that holds 25 stays.
+    assert_eq!(indexes(&recovered), (22..70).collect::<Vec<_>>());
 }
 
 /// Shows that the tests above would notice a missing sync: `flush` alone leaves an acknowledged entry in caches.
@@ -230,7 +233,7 @@ mod on_a_volatile_file_system {
                     assert_eq!(last, None);
                 } else {
                     assert_eq!(last, Some(next - 1), "round {round}");
-                    let first = if round < 8 { 0 } else { 10 };
+                    let first = if round < 8 { 0 } else { 11 };
                     assert_eq!(recovered.entries, (first..next).map(entry).collect::<Vec<_>>());
                 }
             }

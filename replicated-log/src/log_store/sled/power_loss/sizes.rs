@@ -55,6 +55,29 @@ async fn whatever_was_acknowledged_survives_at_every_size_alone_and_in_bursts() 
     }
 }
 
+/// What is written.
+struct Mix {
+    sizes: &'static [usize],
+    burst: usize,
+    /// One of so many writes brings a vote or a purge.
+    calm: u32,
+    writes: usize,
+}
+
+const ALL_SIZES: Mix = Mix {
+    sizes: &SIZES,
+    burst: 100,
+    calm: 4,
+    writes: 12,
+};
+/// Fills the journal several times.
+const SMALL: Mix = Mix {
+    sizes: &[100, 2000, 5000],
+    burst: 2,
+    calm: 16,
+    writes: 60,
+};
+
 /// What a log holds.
 #[derive(Clone, Default)]
 struct Log {
@@ -71,17 +94,17 @@ impl Log {
     }
 
     /// Draws a write: mostly one entry or a burst, sometimes after a truncation or with a purge.
-    fn draw(&mut self, random: &mut StdRng) -> Vec<Change> {
+    fn draw(&mut self, random: &mut StdRng, mix: &Mix) -> Vec<Change> {
         let mut changes = Vec::new();
-        if random.random_ratio(1, 8) && self.entries.len() > 5 {
+        if random.random_ratio(1, 2 * mix.calm) && self.entries.len() > 5 {
             let from = self.next() - random.random_range(1..4);
             self.entries.split_off(&from);
             changes.push(Change::TruncateFrom(from));
         }
-        let bytes = SIZES[random.random_range(0..SIZES.len())];
+        let bytes = mix.sizes[random.random_range(0..mix.sizes.len())];
         let count = match random.random_bool(0.5) {
             true => 1,
-            false => random.random_range(1..=(BURST_BYTES / bytes).clamp(1, 100)),
+            false => random.random_range(1..=(BURST_BYTES / bytes).clamp(1, mix.burst)),
         };
         let next = self.next();
         self.writes += 1;
@@ -96,11 +119,11 @@ impl Log {
         self.entries
             .extend(appended.iter().map(|entry| (entry.log_id.index, entry.clone())));
         changes.push(Change::Append(appended));
-        if random.random_ratio(1, 4) {
+        if random.random_ratio(1, mix.calm) {
             self.vote += 1;
             changes.push(Change::Vote(vote(self.vote, 1, false)));
         }
-        if random.random_ratio(1, 4) && self.entries.len() > 30 {
+        if random.random_ratio(1, mix.calm) && self.entries.len() > 30 {
             let upto = self.next() - random.random_range(2..20);
             self.entries = self.entries.split_off(&(upto + 1));
             self.purged = Some(upto);
@@ -144,12 +167,12 @@ fn cut(volatile: &mut Served, random: &mut StdRng, before: &Log, after: &Log) {
     }
 }
 
-fn live_through(seed: u64, volatile: &mut Served, disk: &mut SledDisk) {
+fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut log = Log::default();
-    for _ in 0..12 {
+    for _ in 0..mix.writes {
         let before = log.clone();
-        let changes = log.draw(&mut random);
+        let changes = log.draw(&mut random, mix);
         disk.write(&changes).unwrap();
         cut(volatile, &mut random, &before, &log);
         disk.layout.trees.db.flush().unwrap();
@@ -161,7 +184,7 @@ fn live_through(seed: u64, volatile: &mut Served, disk: &mut SledDisk) {
 
 #[test]
 fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
-    for seed in 0..4 {
+    for (seed, mix) in (0..4).flat_map(|seed| [(seed, ALL_SIZES), (seed, SMALL)]) {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = match served(mount.path()) {
             Ok(served) => served,
@@ -169,7 +192,7 @@ fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
         };
         println!("seed {seed}");
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
-        live_through(seed, &mut volatile, &mut disk);
+        live_through(seed, &mix, &mut volatile, &mut disk);
         drop(disk);
         assert_nothing_lies_apart(&replica_directory(mount.path()));
     }

@@ -1,0 +1,146 @@
+//! A short way to the disk for small appends: one write into a file that never grows, and one sync.
+//!
+//! A flush of sled wakes its pool of threads, waits for the device, and then needs our sync of a growing file. So sled gets small
+//! appends in bulk: when the journal is full, before any other change, when the store is closed, and at a start after a crash.
+//!
+//! ```text
+//! records × (length u32 | value of meta: number of the write, committed id, record of the log) | 0 u32
+//! ```
+//! Records count as long as their numbers follow that of sled's last write. The file is begun anew only when sled has made them durable.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::super::Change;
+use super::super::codec::{decode_record, decode_value, encode_record, encode_value};
+use super::super::layout::OpenError;
+use super::files::damaged;
+use crate::type_config::{Entry, LogId, payload_bytes};
+
+pub(super) const JOURNAL_FILE: &str = "journal";
+/// About what sled takes with one sync, so that no append waits long for the journal to be emptied.
+const JOURNAL_BYTES: usize = 48 << 10;
+/// Follows the last record, so that nothing is looked for in what is left of older ones, which users have filled.
+const END: [u8; 4] = [0; 4];
+
+type Record = (u64, Option<LogId>, Bytes);
+
+/// What the journal has and sled has not.
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub(super) writes: u64,
+    pub(super) entries: Vec<Entry>,
+    pub(super) committed: Option<LogId>,
+}
+
+impl Backlog {
+    /// What was written after sled's write of this number. A record that is not whole is the end: the mark tells whether it was torn
+    /// or is damaged.
+    pub(super) fn read(directory: &Path, after: u64) -> Result<Self, OpenError> {
+        let bytes = match fs::read(directory.join(JOURNAL_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => bytes?,
+        };
+        let (mut backlog, mut rest) = (Backlog::default(), &bytes[..]);
+        while let Some((length, behind)) = rest.split_first_chunk()
+            && let Some((record, behind)) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)
+            && let Ok((number, committed, entries)) = decode_value::<Record>(record)
+            && number == after + backlog.writes + 1
+        {
+            let entries = decode_record(entries).map_err(|error| damaged(JOURNAL_FILE, &error.to_string()))?;
+            backlog.add(entries, committed);
+            rest = behind;
+        }
+        Ok(backlog)
+    }
+
+    fn add(&mut self, entries: Vec<Entry>, committed: Option<LogId>) {
+        self.writes += 1;
+        self.entries.extend(entries);
+        self.committed = committed.or(self.committed);
+    }
+
+    pub(super) fn into_changes(self) -> Vec<Change> {
+        let committed = self.committed.map(|id| Change::Committed(Some(id)));
+        [Change::Append(self.entries)].into_iter().chain(committed).collect()
+    }
+}
+
+pub(super) struct Journal {
+    file: File,
+    /// Where the next record goes; `None` while sled has something that is not durable.
+    offset: Option<usize>,
+    backlog: Backlog,
+}
+
+impl Journal {
+    /// Gives the file its whole length. The caller makes that durable, and all that sled has, before the first append.
+    pub(super) fn open(directory: &Path) -> io::Result<Self> {
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(directory.join(JOURNAL_FILE))?;
+        let length = file.metadata()?.len();
+        file.write_all_at(&vec![0; JOURNAL_BYTES.saturating_sub(length as usize)], length)?;
+        Ok(Journal {
+            file,
+            offset: Some(0),
+            backlog: Backlog::default(),
+        })
+    }
+
+    /// Writes that sled does not have.
+    pub(super) fn writes(&self) -> u64 {
+        self.backlog.writes
+    }
+
+    /// Writes the changes, if they are appends that fit. Says whether it has.
+    pub(super) fn append(&mut self, number: u64, changes: &[Change]) -> io::Result<bool> {
+        let (mut entries, mut committed) = (Vec::new(), None);
+        for change in changes {
+            match change {
+                Change::Append(more) => entries.extend_from_slice(more),
+                Change::Committed(Some(id)) => committed = Some(*id),
+                _ => return Ok(false),
+            }
+        }
+        let is_small = entries.iter().map(payload_bytes).sum::<usize>() <= JOURNAL_BYTES / 4;
+        let Some(offset) = self.offset.filter(|_| is_small) else {
+            return Ok(false);
+        };
+        let record: Record = (
+            number,
+            committed,
+            encode_record(&entries).map_err(io::Error::other)?.into(),
+        );
+        let record = encode_value(&record).map_err(io::Error::other)?;
+        let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
+        if offset + bytes.len() > JOURNAL_BYTES {
+            return Ok(false);
+        }
+        self.file.write_all_at(&bytes, offset as u64)?;
+        self.offset = Some(offset + bytes.len() - END.len());
+        self.backlog.add(entries, committed);
+        Ok(true)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    /// Nothing is appended until [`Journal::begin_anew`].
+    pub(super) fn hand_over(&mut self) -> Backlog {
+        self.offset = None;
+        std::mem::take(&mut self.backlog)
+    }
+
+    /// sled has made durable what it was handed.
+    pub(super) fn begin_anew(&mut self) {
+        self.offset = Some(0);
+    }
+}
