@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use credentials::{Credential, ExposeSecret, SecretString, basic_authorization};
-use libprocess::{BodyReader, ClientError, HttpClient, Request, Response};
+use libprocess::{Answer, BodyReader, ClientError, HttpClient, Request, Response};
 use prost::Message;
 use proto::json::JsonMessage;
 use proto::recordio;
@@ -54,6 +54,21 @@ pub(crate) enum HttpError {
     /// The request may have been received, or the answer broke off.
     #[error("{0}")]
     Lost(String),
+}
+
+impl HttpError {
+    fn late() -> Self {
+        HttpError::Lost(format!("no answer within {CALL_TIMEOUT:?}"))
+    }
+}
+
+impl From<HttpError> for CallOutcome {
+    fn from(error: HttpError) -> Self {
+        match error {
+            HttpError::NotSent(reason) => CallOutcome::NotSent { reason },
+            HttpError::Lost(reason) => CallOutcome::Unknown { reason },
+        }
+    }
 }
 
 impl From<ClientError> for HttpError {
@@ -123,8 +138,7 @@ impl Http {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<Response, HttpError> {
-        let request = Request::post(path, encoding.media_type(), body).header("Accept", accept);
-        self.send(address, with_headers(request, headers)).await
+        self.send(address, message(path, encoding, accept, headers, body)).await
     }
 
     /// `POST path` with a body that goes on for as long as `body` does.
@@ -160,40 +174,42 @@ impl Http {
         body: Bytes,
     ) -> CallOutcome {
         let headers: Vec<_> = stream_id.map(|id| ("Mesos-Stream-Id", id)).into_iter().collect();
-        let response = match timeout(CALL_TIMEOUT, self.post(address, path, encoding, &headers, body)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(HttpError::NotSent(reason))) => return CallOutcome::NotSent { reason },
-            Ok(Err(HttpError::Lost(reason))) => return CallOutcome::Unknown { reason },
-            Err(_) => {
-                return CallOutcome::Unknown {
-                    reason: format!("no answer within {CALL_TIMEOUT:?}"),
-                };
-            }
-        };
-        match response.status {
-            200..=299 => {
-                // Read to its end, so that the connection can be used again; the call itself is decided.
-                drop(timeout(ERROR_TIMEOUT, response.body.collect(ERROR_BYTES_MAX)).await);
-                CallOutcome::Accepted
-            }
-            307 => CallOutcome::NotSent {
-                reason: format!("{address} does not lead any more"),
-            },
-            status @ (500 | 503 | 504) => {
-                let text = error_text(response).await;
-                let reason = format!("{address} answered {status}: {text}");
-                if is_without_effect(&text) {
-                    CallOutcome::NotSent { reason }
-                } else {
-                    // Also the answer to a call whose commit was not seen any more.
-                    CallOutcome::Unknown { reason }
-                }
-            }
-            status => CallOutcome::Refused {
-                status,
-                text: error_text(response).await,
-            },
+        match timeout(CALL_TIMEOUT, self.post(address, path, encoding, &headers, body)).await {
+            // Read to its end in any case, so that the connection can be used again.
+            Ok(Ok(response)) => outcome_of(address, response.status, error_text(response).await),
+            Ok(Err(error)) => error.into(),
+            Err(_) => HttpError::late().into(),
         }
+    }
+
+    /// Several such calls on one connection, none waiting for the answer to the one before. One outcome for each.
+    pub(crate) async fn calls(
+        &self,
+        address: &str,
+        path: &str,
+        encoding: Encoding,
+        stream_id: Option<&str>,
+        bodies: Vec<Bytes>,
+    ) -> Vec<CallOutcome> {
+        let headers: Vec<_> = stream_id.map(|id| ("Mesos-Stream-Id", id)).into_iter().collect();
+        let request = |body| self.authorized(message(path, encoding, encoding.media_type(), &headers, body));
+        let requests: Vec<Request> = bodies.into_iter().map(request).collect();
+        let mut answers = Vec::with_capacity(requests.len());
+        let sent = timeout(CALL_TIMEOUT, self.client.pipeline(address, &requests, &mut answers)).await;
+        let outcome = |answer: &Answer| {
+            outcome_of(
+                address,
+                answer.status,
+                String::from_utf8_lossy(&answer.body).into_owned(),
+            )
+        };
+        let mut outcomes: Vec<CallOutcome> = answers.iter().map(outcome).collect();
+        match sent {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => outcomes.resize(requests.len(), HttpError::from(error).into()),
+            Err(_) => outcomes.resize(requests.len(), HttpError::late().into()),
+        }
+        outcomes
     }
 
     /// Any request, with the credential.
@@ -207,6 +223,32 @@ impl Http {
             None => request,
         }
     }
+}
+
+fn outcome_of(address: &str, status: u16, text: String) -> CallOutcome {
+    match status {
+        200..=299 => CallOutcome::Accepted,
+        307 => CallOutcome::NotSent {
+            reason: format!("{address} does not lead any more"),
+        },
+        500 | 503 | 504 => {
+            let reason = format!("{address} answered {status}: {text}");
+            if is_without_effect(&text) {
+                CallOutcome::NotSent { reason }
+            } else {
+                // Also the answer to a call whose commit was not seen any more.
+                CallOutcome::Unknown { reason }
+            }
+        }
+        _ => CallOutcome::Refused { status, text },
+    }
+}
+
+fn message(path: &str, encoding: Encoding, accept: &str, headers: &[(&'static str, &str)], body: Bytes) -> Request {
+    with_headers(
+        Request::post(path, encoding.media_type(), body).header("Accept", accept),
+        headers,
+    )
 }
 
 fn with_headers(request: Request, headers: &[(&'static str, &str)]) -> Request {

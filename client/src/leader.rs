@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use libprocess::Request;
 use recurring::{Recurring, WORTH_SAYING};
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
@@ -32,6 +33,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const HELD_ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Raft term in which the named master leads; Apache Mesos does not say it.
 const TERM: &str = "mesoraft-term";
+
+/// The leader that the client has lost: a follower that still names it waits a moment for the next one before it answers.
+const LOST: &str = "Mesoraft-Lost";
 /// Addresses learnt from redirects and kept besides those configured: clusters have at most seven members, some under
 /// two names.
 const LEARNT_MAX: usize = 16;
@@ -111,12 +115,16 @@ impl LeaderFinder {
 
     /// Whom `master` names as the leader, as `host:port`; `None` when it knows none or does not answer.
     pub async fn ask(&self, master: &str) -> Option<String> {
-        Some(self.question(master, ASK_TIMEOUT).await.ok()?.address)
+        Some(self.question(master, None, ASK_TIMEOUT).await.ok()?.address)
     }
 
     /// Errors: why `master` names nobody.
-    async fn question(&self, master: &str, limit: Duration) -> Result<Named, String> {
-        let response = match timeout(limit, self.http.get(master, "/redirect")).await {
+    async fn question(&self, master: &str, lost: Option<&str>, limit: Duration) -> Result<Named, String> {
+        let mut request = Request::get("/redirect");
+        if let Some(lost) = lost {
+            request = request.header(LOST, lost);
+        }
+        let response = match timeout(limit, self.http.send(master, request)).await {
             // Its last part: the address is said by the caller.
             Ok(response) => {
                 response.map_err(|error| error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())?
@@ -156,7 +164,7 @@ impl LeaderFinder {
         loop {
             for master in self.known() {
                 if asked.insert(master.clone()) {
-                    answers.push(self.ask_after(Duration::ZERO, master, Backoff::new(self.seams.clone())));
+                    answers.push(self.ask_after(Duration::ZERO, master, lost, Backoff::new(self.seams.clone())));
                 }
             }
             // Each answer is followed by another question. Without a directory at least one master is configured.
@@ -184,7 +192,7 @@ impl LeaderFinder {
                 Err(reason) => reason,
             };
             reasons.insert(master.clone(), reason);
-            answers.push(self.ask_after(backoff.next_pause(), master, backoff));
+            answers.push(self.ask_after(backoff.next_pause(), master, lost, backoff));
         }
     }
 
@@ -217,10 +225,14 @@ impl LeaderFinder {
         &self,
         pause: Duration,
         master: String,
+        lost: Option<&str>,
         backoff: Backoff,
     ) -> (String, Result<Named, String>, Backoff) {
-        sleep(pause).await;
-        let named = self.question(&master, HELD_ASK_TIMEOUT).await;
+        // Even a pause of zero lasts until the next tick of the timers.
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let named = self.question(&master, lost, HELD_ASK_TIMEOUT).await;
         (master, named, backoff)
     }
 

@@ -41,12 +41,12 @@ mod service;
 mod turn;
 mod upid;
 
-pub use client::{BodyReader, ClientError, HttpClient, Request, Response};
+pub use client::{Answer, BodyReader, ClientError, HttpClient, Request, Response};
 pub use headers::Headers;
 pub use limits::Limits;
 pub use links::{Exited, Links};
 pub use message::encode_message;
-pub use response::{Body, HttpResponse, StreamItem, reason};
+pub use response::{Body, BodyWriter, HttpResponse, StreamItem, reason};
 pub use routes::Routes;
 pub use server::Server;
 pub use service::{BodyBroken, BodyStream, HttpRequest, Message, Method, PeerClosed, Service};

@@ -3,6 +3,7 @@
 //! Must never write to a connection; `server` does.
 
 use std::borrow::Cow;
+use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::mpsc;
@@ -36,6 +37,20 @@ pub enum Body {
     Stream(mpsc::Receiver<Bytes>),
     /// Like `Stream`, but can also end without the final chunk, as if the process had died.
     AbortableStream(mpsc::Receiver<StreamItem>),
+    /// Written as blocking work, at the pace of the reader. Up to 4 MiB it is sent like `Full`; a longer one in chunks, compressed
+    /// if the request allows it, and not whole in memory, except for HEAD and HTTP/1.0, which need its length.
+    Written(BodyWriter),
+}
+
+type Writing = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync;
+
+/// What writes a [`Body::Written`].
+pub struct BodyWriter(pub(crate) Box<Writing>);
+
+impl fmt::Debug for BodyWriter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("BodyWriter")
+    }
 }
 
 /// An item of an abortable stream.
@@ -102,6 +117,16 @@ impl HttpResponse {
     pub fn stream(content_type: &'static str, chunks: mpsc::Receiver<Bytes>) -> Self {
         let mut response = HttpResponse::new(200).header("Content-Type", content_type);
         response.body = Body::Stream(chunks);
+        response
+    }
+
+    /// `200` with a body of any length. `write` gets an error once the reader has gone.
+    pub fn written(
+        content_type: &'static str,
+        write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        let mut response = HttpResponse::new(200).header("Content-Type", content_type);
+        response.body = Body::Written(BodyWriter(Box::new(write)));
         response
     }
 

@@ -40,6 +40,16 @@ fn a_framework_works_through_a_follower_and_is_seen_to_leave() -> Result<()> {
         "/redirect does not redirect"
     );
 
+    // A client may have lost a leader that lives.
+    let location = http::get(port, "/redirect", PATIENCE)?
+        .header("location")
+        .unwrap_or_default()
+        .to_owned();
+    let lost = [("Mesoraft-Lost", location.trim_start_matches('/'))];
+    ensure!(
+        http::request(port, "GET", "/redirect", &lost, b"", PATIENCE)?.header("location") == Some(location.as_str())
+    );
+
     // The death of the leader ends the stream as if it had been a direct one.
     cluster.masters[leader].kill9()?;
     ensure!(

@@ -76,17 +76,17 @@ impl Vigil {
         let known = self.finder.known();
         let others: Vec<_> = known.iter().filter(|known| **known != self.leader).collect();
         let witness = others.get(self.turn.checked_rem(others.len())?)?;
-        let named = self.finder.question(witness, ASK_TIMEOUT).await.ok()?;
+        let named = self.finder.question(witness, None, ASK_TIMEOUT).await.ok()?;
         if named.address == self.leader {
             let is_next = self.counts_terms && self.term.is_some() && named.term > self.term;
             self.term = self.term.max(named.term);
             return is_next.then_some(named);
         }
-        let by_itself = self.finder.question(&named.address, ASK_TIMEOUT).await;
+        let by_itself = self.finder.question(&named.address, None, ASK_TIMEOUT).await;
         let other = by_itself.ok().filter(|by_itself| by_itself.address == named.address)?;
         let is_later = match self.term {
             Some(term) if other.term.is_some() => other.term > Some(term),
-            _ => match self.finder.question(&self.leader, CONFIRM_TIMEOUT).await {
+            _ => match self.finder.question(&self.leader, None, CONFIRM_TIMEOUT).await {
                 Ok(Named { address, term }) if address == self.leader => term.is_some() && other.term > term,
                 _ => true,
             },

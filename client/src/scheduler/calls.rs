@@ -23,6 +23,19 @@ fn call(call_type: Type) -> Call {
     }
 }
 
+/// `None` for an update that needs none.
+fn acknowledgement(status: &TaskStatus) -> Option<Call> {
+    let acknowledge = Acknowledge {
+        agent_id: status.agent_id.clone()?,
+        task_id: status.task_id.clone(),
+        uuid: status.uuid.clone()?,
+    };
+    Some(Call {
+        acknowledge: Some(acknowledge),
+        ..call(Type::Acknowledge)
+    })
+}
+
 impl Scheduler {
     /// Accepts offers of one agent and applies `operations` in order.
     pub async fn accept(
@@ -121,19 +134,27 @@ impl Scheduler {
 
     /// Acknowledges an update; does nothing (and counts as accepted) when it needs none, i.e. carries no uuid.
     pub async fn acknowledge(&self, status: &TaskStatus) -> CallOutcome {
-        let (Some(uuid), Some(agent_id)) = (&status.uuid, &status.agent_id) else {
-            return CallOutcome::Accepted;
+        match acknowledgement(status) {
+            Some(call) => self.call(call).await,
+            None => CallOutcome::Accepted,
+        }
+    }
+
+    /// Acknowledges many updates in few round trips; one outcome for each. None is repeated at the next leader: agents send
+    /// again what was not acknowledged.
+    pub async fn acknowledge_all(&self, statuses: &[TaskStatus]) -> Vec<CallOutcome> {
+        let mut outcomes = self
+            .call_all(statuses.iter().filter_map(acknowledgement))
+            .await
+            .into_iter();
+        let outcome = |status: &TaskStatus| {
+            let was_sent = status.uuid.is_some() && status.agent_id.is_some();
+            was_sent
+                .then(|| outcomes.next())
+                .flatten()
+                .unwrap_or(CallOutcome::Accepted)
         };
-        let acknowledge = Acknowledge {
-            agent_id: agent_id.clone(),
-            task_id: status.task_id.clone(),
-            uuid: uuid.clone(),
-        };
-        self.call(Call {
-            acknowledge: Some(acknowledge),
-            ..call(Type::Acknowledge)
-        })
-        .await
+        statuses.iter().map(outcome).collect()
     }
 
     /// Asks for the state of tasks, each with its agent if known; answers arrive as updates. No tasks: all that are

@@ -233,9 +233,7 @@ impl Scheduler {
     ///
     /// Cancel safety: after a dropped future nobody knows whether the call was carried out.
     pub async fn call(&self, call: Call) -> CallOutcome {
-        let mut outcome = CallOutcome::NotSent {
-            reason: "not subscribed".to_owned(),
-        };
+        let mut outcome = not_subscribed();
         let is_repeatable = !names_offers(call.r#type());
         let deadline = Instant::now() + if is_repeatable { REPEAT_PATIENCE } else { Duration::ZERO };
         for _ in 0..TRIES_MAX {
@@ -284,22 +282,57 @@ impl Scheduler {
         let answer = self
             .http
             .call(&session.master, SCHEDULER_PATH, self.encoding, stream_id, body);
-        let mut changes = self.session.clone();
-        let abandoned = async {
-            // An error means that there will be no other session: the same to this call.
-            let is_other = |current: &Option<Arc<Session>>| !current.as_ref().is_some_and(|c| Arc::ptr_eq(c, session));
-            drop(changes.wait_for(is_other).await);
-            sleep(ANSWER_AFTER_LOSS).await;
-        };
         tokio::select! {
             biased;
             outcome = answer => outcome,
-            () = abandoned => CallOutcome::Unknown { reason: format!("left {} before it answered", session.master) },
+            outcome = self.abandoned(session) => outcome,
+        }
+    }
+
+    /// Sends calls in order without waiting for each answer; none is repeated. One outcome for each.
+    async fn call_all(&self, calls: impl Iterator<Item = Call>) -> Vec<CallOutcome> {
+        let Some(session) = self.usable_session(Instant::now() + REPEAT_PATIENCE).await else {
+            return calls.map(|_| not_subscribed()).collect();
+        };
+        let encode = |mut call: Call| {
+            call.framework_id = Some(session.framework_id.clone());
+            self.encoding.encode(&call)
+        };
+        let bodies: Vec<_> = calls.map(encode).collect();
+        let (count, stream_id) = (bodies.len(), session.stream_id.as_deref());
+        let answers = self
+            .http
+            .calls(&session.master, SCHEDULER_PATH, self.encoding, stream_id, bodies);
+        let outcomes = tokio::select! {
+            biased;
+            outcomes = answers => outcomes,
+            outcome = self.abandoned(&session) => vec![outcome; count],
+        };
+        for outcome in &outcomes {
+            self.leaves(&session, outcome);
+        }
+        outcomes
+    }
+
+    /// What is known of a call that is still unanswered a moment after its session has ended.
+    async fn abandoned(&self, session: &Arc<Session>) -> CallOutcome {
+        // An error means that there will be no other session: the same to this call.
+        let is_other = |current: &Option<Arc<Session>>| !current.as_ref().is_some_and(|c| Arc::ptr_eq(c, session));
+        drop(self.session.clone().wait_for(is_other).await);
+        sleep(ANSWER_AFTER_LOSS).await;
+        CallOutcome::Unknown {
+            reason: format!("left {} before it answered", session.master),
         }
     }
 
     fn mark_torn_down(&self) {
         self.torn_down.store(true, Ordering::Release);
+    }
+}
+
+fn not_subscribed() -> CallOutcome {
+    CallOutcome::NotSent {
+        reason: "not subscribed".to_owned(),
     }
 }
 

@@ -439,3 +439,44 @@ async fn a_scheduler_that_does_not_resubscribe_ends_with_its_subscription() {
         .count();
     assert_eq!(subscribes, 1);
 }
+
+#[tokio::test]
+async fn updates_are_acknowledged_together_in_order_and_each_has_its_outcome() {
+    let leader = FakeMaster::start(Leads::Itself).await;
+    let (scheduler, mut notices) = start(&[&leader], Encoding::Protobuf);
+    subscribed(&mut notices).await;
+    let status = |number: usize| TaskStatus {
+        task_id: TaskId {
+            value: format!("web.{number}"),
+        },
+        agent_id: Some(AgentId { value: "a".to_owned() }),
+        uuid: (number != 1).then(|| vec![7; 16].into()),
+        ..TaskStatus::default()
+    };
+    let mut statuses: Vec<_> = (0..2000).map(status).collect();
+    assert_eq!(
+        scheduler.acknowledge_all(&statuses).await,
+        vec![CallOutcome::Accepted; 2000]
+    );
+    let received: Vec<_> = leader
+        .calls()
+        .into_iter()
+        .filter_map(|(call, _)| Some(call.acknowledge?.task_id))
+        .collect();
+
+    leader.answer_calls_with(400, "no");
+    let refused = CallOutcome::Refused {
+        status: 400,
+        text: "no".to_owned(),
+    };
+    assert_eq!(
+        scheduler.acknowledge_all(&statuses[..3]).await,
+        [refused.clone(), CallOutcome::Accepted, refused]
+    );
+    statuses.remove(1);
+    assert!(
+        received
+            .into_iter()
+            .eq(statuses.into_iter().map(|status| status.task_id))
+    );
+}

@@ -19,21 +19,16 @@ pub struct BodyReader {
 }
 
 #[derive(Debug)]
-enum State {
+pub(super) enum State {
     Framed(BodyPieces),
     UntilClose,
 }
 
 impl BodyReader {
     pub(super) fn new(connection: ClientConnection, framing: Framing, pool: Option<Arc<Pool>>) -> Self {
-        let state = match framing {
-            Framing::Length(length) => State::Framed(BodyPieces::Length(length)),
-            Framing::Chunked => State::Framed(BodyPieces::Chunked(ChunkedDecoder::default())),
-            Framing::UntilClose => State::UntilClose,
-        };
         BodyReader {
             connection: Some(connection),
-            state,
+            state: State::of(framing),
             pool,
         }
     }
@@ -90,7 +85,15 @@ impl BodyReader {
 }
 
 impl State {
-    async fn next(&mut self, connection: &mut ClientConnection) -> Result<Option<Bytes>, ClientError> {
+    pub(super) fn of(framing: Framing) -> State {
+        match framing {
+            Framing::Length(length) => State::Framed(BodyPieces::Length(length)),
+            Framing::Chunked => State::Framed(BodyPieces::Chunked(ChunkedDecoder::default())),
+            Framing::UntilClose => State::UntilClose,
+        }
+    }
+
+    pub(super) async fn next(&mut self, connection: &mut ClientConnection) -> Result<Option<Bytes>, ClientError> {
         loop {
             match self.take(connection)? {
                 Taken::Piece(piece) => return Ok(Some(piece)),

@@ -1,10 +1,11 @@
 //! The HTTP client for our own use: masters' and agents' endpoints, event streams.
 //!
-//! Responsible for one request on one connection, and for keeping idle connections. Must never retry, follow a redirect or
+//! Responsible for requests on one connection, and for keeping idle connections. Must never retry, follow a redirect or
 //! time out by itself: callers know what their calls mean, and bound them with `tokio::time::timeout`.
 
 mod body;
 mod connection;
+mod pipeline;
 mod pool;
 
 use std::borrow::Cow;
@@ -18,6 +19,7 @@ use tokio::sync::mpsc;
 
 pub use self::body::BodyReader;
 use self::connection::ClientConnection;
+pub use self::pipeline::Answer;
 use self::pool::Pool;
 use crate::codec::Framing;
 use crate::headers::Headers;
@@ -193,10 +195,7 @@ impl HttpClient {
     ///
     /// Cancel safety: a dropped future closes the connection; the request may have been carried out.
     pub async fn request(&self, address: &str, request: Request) -> Result<Response, ClientError> {
-        let mut connection = match self.pool.take(address) {
-            Some(connection) => connection,
-            None => self.connect(address).await?,
-        };
+        let mut connection = self.idle_or_new(address).await?;
         let sent = connection
             .send(request.encode_head(address, false), request.body.clone())
             .await;
@@ -235,6 +234,13 @@ impl HttpClient {
             headers: head.headers,
             body: BodyReader::new(connection, head.framing, None),
         })
+    }
+
+    async fn idle_or_new(&self, address: &str) -> Result<ClientConnection, ClientError> {
+        match self.pool.take(address) {
+            Some(connection) => Ok(connection),
+            None => self.connect(address).await,
+        }
     }
 
     async fn connect(&self, address: &str) -> Result<ClientConnection, ClientError> {

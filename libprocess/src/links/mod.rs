@@ -66,6 +66,8 @@ struct Owner {
 struct Shared {
     seams: Seams,
     self_address: SocketAddrV4,
+    /// `@ip:port`, formatted once.
+    at_self: String,
     exited: mpsc::Sender<Exited>,
     table: Mutex<Table>,
     /// Whom no connection can be made to.
@@ -92,6 +94,7 @@ impl Links {
         let shared = Shared {
             seams,
             self_address,
+            at_self: format!("@{self_address}"),
             exited,
             table: Mutex::default(),
             unreachable: Mutex::default(),
@@ -146,7 +149,7 @@ impl Links {
     /// report of failure unless the address is linked.
     pub fn send(&self, from_id: &str, to: &Upid, name: &str, body: Bytes) {
         let shared = &self.owner.shared;
-        let from = format!("{from_id}@{}", shared.self_address);
+        let from = [from_id, &shared.at_self].concat();
         let mut table = shared.table();
         if let Some(link) = table.links.get(&to.address) {
             let queue = link.queue.clone();

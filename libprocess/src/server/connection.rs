@@ -7,7 +7,7 @@
 //! ```text
 //! read ─► RequestDecoder ─┬─ malformed ───────────► close unanswered
 //!                         ├─ message ► deliver ───► 202 (written together with others that are ready)
-//!                         ├─ plain   ► handle ────► answer, or stream (overlap.rs, stream.rs)
+//!                         ├─ plain   ► handle ────► answer, or stream (overlap.rs, stream.rs, written.rs)
 //!                         └─ streamed body (upload.rs)
 //! ```
 
@@ -24,6 +24,7 @@ use tracing::debug;
 use super::control::Control;
 use super::held::{Budget, NoRoom, Share};
 use super::transport::Transport;
+use super::written::{self, Begun};
 use crate::codec::{Malformed, ReceivedBody, ReceivedRequest, RequestDecoder, RequestHead};
 use crate::date::DateCache;
 use crate::gzip::{self, InflateError};
@@ -62,6 +63,13 @@ pub(super) enum Next {
     Close,
     /// An immediate close.
     Abort,
+}
+
+/// What the head of an answer says of its body.
+#[derive(Clone, Copy)]
+enum Length {
+    Bytes(usize),
+    Chunked,
 }
 
 /// What an answer depends on besides itself.
@@ -302,42 +310,69 @@ impl Connection {
         answer_to: AnswerTo,
         is_last: bool,
     ) -> Next {
-        let body = std::mem::replace(&mut response.body, Body::Empty);
-        let body = match body {
-            Body::Full(body) => Body::Full(compressed(self.blocking, body, &mut response, &answer_to).await),
-            body => body,
-        };
         let keep_alive = answer_to.keep_alive && !(is_last && self.control.is_stopping());
-        self.put_head(&response, &body, keep_alive, answer_to.is_old);
         let next = if keep_alive { Next::Continue } else { Next::Close };
-        let stall = self.limits.write_stall_timeout;
-        match body {
-            _ if answer_to.is_head => {}
-            Body::Empty => {}
-            Body::Full(body) => self.transport.put_body(body),
-            Body::Stream(chunks) => return self.stream(chunks, next).await,
-            Body::AbortableStream(chunks) => return self.stream(chunks, next).await,
+        let body = match std::mem::replace(&mut response.body, Body::Empty) {
+            Body::Empty => Bytes::new(),
+            Body::Full(body) => body,
+            Body::Stream(_) | Body::AbortableStream(_) if answer_to.is_head => {
+                self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
+                self.transport.flush(self.limits.write_stall_timeout).await;
+                return next;
+            }
+            Body::Stream(chunks) => {
+                self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
+                return self.stream(chunks, next).await;
+            }
+            Body::AbortableStream(chunks) => {
+                self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
+                return self.stream(chunks, next).await;
+            }
+            Body::Written(writer) => {
+                // HTTP/1.0 knows no chunks, and HEAD asks for the length.
+                let may_chunk = !answer_to.is_old && !answer_to.is_head;
+                match written::begin(self.blocking, writer, may_chunk, answer_to.accepts_gzip).await {
+                    Ok(Begun::Whole(body)) => body,
+                    Ok(Begun::Long(chunks)) => {
+                        if answer_to.accepts_gzip {
+                            response = response.header("Content-Encoding", "gzip");
+                        }
+                        self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
+                        return self.send_chunks(chunks, next).await;
+                    }
+                    Err(error) => {
+                        let is_busy = error.kind() == std::io::ErrorKind::ResourceBusy;
+                        response = HttpResponse::status(if is_busy { 503 } else { 500 });
+                        format!("the answer cannot be written: {error}").into()
+                    }
+                }
+            }
+        };
+        let body = compressed(self.blocking, body, &mut response, &answer_to).await;
+        self.put_head(&response, Length::Bytes(body.len()), keep_alive, &answer_to);
+        if !answer_to.is_head {
+            self.transport.put_body(body);
         }
         if self.transport.output.len() > OUTPUT_BYTES_MAX || self.transport.has_tail() {
-            self.transport.flush(stall).await;
+            self.transport.flush(self.limits.write_stall_timeout).await;
         }
         next
     }
 
-    fn put_head(&mut self, response: &HttpResponse, body: &Body, keep_alive: bool, is_old: bool) {
+    fn put_head(&mut self, response: &HttpResponse, length: Length, keep_alive: bool, answer_to: &AnswerTo) {
         let date = self.date.at(self.clock.now_micros());
         let out = &mut self.transport.output;
         response.write_head(date, out);
         if !keep_alive {
             write_field("Connection", "close", out);
-        } else if is_old {
+        } else if answer_to.is_old {
             write_field("Connection", "keep-alive", out);
         }
-        match body {
-            Body::Empty if matches!(response.status, 204 | 304) => {}
-            Body::Empty => write_field("Content-Length", "0", out),
-            Body::Full(body) => write_field("Content-Length", &body.len().to_string(), out),
-            Body::Stream(_) | Body::AbortableStream(_) => write_field("Transfer-Encoding", "chunked", out),
+        match length {
+            Length::Bytes(0) if matches!(response.status, 204 | 304) => {}
+            Length::Bytes(0) => write_field("Content-Length", "0", out),
+            Length::Bytes(bytes) => write_field("Content-Length", &bytes.to_string(), out),
+            Length::Chunked => write_field("Transfer-Encoding", "chunked", out),
         }
         out.put_slice(b"\r\n");
     }

@@ -11,6 +11,7 @@ mod overlap;
 mod stream;
 mod transport;
 mod upload;
+mod written;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;

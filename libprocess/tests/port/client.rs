@@ -175,3 +175,21 @@ async fn answer_to_a_refused_body_is_read() {
         .unwrap();
     assert_eq!(response.status, 413);
 }
+
+#[tokio::test]
+async fn a_pipeline_that_breaks_off_keeps_the_answers_that_have_come() {
+    let mut port = Port::start().await;
+    let echo = |number: usize| Request::post("/echo", "text/plain", number.to_string());
+    let mut requests: Vec<_> = (0..3000).map(echo).collect();
+    requests.extend([echo(3000).header("Connection", "close"), echo(3001)]);
+    let mut answers = Vec::new();
+    let sent = bounded(client().pipeline(&port.address.to_string(), &requests, &mut answers)).await;
+    assert!(!sent.unwrap_err().was_not_sent());
+    assert!(
+        answers
+            .into_iter()
+            .map(|answer| answer.body)
+            .eq((0..=3000).map(|number| echo(number).body))
+    );
+    assert_eq!(next(&mut port.requests).await.peer, next(&mut port.requests).await.peer);
+}

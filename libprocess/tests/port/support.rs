@@ -29,6 +29,8 @@ pub(crate) struct Recorder {
     /// Handed to the next `/stream` request, then `/abortable`.
     pub(crate) stream: Mutex<Option<mpsc::Receiver<Bytes>>>,
     pub(crate) abortable: Mutex<Option<mpsc::Receiver<StreamItem>>>,
+    /// The answer to the next `/prepared` request.
+    pub(crate) prepared: Mutex<Option<HttpResponse>>,
     /// Pieces of bodies of `/upload`, as they come.
     uploaded: mpsc::Sender<Bytes>,
 }
@@ -71,6 +73,7 @@ impl Service for Recorder {
                     response.body = libprocess::Body::AbortableStream(self.abortable.lock().await.take().unwrap());
                     response
                 }
+                "/prepared" => self.prepared.lock().await.take().unwrap(),
                 "/large" => HttpResponse::ok("text/plain", vec![b'x'; 3_000_000]),
                 "/panic" => panic!("a bug in a handler"),
                 "/accepted" => HttpResponse::new(202),
@@ -127,6 +130,7 @@ impl Port {
             is_slow,
             stream: Mutex::default(),
             abortable: Mutex::default(),
+            prepared: Mutex::default(),
             uploaded: upload_sender,
         });
         let server = Server::start(Seams::real(), loopback(0), limits, recorder.clone())

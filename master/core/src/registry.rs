@@ -26,6 +26,7 @@ mod framework;
 mod history;
 mod invariants;
 mod leaderships;
+mod live_tasks;
 mod maintenance;
 mod operation;
 mod pid;
@@ -99,9 +100,7 @@ pub struct Registry {
     unreachable_agents: Ring<AgentId, UnreachableAgent>,
     gone_agents: Ring<AgentId, GoneAgent>,
     /// Live tasks: on admitted agents, ended ones until their framework acknowledged.
-    tasks: OrdMap<(FrameworkId, TaskId), Arc<Task>>,
-    /// Index of `tasks`.
-    tasks_by_agent: OrdSet<(AgentId, FrameworkId, TaskId)>,
+    tasks: live_tasks::LiveTasks,
     /// Unreachable and completed tasks of known and completed frameworks.
     histories: OrdMap<FrameworkId, Arc<History>>,
     /// Index of the unreachable tasks in `histories`.

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::Cluster;
+use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::http;
 use cluster_tests::subscriber::framework_info;
+use cluster_tests::wait::wait_for;
 use serde_json::json;
 
 use crate::browser::Browser;
@@ -26,6 +28,19 @@ const FLAWS: &str = "[
 /// The links of the open page, each with its kind: the page, and the action if there is one.
 const LINKS: &str = "[...document.links].filter(link => link.host == location.host && link.pathname != '/ui/download')
     .map(link => [link.pathname + ['action', 'role'].map(key => new URLSearchParams(link.search).get(key)), link.pathname + link.search])";
+
+/// No flag gives a real agent another version. This one lives at the master's own port, so that its link stands.
+fn register_with_version(port: u16, version: &str) -> Result<()> {
+    let field = |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
+    let message = [field(1, &field(1, b"plain")), field(2, version.as_bytes())].concat();
+    let (path, from) = (
+        "/master/mesos.internal.RegisterSlaveMessage",
+        format!("slave(1)@127.0.0.1:{port}"),
+    );
+    let answer = http::request(port, "POST", path, &[("Libprocess-From", &from)], &message, PATIENCE)?;
+    ensure!(answer.status == 202, "{}", answer.text());
+    Ok(())
+}
 
 #[test]
 fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -> Result<()> {
@@ -62,6 +77,12 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
     let mut failing = task("failing", 1.0, &long);
     failing["command"]["shell"] = json!(false);
     scheduler.run(failing, "TASK_FAILED")?;
+    let mut imaged = task("imaged", 0.1, "true");
+    imaged["container"] = json!({"type": "MESOS", "mesos": {"image": {"type": "DOCKER", "docker": {"name": long}}}});
+    scheduler.run(imaged, "TASK_FAILED")?;
+    let mut executed = task("executed", 0.1, "exit 1");
+    executed["executor"] = json!({"executor_id": {"value": SHORT}, "name": long, "command": executed["command"].take(), "resources": crate::resources(0.1)});
+    scheduler.run(executed, "TASK_FAILED")?;
     scheduler.run(hostile, "TASK_RUNNING")?;
     ensure!(
         view(port, "/ui/tasks?q=x-evil")?["items"][0]["name"] == long.as_str(),
@@ -70,7 +91,12 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
 
     // This page has got the names by a live update.
     browser.sees("tbody tr", "running")?;
-    let (mut seen, mut waiting) = (BTreeSet::new(), vec![scheduler.page("task", "failing")]);
+    let (mut seen, mut waiting) = (
+        BTreeSet::new(),
+        ["failing", "imaged", "executed"]
+            .map(|id| scheduler.page("task", id))
+            .to_vec(),
+    );
     loop {
         let (flaws, page) = (browser.evaluate(FLAWS)?, browser.evaluate("location.pathname")?);
         ensure!(flaws == json!([]), "{page}: {flaws}");
@@ -87,6 +113,14 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
     }
     // Fourteen pages, an explanation, and the previews of all actions but "reactivate".
     ensure!(seen.len() == 22, "{seen:#?}");
+    register_with_version(port, &format!("1.12.0-{SHORT}"))?;
+    let second = wait_for("the second agent", PATIENCE, || {
+        Ok(view(port, "/slaves")?["slaves"][1]["id"].as_str().map(str::to_owned))
+    })?;
+    browser.open(port, &format!("/ui/agent?id={second}"))?;
+    browser.sees("main", "x-evil")?;
+    let flaws = browser.evaluate(FLAWS)?;
+    ensure!(flaws == json!([]), "the version of an agent: {flaws}");
     browser.check_console()?;
     drop(browser);
     cluster.passed()

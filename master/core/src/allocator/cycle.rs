@@ -9,7 +9,7 @@ use super::headroom::{Cut, Cuts, Headroom, Stage};
 use super::quantities::Names;
 use super::role_tree::RoleTree;
 use super::shuffle::SplitMix;
-use super::{Allocation, Allocator, Finding, SlotOwner, constraints, filters};
+use super::{Allocation, Allocator, Finding, SlotOwner, constraints};
 use crate::ids::{AgentId, FrameworkId};
 use crate::resources::{Kind, Resources, is_strict_subrole};
 use std::borrow::Cow;
@@ -194,7 +194,7 @@ impl Allocator {
     pub(super) fn expire_filters(&mut self, now: u64) {
         for (agent, slot) in self.expiries.take_due(now) {
             if let Some(agent) = self.agents.get_mut(agent) {
-                filters::expire(&mut agent.filters, slot, now);
+                agent.filters.expire(slot, now);
                 agent.blocked.remove(slot);
             }
         }
@@ -284,7 +284,7 @@ impl View<'_> {
             Some(Finding::FrameworkLacks("REGION_AWARE"))
         } else if facts.multi_role && !agent.multi_role {
             Some(Finding::AgentLacks("MULTI_ROLE"))
-        } else if self.owner.role.contains('/') && !agent.hierarchical_role {
+        } else if !agent.hierarchical_role && self.owner.role.contains('/') {
             Some(Finding::AgentLacks("HIERARCHICAL_ROLE"))
         } else {
             let wanted = facts.constraints.get(&*self.owner.role)?;

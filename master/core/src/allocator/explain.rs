@@ -7,6 +7,7 @@ use super::cycle::{View, is_for_role, meets};
 use super::headroom::{Cut, Headroom};
 use super::{Allocator, SlotOwner};
 use crate::ids::{AgentId, FrameworkId};
+use crate::prefetch::{entries, prefetched};
 use crate::registry::Amounts;
 use crate::resources::{Entry, Kind, Resources};
 
@@ -100,14 +101,38 @@ impl Allocator {
             headroom,
             clients: self.clients_of(demand),
         };
-        agents.iter().map(|id| inquiry.of_agent(id)).collect()
+        // Step by step: each finds the addresses of the next.
+        let agents = prefetched(self.agents.find_all(agents), |agent| {
+            agent.map(|it| {
+                (
+                    it.active,
+                    it.held.len(),
+                    it.available.is_empty(),
+                    it.facts.region.is_some(),
+                )
+            })
+        });
+        let agents = prefetched(agents, |agent| {
+            agent.map(|it| {
+                (
+                    entries(&it.available),
+                    it.filters.first_to_end(),
+                    it.blocked.contains(0),
+                    it.held.keys().next().copied(),
+                )
+            })
+        });
+        let agents = prefetched(agents, |agent| {
+            agent.map(|it| it.held.values().map(|held| entries(&held.offered)).sum::<usize>())
+        });
+        agents.map(|agent| inquiry.of_agent(agent)).collect()
     }
 
     /// The framework's filters on these agents that are in force at `now`.
     pub fn declined(&self, now: u64, framework: &FrameworkId, agents: &[AgentId]) -> Vec<Declined> {
         let framework = self.frameworks.number(framework).and_then(|it| self.frameworks.get(it));
         let mut declined = Vec::new();
-        for agent in agents.iter().filter_map(|id| self.agents.get(self.agents.number(id)?)) {
+        for agent in self.agents.find_all(agents).flatten() {
             for (role, slot) in framework.iter().flat_map(|framework| &framework.slots) {
                 let in_force = agent.filters.of(*slot).filter(|(_, until)| *until > now);
                 declined.extend(in_force.map(|(resources, until)| Declined {
@@ -119,6 +144,23 @@ impl Allocator {
             }
         }
         declined
+    }
+
+    /// When each of these filters ends, with its role and the place of its agent in `agents`: cheap enough for all agents.
+    pub fn filter_ends(&self, now: u64, framework: &FrameworkId, agents: &[AgentId]) -> Vec<(u64, Arc<str>, usize)> {
+        let framework = self.frameworks.number(framework).and_then(|it| self.frameworks.get(it));
+        let mut ends = Vec::new();
+        let agents = prefetched(self.agents.find_all(agents), |agent| {
+            agent.map(|it| it.filters.first_to_end())
+        });
+        for (place, agent) in agents.enumerate() {
+            for (role, slot) in framework.iter().flat_map(|framework| &framework.slots) {
+                let filters = agent.iter().flat_map(|agent| agent.filters.of(*slot));
+                let in_force = filters.filter(|(_, until)| *until > now);
+                ends.extend(in_force.map(|(_, until)| (until, role.clone(), place)));
+            }
+        }
+        ends
     }
 
     fn clients_of(&self, demand: &Demand) -> Vec<Client<'_>> {
@@ -157,6 +199,19 @@ struct Client<'a> {
     unlisted: Option<Finding>,
 }
 
+impl Client<'_> {
+    fn view<'a>(&'a self, agent: &'a Agent) -> View<'a> {
+        static NOTHING: Resources = Resources::new();
+        View {
+            agent,
+            facts: self.facts,
+            owner: self.owner,
+            slot: self.slot,
+            shared_given: &NOTHING,
+        }
+    }
+}
+
 /// What is the same for all agents of one explanation.
 struct Inquiry<'a> {
     allocator: &'a Allocator,
@@ -166,21 +221,84 @@ struct Inquiry<'a> {
 }
 
 impl Inquiry<'_> {
-    fn of_agent(&self, id: &AgentId) -> Explained {
-        let agents = &self.allocator.agents;
-        let agent = agents.number(id).and_then(|number| agents.get(number));
+    fn of_agent(&self, agent: Option<&Agent>) -> Explained {
         let Some(agent) = agent.filter(|agent| self.allocator.is_in_use(agent)) else {
             return (Finding::AgentInactive, None);
         };
-        let findings = self.clients.iter().map(|client| self.of_client(agent, client));
-        match findings.min() {
-            Some((finding @ (Finding::Offered | Finding::Fits), who)) => (finding, who.cloned()),
-            closest => match (self.lack_of_room(agent), closest) {
-                (Some(lack), _) => (lack, None),
-                (None, Some((finding, who))) => (finding, who.cloned()),
-                (None, None) => (Finding::NotSubscribed, self.demand.framework.clone()),
-            },
+        if let Some(holder) = self.holder(agent) {
+            return (Finding::Offered, Some(holder.clone()));
         }
+        let is_free = agent.plain
+            && !agent.available.is_empty()
+            && meets(&self.allocator.config.min_allocatable, &agent.available)
+            && self.shortage(|name| agent.available.scalar(name)).is_none();
+        let lack = if is_free { None } else { self.lack_of_room(agent) };
+        // Only of "any offer" may a framework have an idea of its own.
+        if let Some(lack) = lack.clone().filter(|_| !self.demand.amounts.is_empty()) {
+            return (lack, None);
+        }
+        // The usual states of an agent, in which the frameworks hardly differ, need no arithmetic for each of them.
+        let is_idle = is_free && agent.held.values().all(|held| held.offered.is_empty());
+        let findings = self.clients.iter().map(|client| {
+            let plain = is_idle.then(|| self.of_idle(agent, client)).flatten();
+            debug_assert!(plain.is_none() || plain == Some(self.of_client(agent, client).0));
+            plain.map_or_else(|| self.of_client(agent, client), |finding| (finding, Some(client.id)))
+        });
+        if is_idle && let Some((finding, who)) = self.first_filter_to_end(agent) {
+            debug_assert_eq!(findings.min().map(|closest| closest.0).as_ref(), Some(&finding));
+            return (finding, Some(who.clone()));
+        }
+        match (findings.min(), lack) {
+            (Some((finding @ Finding::Fits, who)), _) | (Some((finding, who)), None) => (finding, who.cloned()),
+            (_, Some(lack)) => (lack, None),
+            (None, None) => (Finding::NotSubscribed, self.demand.framework.clone()),
+        }
+    }
+
+    /// Where a run has found that nobody gets the idle agent, no client comes closer than the one whose filter ends first.
+    fn first_filter_to_end(&self, agent: &Agent) -> Option<(Finding, &FrameworkId)> {
+        let slot = agent
+            .filters
+            .first_to_end()
+            .filter(|_| agent.blocked.covers(self.allocator.listing))?;
+        let client = self.clients.iter().find(|client| client.slot == slot)?;
+        let finding = self.of_idle(agent, client)?;
+        matches!(finding, Finding::Filtered(_)).then_some((finding, client.id))
+    }
+
+    /// The first client whose open offers of the agent meet the demand. Offers of one agent can be accepted together.
+    fn holder(&self, agent: &Agent) -> Option<&FrameworkId> {
+        let is_own = |entry: &&Entry| entry.kind().allocation_role() == Some(&self.demand.role);
+        let suffices = |offered: &Resources| {
+            let amount = |name: &str| {
+                let entries = offered
+                    .iter()
+                    .filter(|entry| entry.kind().name() == name)
+                    .filter(is_own);
+                entries.map(Entry::scalar).fold(0, i64::saturating_add)
+            };
+            offered.iter().any(|entry| is_own(&entry))
+                && self.demand.amounts.iter().all(|(name, wanted)| amount(name) >= *wanted)
+        };
+        let holders = agent.held.iter().filter(|(_, held)| suffices(&held.offered));
+        let clients = holders.filter_map(|(holder, _)| self.clients.iter().find(|it| it.owner.framework == *holder));
+        clients.map(|client| client.id).min()
+    }
+
+    /// Of an agent that has enough for anybody and is offered to nobody. `None`: it takes a closer look.
+    fn of_idle(&self, agent: &Agent, client: &Client<'_>) -> Option<Finding> {
+        let hidden = || client.view(agent).hidden(&self.allocator.config.visibility());
+        if let Some(finding) = client.unlisted.clone().or_else(hidden) {
+            return Some(finding);
+        }
+        // A run has found that there is no offer, and nothing but a filter is left to be the cause.
+        let is_refused =
+            self.headroom.is_none() && client.facts.min_allocatable.is_empty() && agent.blocked.contains(client.slot);
+        agent
+            .filters
+            .only_until(client.slot)
+            .filter(|_| is_refused)
+            .map(Finding::Filtered)
     }
 
     /// What would speak against it even if every offer of the agent came back.
@@ -209,7 +327,6 @@ impl Inquiry<'_> {
     fn of_client<'a>(&'a self, agent: &Agent, client: &'a Client<'_>) -> (Finding, Option<&'a FrameworkId>) {
         let config = &self.allocator.config;
         let own = |finding| (finding, Some(client.id));
-        // Offers of one agent can be accepted together.
         let held = agent.held.get(&client.owner.framework);
         let is_own = |entry: &Entry| entry.kind().allocation_role() == Some(&self.demand.role);
         let held = held.map(|held| held.offered.filter(is_own)).unwrap_or_default();
@@ -217,16 +334,7 @@ impl Inquiry<'_> {
             let mut wanted = self.demand.amounts.iter();
             wanted.all(|(name, wanted)| offer.scalar(name).saturating_add(held.scalar(name)) >= *wanted)
         };
-        if !held.is_empty() && completes(&Resources::new()) {
-            return own(Finding::Offered);
-        }
-        let view = View {
-            agent,
-            facts: client.facts,
-            owner: client.owner,
-            slot: client.slot,
-            shared_given: &Resources::new(),
-        };
+        let view = client.view(agent);
         if let Some(finding) = client.unlisted.clone().or_else(|| view.hidden(&config.visibility())) {
             return own(finding);
         }
@@ -304,7 +412,11 @@ impl Inquiry<'_> {
         self.demand
             .amounts
             .iter()
-            .find_map(|(name, wanted)| short(name, *wanted))
+            .find(|(name, wanted)| amount_of(name) < **wanted)
+            .map(|(name, _)| Shortage {
+                name: name.clone(),
+                left: amount_of(name),
+            })
     }
 
     /// Thousandths of a resource that are not reserved for others.

@@ -5,7 +5,7 @@
 
 use crate::resources::Resources;
 use proto::v1;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// One second in the allocator's unit.
 pub const MICROS_PER_SECOND: u64 = 1_000_000;
@@ -30,26 +30,59 @@ pub fn refuse_duration(filters: Option<&v1::Filters>) -> Option<u64> {
 
 #[derive(Clone, Debug)]
 struct Refusal {
+    slot: u32,
     refused: Resources,
     until: u64,
 }
 
-/// The refusals of one agent, by slot.
+/// The refusals of one agent, sorted by slot.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AgentFilters(BTreeMap<u32, Vec<Refusal>>);
+pub(super) struct AgentFilters(Vec<Refusal>);
 
 impl AgentFilters {
+    fn places(&self, slot: u32) -> std::ops::Range<usize> {
+        let first = self.0.partition_point(|refusal| refusal.slot < slot);
+        first
+            ..first
+                + self.0[first..]
+                    .iter()
+                    .take_while(|refusal| refusal.slot == slot)
+                    .count()
+    }
+
+    fn forget(&mut self, slot: u32, is_over: impl Fn(&Refusal) -> bool) {
+        self.0
+            .extract_if(self.places(slot), |refusal| is_over(refusal))
+            .for_each(drop);
+    }
+
     pub(super) fn add(&mut self, slot: u32, refused: Resources, until: u64) {
-        let refusals = self.0.entry(slot).or_default();
         // A bundle inside a newer, longer lasting one says nothing more.
-        refusals.retain(|old| old.until > until || !refused.contains(&old.refused));
-        refusals.push(Refusal { refused, until });
+        self.forget(slot, |old| old.until <= until && refused.contains(&old.refused));
+        self.0.insert(self.places(slot).end, Refusal { slot, refused, until });
     }
 
     /// What the slot refuses, and until when.
     pub(super) fn of(&self, slot: u32) -> impl Iterator<Item = (&Resources, u64)> {
-        let refusals = self.0.get(&slot).into_iter().flatten();
-        refusals.map(|refusal| (&refusal.refused, refusal.until))
+        self.0[self.places(slot)]
+            .iter()
+            .map(|refusal| (&refusal.refused, refusal.until))
+    }
+
+    /// The slot of that refusal.
+    pub(super) fn first_to_end(&self) -> Option<u32> {
+        self.0
+            .iter()
+            .min_by_key(|refusal| refusal.until)
+            .map(|refusal| refusal.slot)
+    }
+
+    /// When the slot's refusal ends, if it has exactly one.
+    pub(super) fn only_until(&self, slot: u32) -> Option<u64> {
+        match &self.0[self.places(slot)] {
+            [only] => Some(only.until),
+            _ => None,
+        }
     }
 
     /// When the last refusal ends that suppresses this offer.
@@ -62,21 +95,16 @@ impl AgentFilters {
         self.refused_until(slot, offer).is_some()
     }
 
-    pub(super) fn remove(&mut self, slot: u32) -> bool {
-        self.0.remove(&slot).is_some()
+    pub(super) fn remove(&mut self, slot: u32) {
+        self.forget(slot, |_| true);
     }
 
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    fn expire(&mut self, slot: u32, now: u64) {
-        if let Some(refusals) = self.0.get_mut(&slot) {
-            refusals.retain(|refusal| refusal.until > now);
-            if refusals.is_empty() {
-                self.0.remove(&slot);
-            }
-        }
+    pub(super) fn expire(&mut self, slot: u32, now: u64) {
+        self.forget(slot, |refusal| refusal.until <= now);
     }
 }
 
@@ -101,11 +129,6 @@ impl Expiries {
         }
         due
     }
-}
-
-/// Ends what is due in one agent's list.
-pub(super) fn expire(filters: &mut AgentFilters, slot: u32, now: u64) {
-    filters.expire(slot, now);
 }
 
 #[cfg(test)]

@@ -57,6 +57,17 @@ impl<Id: Ord + Clone, T> Slab<Id, T> {
         self.numbers.iter().map(|(id, number)| (id, *number))
     }
 
+    /// The value of each id. Ids that follow each other here cost no search.
+    pub(super) fn find_all<'a>(&'a self, ids: &'a [Id]) -> impl Iterator<Item = Option<&'a T>> {
+        let mut following = self.numbers.range::<Id, _>(..).peekable();
+        ids.iter().map(move |id| {
+            if following.peek().is_none_or(|(next, _)| *next != id) {
+                following = self.numbers.range(id..).peekable();
+            }
+            self.get(*following.next_if(|(next, _)| *next == id)?.1)
+        })
+    }
+
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.values.iter_mut().flatten()
     }

@@ -304,10 +304,11 @@ impl Reregistration {
                 .is_some_and(|known| known.launch.is_some() && !known.is_terminal() && known.agent_id == *agent_id)
         };
         self.resend.retain(|launch| launch.tasks.iter().all(waits));
+        let tasks: Vec<&Task> = registry.tasks_of_agent(agent_id).map(|task| &**task).collect();
         if let Some(agent) = registry.agent(agent_id) {
-            self.add_late_launches(registry, agent);
+            self.add_late_launches(registry, agent, &tasks);
         }
-        self.kill_again = kills_of(registry.tasks_of_agent(agent_id).map(|task| &**task));
+        self.kill_again = kills_of(tasks);
         if is_planted(Bug::LosePendingKill) {
             self.kill_again.clear();
         }
@@ -317,7 +318,7 @@ impl Reregistration {
     }
 
     /// Launches committed between the decision and `command`, or the confirmation, went to the agent's former connection, if they went anywhere.
-    fn add_late_launches(&mut self, registry: &Registry, agent: &Agent) {
+    fn add_late_launches(&mut self, registry: &Registry, agent: &Agent, tasks: &[&Task]) {
         let sent_again = self.resend.iter().flat_map(|launch| &launch.tasks);
         let mut known: BTreeSet<(FrameworkId, TaskId)> = sent_again
             .map(|task| (task.framework_id.clone(), task.id.clone()))
@@ -326,9 +327,9 @@ impl Reregistration {
             let of = |status: &TaskStatus| (FrameworkId::from(&asked.framework_id), TaskId::from(&status.task_id));
             known.extend(asked.statuses.iter().map(of));
         }
-        let late: Vec<&Task> = registry
-            .tasks_of_agent(&agent.id)
-            .map(|task| &**task)
+        let late: Vec<&Task> = tasks
+            .iter()
+            .copied()
             .filter(|task| task.launch.is_some() && !task.is_terminal())
             .filter(|task| !known.contains(&(task.framework_id.clone(), task.id.clone())))
             .collect();

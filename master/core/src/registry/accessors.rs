@@ -59,6 +59,11 @@ impl Registry {
         self.agents.values()
     }
 
+    /// Their ids, without a look at the agents themselves.
+    pub fn agent_ids(&self) -> impl ExactSizeIterator<Item = &AgentId> {
+        self.agents.keys()
+    }
+
     /// Whether an agent was taken over from another cluster and is not back yet. Costs a walk over the agents.
     pub fn awaits_agents(&self) -> bool {
         self.agents.values().any(|agent| agent.is_awaited())
@@ -119,7 +124,7 @@ impl Registry {
 
     /// A live task: on an admitted agent; ended ones until they are acknowledged.
     pub fn task(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<&Arc<Task>> {
-        self.tasks.get(&(framework_id.clone(), task_id.clone()))
+        self.tasks.get(framework_id, task_id)
     }
 
     /// Live tasks of all frameworks.
@@ -134,20 +139,12 @@ impl Registry {
 
     /// Live tasks of one framework.
     pub fn tasks_of_framework(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &Arc<Task>> {
-        let first = (framework_id.clone(), TaskId::from(""));
-        self.tasks
-            .range(first..)
-            .take_while(move |((of, _), _)| of == framework_id)
-            .map(|(_, task)| task)
+        self.tasks.of_framework(framework_id)
     }
 
     /// Live tasks on one agent, by framework.
     pub fn tasks_of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Arc<Task>> {
-        let first = (agent_id.clone(), FrameworkId::from(""), TaskId::from(""));
-        self.tasks_by_agent
-            .range(first..)
-            .take_while(move |(on, _, _)| on == agent_id)
-            .filter_map(|(_, framework_id, task_id)| self.tasks.get(&(framework_id.clone(), task_id.clone())))
+        self.tasks.of_agent(agent_id)
     }
 
     /// Unreachable and completed tasks of a framework, removed frameworks included.

@@ -51,9 +51,11 @@ impl Registry {
         former: &Registry,
         mut visit: impl FnMut(TaskPlace, Option<&Arc<Task>>, Option<&Arc<Task>>),
     ) {
-        compare(&former.tasks, &self.tasks, |_, old, new| {
-            visit(TaskPlace::Live, old, new)
-        });
+        let (was, is, none) = (former.tasks.frameworks(), self.tasks.frameworks(), OrdMap::new());
+        for id in was.keys().chain(is.keys()).collect::<BTreeSet<_>>() {
+            let [was, is] = [was, is].map(|frameworks| frameworks.get(id).unwrap_or(&none));
+            compare(was, is, |_, old, new| visit(TaskPlace::Live, old, new));
+        }
         let none = History::default();
         let frameworks: BTreeSet<_> = former.histories.keys().chain(self.histories.keys()).collect();
         for id in frameworks {

@@ -11,7 +11,7 @@ impl Registry {
     ///
     /// Errors: the first one that does not hold, with the object.
     pub fn check_invariants(&self) -> Result<(), String> {
-        self.check_sums()?;
+        self.tasks.check_counts()?;
         self.check_agents()?;
         self.check_tasks()?;
         self.check_lists()?;
@@ -21,18 +21,6 @@ impl Registry {
         if kept != recomputed {
             return Err(format!(
                 "the state hash is kept as {kept:032x}, but the records give {recomputed:032x}"
-            ));
-        }
-        Ok(())
-    }
-
-    /// The cheap ones, after every command in debug builds: indexes are as long as what they index.
-    pub(crate) fn check_sums(&self) -> Result<(), String> {
-        if self.tasks.len() != self.tasks_by_agent.len() {
-            return Err(format!(
-                "{} tasks, but {} in the index by agent",
-                self.tasks.len(),
-                self.tasks_by_agent.len()
             ));
         }
         Ok(())
@@ -123,7 +111,8 @@ impl Registry {
     }
 
     fn check_tasks(&self) -> Result<(), String> {
-        for ((framework_id, task_id), task) in &self.tasks {
+        for task in self.tasks() {
+            let (framework_id, task_id) = (&task.framework_id, &task.id);
             if self.framework(framework_id).is_none() {
                 return Err(format!("task {task_id} of unknown framework {framework_id}"));
             }
@@ -136,8 +125,7 @@ impl Registry {
             if self.unreachable_task(framework_id, task_id).is_some() {
                 return Err(format!("task {task_id} of {framework_id} is live and unreachable"));
             }
-            let key = (task.agent_id.clone(), framework_id.clone(), task_id.clone());
-            if !self.tasks_by_agent.contains(&key) {
+            if !self.tasks.is_indexed(task) {
                 return Err(format!("task {task_id} of {framework_id} is not in the index by agent"));
             }
             if task.status_update_state.is_some() != task.status_update_uuid.is_some() {

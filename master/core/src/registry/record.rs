@@ -54,7 +54,9 @@ impl Record {
 
     /// Hash of the canonical encoding.
     pub(crate) fn hash(&self) -> u128 {
-        self.hash_in(&mut Vec::new())
+        /// Room for nearly every task, so that the buffer does not grow.
+        const USUAL_BYTES: usize = 1024;
+        self.hash_in(&mut Vec::with_capacity(USUAL_BYTES))
     }
 
     /// The same, in memory that is used again.

@@ -290,10 +290,8 @@ impl Registry {
     pub(crate) fn put_task(&mut self, mut task: Task) -> Arc<Task> {
         self.share_resources(&mut task);
         let task = Arc::new(task);
-        let key = (task.framework_id.clone(), task.id.clone());
         self.hash_in(&Record::Task(task.clone()));
-        let former = self.tasks.insert(key.clone(), task.clone());
-        let index = |task: &Task| (task.agent_id.clone(), key.0.clone(), key.1.clone());
+        let former = self.tasks.insert(&task);
         let mut in_use = None;
         if let Some(former) = &former {
             debug_assert!(
@@ -304,8 +302,6 @@ impl Registry {
             debug_assert_eq!(former.agent_id, task.agent_id, "task {} moved", task.id);
             self.hash_out(&Record::Task(former.clone()));
             in_use = Some(former.clone()).filter(|former| !former.is_terminal());
-        } else {
-            self.tasks_by_agent.insert(index(&task));
         }
         match (in_use, task.is_terminal()) {
             (Some(former), true) => self.release(&former.agent_id, &former.resources),
@@ -321,9 +317,8 @@ impl Registry {
 
     /// A new task that needs the same as its neighbour in the framework shares the neighbour's list: most do.
     fn share_resources(&self, task: &mut Task) {
-        let key = (task.framework_id.clone(), task.id.clone());
-        let neighbour = self.tasks.get_prev(&key).or_else(|| self.tasks.get_next(&key));
-        if let Some((_, neighbour)) = neighbour
+        if Arc::strong_count(&task.resources) == 1
+            && let Some(neighbour) = self.tasks.neighbour(task)
             && neighbour.resources == task.resources
         {
             task.resources = neighbour.resources.clone();
@@ -332,9 +327,7 @@ impl Registry {
 
     /// Takes a live task out; its resources are free.
     pub(crate) fn take_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<Arc<Task>> {
-        let task = self.tasks.remove(&(framework_id.clone(), task_id.clone()))?;
-        self.tasks_by_agent
-            .remove(&(task.agent_id.clone(), framework_id.clone(), task_id.clone()));
+        let task = self.tasks.remove(framework_id, task_id)?;
         self.hash_out(&Record::Task(task.clone()));
         if !task.is_terminal() {
             self.release(&task.agent_id, &task.resources);

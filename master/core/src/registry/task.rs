@@ -148,6 +148,11 @@ impl Task {
             .collect()
     }
 
+    /// The same as they are stored, without ids: for readers of many tasks that need few fields.
+    pub fn encoded_statuses(&self) -> &[Encoded<TaskStatus>] {
+        &self.statuses
+    }
+
     /// The latest status, ids filled in; `None` while no update arrived.
     pub fn latest_status(&self) -> Option<TaskStatus> {
         self.statuses.last().and_then(|stored| self.restore_status(stored))

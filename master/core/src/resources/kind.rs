@@ -29,13 +29,28 @@ pub enum Name {
 impl Name {
     /// The name for a text.
     pub fn from_text(text: &str) -> Self {
+        Self::well_known(text).unwrap_or_else(|| Name::Other(text.into()))
+    }
+
+    #[inline]
+    fn well_known(text: &str) -> Option<Self> {
         match text {
-            "cpus" => Name::Cpus,
-            "mem" => Name::Mem,
-            "disk" => Name::Disk,
-            "gpus" => Name::Gpus,
-            "ports" => Name::Ports,
-            other => Name::Other(other.into()),
+            "cpus" => Some(Name::Cpus),
+            "mem" => Some(Name::Mem),
+            "disk" => Some(Name::Disk),
+            "gpus" => Some(Name::Gpus),
+            "ports" => Some(Name::Ports),
+            _ => None,
+        }
+    }
+
+    /// Tells which names have this text, the well-known ones without comparing texts.
+    #[inline]
+    pub(crate) fn test(text: &str) -> impl Fn(&Name) -> bool {
+        let known = Self::well_known(text);
+        move |name| match name {
+            Name::Other(other) => **other == *text,
+            name => known.as_ref() == Some(name),
         }
     }
 

@@ -188,9 +188,10 @@ impl Resources {
 
     /// The sum of all scalars of this name, of whatever kind, in thousandths.
     pub fn scalar(&self, name: &str) -> i64 {
+        let is_meant = Name::test(name);
         self.entries
             .iter()
-            .filter(|entry| entry.kind.name() == name)
+            .filter(|entry| is_meant(&entry.kind.name))
             .fold(0, |sum, entry| sum.saturating_add(entry.scalar()))
     }
 

@@ -11,12 +11,13 @@ mod tests;
 mod wording;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use authorization::Rights;
 use master_core::Registry;
 use master_core::allocator::{Demand, EXPLAINED_FRAMEWORKS_MAX};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::prefetch::{self, prefetched};
 use master_core::registry::AgentRecord;
 use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, ReasonCount};
 
@@ -27,7 +28,7 @@ use reason::Reason;
 use wording::Row;
 
 /// Agents that the actor looks at before it goes on with its work.
-const AGENTS_PER_TURN: usize = 500;
+const AGENTS_PER_TURN: usize = 2_000;
 
 /// Filters that are listed for a framework.
 const FILTERS_MAX: usize = 50;
@@ -99,12 +100,17 @@ async fn rows<'a>(
     })
     .await?;
     let admitted = registry.agents().zip(findings);
-    let admitted = admitted.map(|(agent, found)| lacks(agent.record()).unwrap_or(Row::Asked(agent.record(), found)));
+    let admitted = admitted.map(|(agent, found)| match wanted.is_empty() {
+        true => Row::Asked(agent, found),
+        false => lacks(agent.record()).unwrap_or(Row::Asked(agent, found)),
+    });
     let unreachable = registry
         .unreachable_agents()
         .map(|it| lacks(&it.record).unwrap_or(Row::Unreachable(&it.record)));
     let down = registry.machines().filter(|it| it.is_down).map(|it| Row::Down(it));
-    Ok(admitted.chain(unreachable).chain(down).collect())
+    let mut rows = Vec::with_capacity(registry.agent_count());
+    admitted.chain(unreachable).chain(down).for_each(|row| rows.push(row));
+    Ok(rows)
 }
 
 /// What the framework was offered, what it has declined until when, and what holds it back.
@@ -127,13 +133,23 @@ pub(crate) async fn framework_offers(
         roles.insert(role.to_owned(), why_not(context, &question, rights).await?.summary);
     }
     let id = framework_id.clone();
-    let mut declined = scan(context, &registry, move |leadership, ids| leadership.declined(&id, ids)).await?;
+    let mut ends = scan(context, &registry, move |leadership, ids| {
+        let ends = leadership.filter_ends(&id, ids).into_iter();
+        ends.map(|(until, role, place)| (until, role, ids[place].clone()))
+            .collect()
+    })
+    .await?;
+    ends.retain(|(_, role, _)| rights.sees_role(role));
+    let filter_count = ends.len();
+    if filter_count > FILTERS_MAX {
+        ends.select_nth_unstable_by_key(FILTERS_MAX, |(until, ..)| *until);
+    }
+    let first: BTreeSet<AgentId> = ends.into_iter().take(FILTERS_MAX).map(|(.., agent)| agent).collect();
+    let (id, first) = (framework_id.clone(), Vec::from_iter(first));
+    let read = move |leadership: &mut Leadership| (leadership.offer_history(&id), leadership.declined(&id, &first));
+    let (history, mut declined) = actor::ask(context, read).await.ok_or(Error::NotLeading)?;
     declined.retain(|filter| rights.sees_role(&filter.role));
     declined.sort_by_key(|filter| filter.until);
-    let id = framework_id.clone();
-    let history = actor::ask(context, move |leadership| leadership.offer_history(&id))
-        .await
-        .ok_or(Error::NotLeading)?;
     let named = |id: &AgentId| Named {
         id: id.to_string(),
         name: registry.last_record(id).map_or("", |it| it.hostname()).to_owned(),
@@ -159,7 +175,7 @@ pub(crate) async fn framework_offers(
         rescinded: history.count(Fate::Rescinded),
         outstanding: history.count(Fate::Outstanding),
         recent: recent.collect(),
-        filter_count: declined.len(),
+        filter_count,
         filters: filters.collect(),
         roles,
     })
@@ -171,10 +187,13 @@ async fn scan<T: Send + 'static>(
     registry: &Registry,
     look: impl Fn(&mut Leadership, &[AgentId]) -> Vec<T> + Clone + Send + 'static,
 ) -> Result<Vec<T>, Error> {
-    let ids: Vec<AgentId> = registry.agents().map(|agent| agent.id.clone()).collect();
-    let mut found = Vec::new();
-    for some in ids.chunks(AGENTS_PER_TURN) {
-        let (some, look) = (some.to_vec(), look.clone());
+    let ids: Vec<AgentId> = prefetched(registry.agent_ids(), |id| prefetch::ends(id.as_str()))
+        .cloned()
+        .collect();
+    let mut ids = ids.into_iter();
+    let mut found = Vec::with_capacity(ids.len());
+    while ids.len() > 0 {
+        let (some, look): (Vec<AgentId>, _) = (ids.by_ref().take(AGENTS_PER_TURN).collect(), look.clone());
         let _turn = context.mailbox.long_read().await;
         let seen = actor::ask(context, move |leadership| look(leadership, &some)).await;
         found.extend(seen.ok_or(Error::NotLeading)?);

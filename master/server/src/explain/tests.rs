@@ -70,10 +70,10 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
     };
     let answer = why_not(context, &question, &Rights::default()).await.unwrap();
     let counts: Vec<_> = answer.reasons.iter().map(|it| (&*it.reason, it.agents)).collect();
-    assert_eq!(counts, [("attributes", 550), ("too_small", 500), ("role", 50)]);
+    assert_eq!(counts, [("attributes", 2050), ("role", 1550), ("too_small", 500)]);
     assert_eq!(
         answer.summary,
-        "It cannot be offered. Closest: role not subscribed (50 of 1100 agents)."
+        "It cannot be offered. Closest: role not subscribed (1550 of 4100 agents)."
     );
     assert!(answer.agents.items.iter().map(|it| &*it.reason).eq(["role"; 50]));
 
@@ -124,7 +124,7 @@ fn roles_and_frameworks_that_the_reader_may_not_see_are_not_named() {
         left: 1_000,
     };
     let found = (Finding::Reserved(shortage, "db".into()), Some(framework));
-    let row = Row::Asked(log.registry.agent(&agent).unwrap().record(), found);
+    let row = Row::Asked(log.registry.agent(&agent).unwrap(), found);
     let demand = Question::default().demand(&log.registry).unwrap();
     let named = |rights| {
         let verdict = row.verdict(&log.registry, &demand, &rights);

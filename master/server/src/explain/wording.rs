@@ -3,7 +3,7 @@
 use authorization::Rights;
 use master_core::Registry;
 use master_core::allocator::{Demand, Explained, Finding, Shortage};
-use master_core::registry::{AgentRecord, Machine};
+use master_core::registry::{Agent, AgentRecord, Machine};
 use master_core::resources::{thousandths_to_f64, top_level_role};
 use pages::view::{Named, Verdict};
 
@@ -14,7 +14,7 @@ use crate::http::visible::Visible;
 /// One line of an explanation.
 pub(super) enum Row<'a> {
     /// What the allocator found.
-    Asked(&'a AgentRecord, Explained),
+    Asked(&'a Agent, Explained),
     Lacks(&'a AgentRecord, Wanted<'a>),
     Unreachable(&'a AgentRecord),
     Down(&'a Machine),

@@ -1,6 +1,8 @@
 //! 307 to the leader: by every follower for every route, and by everybody on `/redirect`.
 
-use libprocess::HttpResponse;
+use std::time::Duration;
+
+use libprocess::{HttpRequest, HttpResponse};
 
 use crate::actor::Context;
 use crate::leader::{self, LeaderView};
@@ -15,9 +17,21 @@ pub(super) fn to(address: &str, path: &str, query: Option<&str>) -> HttpResponse
 /// greater term leads. Apache Mesos has no such field.
 const TERM: &str = "Mesoraft-Term";
 
+/// Of the request: the leader that the client has just lost, as `host:port`. Clients notice a death before followers have acted on it.
+const LOST: &str = "mesoraft-lost";
+
+/// How long a follower waits for another leader before it names the lost one: longer than a takeover needs to begin.
+const LOST_PATIENCE: Duration = Duration::from_millis(100);
+
 /// `/redirect`: where the leader is, also when it is this replica.
-pub(super) async fn redirect(context: &Context, path: &str) -> HttpResponse {
-    let view = leader::known(&mut context.leader.subscribe(), context.config.follower_wait).await;
+pub(super) async fn redirect(context: &Context, path: &str, request: &HttpRequest) -> HttpResponse {
+    let mut leader = context.leader.subscribe();
+    if let Some(lost) = request.headers.get(LOST) {
+        let is_other = |view: &LeaderView| !matches!(view, LeaderView::Elsewhere { address, .. } if address == lost);
+        // Either way the answer is what is known then.
+        drop(tokio::time::timeout(LOST_PATIENCE, leader.wait_for(is_other)).await);
+    }
+    let view = leader::known(&mut leader, context.config.follower_wait).await;
     let (address, term) = match view {
         LeaderView::Unknown => return HttpResponse::text(503, "No leader elected"),
         // The one route that takes no rest, not even a slash.

@@ -191,7 +191,7 @@ impl Edge {
             Route::OfferConstraintsDebug => {
                 return legacy::offer_constraints_debug(&self.context, caller, &request).await;
             }
-            Route::Redirect => return redirect::redirect(&self.context, &path).await,
+            Route::Redirect => return redirect::redirect(&self.context, &path, &request).await,
             // Boxed, here and below, so that the future of every other request stays small.
             Route::Page | Route::PageAction => return Box::pin(self.page(route, request, caller)).await,
             _ => {}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use authorization::{Action, Rights};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
+use master_core::prefetch::{ends, entries, prefetched};
 use master_core::registry::{Agent, CompletedFramework, Deactivation, Executor, Framework, Task};
 use master_core::resources::Resources;
 use master_core::timestamp::Timestamp;
@@ -125,16 +126,26 @@ impl<'a> View<'a> {
 
     /// Agents of this leadership, in id order.
     pub(super) fn agents(&self) -> impl Iterator<Item = AgentView<'_>> {
-        self.state.registry.agents().filter_map(|agent| {
+        let agents = prefetched(self.state.registry.agents(), |agent| {
+            (
+                ends(agent.id.as_str()),
+                ends(agent.hostname()),
+                ends(&*agent.version),
+                entries(&agent.total),
+                entries(&agent.used),
+            )
+        });
+        agents.filter_map(|agent| {
             let soft = self.state.agents.get(&agent.id)?;
             // An agent that comes back unchanged leaves no trace in the registry.
             let came_back = agent.registered_at < Timestamp(self.state.elected_at);
             let here = came_back.then_some(Timestamp(soft.registered_at));
+            let deactivation = self.state.registry.deactivation(&agent.id).map(|it| &**it);
             Some(AgentView {
                 agent,
                 soft,
-                is_active: self.state.is_active(&agent.id),
-                deactivation: self.state.registry.deactivation(&agent.id).map(|it| &**it),
+                is_active: soft.connected && deactivation.is_none(),
+                deactivation,
                 offered: self.offered_of_agents.get(&agent.id),
                 reregistered_at: agent.reregistered_at.max(here),
                 rights: &self.rights,
@@ -145,11 +156,13 @@ impl<'a> View<'a> {
     /// Agents in the registry that have not come back to this leadership yet, in id order.
     pub(super) fn recovered_agents(&self) -> impl Iterator<Item = &'a Agent> {
         let state = self.state;
-        state
-            .registry
-            .agents()
-            .map(|agent| &**agent)
-            .filter(|agent| !state.agents.contains_key(&agent.id))
+        // Both are in the order of their ids.
+        let mut back = state.agents.keys().peekable();
+        let missing = state.registry.agent_ids().filter(move |id| {
+            while back.next_if(|other| other < id).is_some() {}
+            back.next_if_eq(id).is_none()
+        });
+        missing.filter_map(|id| state.registry.agent(id)).map(|agent| &**agent)
     }
 
     /// Frameworks that were not removed, in id order.
@@ -176,11 +189,8 @@ impl<'a> View<'a> {
         let executors = self.executors.get(&framework.id).map_or(&[][..], Vec::as_slice);
         let offers = self.offers.get(&framework.id).map_or(&[][..], Vec::as_slice);
         let mut used = Resources::new();
-        for task in self
-            .state
-            .registry
-            .tasks_of_framework(&framework.id)
-            .filter(|task| !task.is_terminal())
+        let tasks = self.state.registry.tasks_of_framework(&framework.id);
+        for task in prefetched(tasks, |task| (task.state, task.resources.is_empty())).filter(|task| !task.is_terminal())
         {
             used.add(&task.resources);
         }

@@ -6,9 +6,8 @@ use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::{CommandKind, Encoded};
 use planted::{Bug, is_planted};
 use proto::internal::{
-    ExecutorToFrameworkMessage, ExitedExecutorMessage, RegisterSlaveMessage, ReregisterSlaveMessage,
-    StatusUpdateMessage, SubmitSchedulerResponse, UnregisterSlaveMessage, UpdateOperationStatusMessage,
-    UpdateSlaveMessage,
+    ExecutorToFrameworkMessage, ExitedExecutorMessage, RegisterSlaveMessage, StatusUpdateMessage,
+    SubmitSchedulerResponse, UnregisterSlaveMessage, UpdateOperationStatusMessage, UpdateSlaveMessage,
 };
 use proto::v1::scheduler::{Event, event};
 use uuid::Uuid;
@@ -29,7 +28,7 @@ impl Leadership {
                 }
             }
             "RegisterSlaveMessage" => self.decoded::<RegisterSlaveMessage>(message, Self::register),
-            "ReregisterSlaveMessage" => self.decoded::<ReregisterSlaveMessage>(message, Self::reregister),
+            "ReregisterSlaveMessage" => self.report(message),
             "StatusUpdateMessage" => self.decoded::<StatusUpdateMessage>(message, Self::status_update),
             "ExitedExecutorMessage" => {
                 self.decoded::<ExitedExecutorMessage>(message, |this, _, it| this.exited_executor(&it));

@@ -351,25 +351,23 @@ impl Leadership {
             launch_executor: launch.launch_executor,
             knows_refinement: agent.has_capability(Capability::ReservationRefinement),
         };
-        let launches: Vec<Result<Launch, String>> = match &launch.group {
+        let send = |checked: Result<Launch, String>| match checked {
+            Ok(checked) => self.send_launch(pid, &checked),
+            // A key is missing, or validation has let something through that would end the agent.
+            Err(problem) => tracing::error!(
+                framework_id = %launch.framework_id,
+                agent_id = %launch.agent_id,
+                problem,
+                "a launch cannot be sent to its agent and stays in staging"
+            ),
+        };
+        match &launch.group {
             Some(executor) => {
                 let tasks: Result<Vec<TaskInfo>, String> = tasks.collect();
                 let executor = keys.open(&launch.framework_id, executor);
-                vec![executor.and_then(|executor| Launch::group(&circumstances, executor, tasks?))]
+                send(executor.and_then(|executor| Launch::group(&circumstances, executor, tasks?)));
             }
-            None => tasks.map(|task| Launch::task(&circumstances, task?)).collect(),
-        };
-        for checked in launches {
-            match checked {
-                Ok(checked) => self.send_launch(pid, &checked),
-                // A key is missing, or validation has let something through that would end the agent.
-                Err(problem) => tracing::error!(
-                    framework_id = %launch.framework_id,
-                    agent_id = %launch.agent_id,
-                    problem,
-                    "a launch cannot be sent to its agent and stays in staging"
-                ),
-            }
+            None => tasks.map(|task| Launch::task(&circumstances, task?)).for_each(send),
         }
     }
 

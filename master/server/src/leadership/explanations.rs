@@ -1,5 +1,7 @@
 //! What [`crate::explain`] asks the allocator, a few agents at a time. Times leave here in microseconds of the wall clock.
 
+use std::sync::Arc;
+
 use master_core::allocator::{Declined, Demand, Explained, Finding};
 use master_core::ids::{AgentId, FrameworkId};
 
@@ -25,6 +27,11 @@ impl Leadership {
             filter.until = self.on_wall_clock(filter.until);
         }
         declined
+    }
+
+    /// Only when they end, by the allocator's clock, with the role and the place of the agent in `agents`.
+    pub(crate) fn filter_ends(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Vec<(u64, Arc<str>, usize)> {
+        self.allocator.filter_ends(self.now_micros(), framework_id, agents)
     }
 
     pub(crate) fn offer_history(&self, framework_id: &FrameworkId) -> OfferHistory {

@@ -33,10 +33,10 @@ impl Leadership {
     pub(super) fn forget_former(&self, report: &mut ReregisterSlaveMessage) {
         let mut launches = std::mem::take(&mut report.tasks_launched_at).into_iter();
         report.tasks.retain(|task| {
-            let launched_at = launches.next().filter(|at| *at != 0);
+            let launched_at = launches.next().filter(|at| *at != 0 && task.state().is_terminal());
             let is_former = launched_at
                 .is_some_and(|at| self.was_launched_since(&(&task.framework_id).into(), &(&task.task_id).into(), at));
-            !(is_former && task.state().is_terminal())
+            !is_former
         });
     }
 }

@@ -32,6 +32,16 @@ const ROUND_PAUSE: Duration = Duration::from_secs(5);
 impl Leadership {
     /// Pings the next recovered agents that have not come back; `after` is the last one asked in this round.
     pub(super) fn nudge_due(&mut self, after: Option<&AgentId>, now: Instant) {
+        // While agents keep coming, those that are missing probably wait in line: asked now, they would come twice.
+        if let Some(calm) = self
+            .roll_call
+            .latest_agent_at()
+            .map(|at| at + TURN_PAUSE)
+            .filter(|calm| now < *calm)
+        {
+            self.timers.at(calm, Timer::Nudge(after.cloned()));
+            return;
+        }
         let missing: Vec<(AgentId, Option<Upid>)> = self
             .registry
             .agents()
@@ -41,7 +51,9 @@ impl Leadership {
             .map(|agent| (agent.id.clone(), Upid::parse(&agent.pid)))
             .collect();
         for pid in missing.iter().filter_map(|(_, pid)| pid.as_ref()) {
-            self.nudge(pid);
+            if !self.agents.is_registering(pid) {
+                self.nudge(pid);
+            }
         }
         match missing.last() {
             Some((last, _)) if missing.len() == NUDGES_PER_TURN => {

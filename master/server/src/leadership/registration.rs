@@ -4,7 +4,7 @@
 //! comes back with nothing new costs no write, but a quorum has to confirm that this replica leads: one that was deposed and has
 //! not noticed would take the agent back from the next leader, with a registry that does not know what the agent did for that one.
 
-use libprocess::Upid;
+use libprocess::{Message, Upid};
 use master_core::command::AdmitAgent;
 use master_core::ids::AgentId;
 use master_core::{CommandKind, decide, validate};
@@ -12,6 +12,7 @@ use proto::internal::{
     MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, ShutdownFrameworkMessage,
     SlaveRegisteredMessage, SlaveReregisteredMessage,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Leadership;
 use super::proposals::Pending;
@@ -28,6 +29,8 @@ pub(crate) struct Reregistering {
     pub(super) decision: decide::Reregistration,
     /// Whether a former leadership knew the agent, and this one has not seen it yet.
     pub(super) is_recovered: bool,
+    /// Of the report.
+    digest: u64,
 }
 
 impl Leadership {
@@ -98,11 +101,17 @@ impl Leadership {
         self.send_to_pid(pid, &answer);
     }
 
-    pub(super) fn reregister(&mut self, from: &Upid, mut message: ReregisterSlaveMessage) {
-        let pid = from.to_string();
-        if self.agents.is_registering(from) {
-            return;
+    /// ReregisterSlaveMessage. Agents that wait in a long line ask again; serving that too would make the line longer still.
+    pub(super) fn report(&mut self, message: &Message) {
+        let digest = xxh3_64(&message.body);
+        let is_repeated = |from| self.agents.is_registering(from) || self.agents.has_crossed_answer(from, digest);
+        if !message.from.as_ref().is_some_and(is_repeated) {
+            self.decoded(message, |this, from, report| this.reregister(from, report, digest));
         }
+    }
+
+    fn reregister(&mut self, from: &Upid, mut message: ReregisterSlaveMessage, digest: u64) {
+        let pid = from.to_string();
         let is_known = message
             .slave
             .id
@@ -118,6 +127,11 @@ impl Leadership {
         let Some(agent_id) = message.slave.id.as_ref().map(AgentId::from) else {
             return;
         };
+        // Shared with the registry, it is compared by its address.
+        let agent_id = self
+            .registry
+            .agent(&agent_id)
+            .map_or(agent_id.clone(), |agent| agent.id.clone());
         if !self.may_come_from(&agent_id, &message.slave.hostname, from) {
             return;
         }
@@ -137,6 +151,7 @@ impl Leadership {
             agent_id,
             pid: from.clone(),
             decision,
+            digest,
         });
         self.agents.begin_registration(from);
         match command {
@@ -152,6 +167,7 @@ impl Leadership {
             pid,
             mut decision,
             is_recovered,
+            digest,
         } = reregistering;
         decision.bring_up_to_date(&self.registry, &agent_id);
         self.agents.end_registration(&pid);
@@ -165,6 +181,7 @@ impl Leadership {
             self.agents.pong(&pid);
         } else {
             self.agent_connected(&agent_id, &pid);
+            self.agents.answer_report(&agent_id, digest);
         }
         if !was_here {
             self.send_drain(&agent_id);
@@ -214,5 +231,34 @@ impl Leadership {
         for kill in decision.kill_again {
             self.send_kill(&kill);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use master_core::fixture::{Fixture, understanding};
+
+    use crate::leadership::fixture::{Led, Listening, admitted, master, reregistration};
+
+    #[tokio::test]
+    async fn a_report_that_crosses_its_answer_is_served_once_and_a_later_one_again() {
+        let (mut agent, mut log) = (Listening::start().await, Fixture::new());
+        let report = reregistration(&admitted(&mut log, &agent, understanding(0)), &agent.pid);
+        let master = master().await;
+        let mut led = Led::new(master.context(), log);
+        let under_way_after_report = |led: &mut Led| {
+            led.leadership.message(&report);
+            led.leadership.soft_state().proposals
+        };
+        assert_eq!(
+            [under_way_after_report(&mut led), under_way_after_report(&mut led)],
+            [1, 1]
+        );
+        led.confirm(1);
+        assert_eq!(agent.next().await.name, "mesos.internal.SlaveReregisteredMessage");
+        assert_eq!(under_way_after_report(&mut led), 0);
+        led.leadership.agents.pong(&agent.pid);
+        assert_eq!(under_way_after_report(&mut led), 1);
+        master.shutdown(false).await;
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct FrameworkSoftState {
 /// An agent's connection.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentSoftState {
-    pub(crate) pid: String,
+    pub(crate) pid: libprocess::Upid,
     pub(crate) connected: bool,
     /// Microseconds of the wall clock.
     pub(crate) registered_at: u64,
@@ -112,7 +112,7 @@ impl Leadership {
                 .iter()
                 .map(|(id, agent)| {
                     let soft = AgentSoftState {
-                        pid: agent.pid().to_string(),
+                        pid: agent.pid().clone(),
                         connected: agent.is_connected(),
                         registered_at: agent.registered_at(),
                     };

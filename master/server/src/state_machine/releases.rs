@@ -56,7 +56,7 @@ fn difference(expected: &Registry, found: &Registry) -> String {
     format!("the first difference (expected, found): {differing:?}")
 }
 
-async fn check(release: &str) {
+async fn check(release: &str) -> Registry {
     let folder = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(stored(&format!("{release}.tar.gz")));
@@ -76,6 +76,7 @@ async fn check(release: &str) {
         };
         panic!("{release}: {difference}; what was found is in {}", kept.display());
     }
+    registry
 }
 
 #[tokio::test]
@@ -91,4 +92,18 @@ async fn a_snapshot_of_8f52d2f_and_the_log_behind_it_give_every_record_that_they
 #[tokio::test]
 async fn a_history_of_leaderships_of_8df5aec_is_read_from_its_snapshot_and_its_log() {
     check("stored-by-8df5aec-leaderships").await;
+}
+
+#[tokio::test]
+async fn a_secret_that_5e83e1e_has_encrypted_is_opened_with_its_key() {
+    let registry = check("stored-by-5e83e1e-secrets").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "b2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkb2xkISE=").unwrap();
+    let keys = crate::secrets::SecretsKeys::read(file.path()).unwrap();
+    let task = registry.tasks().next().unwrap();
+    let sent = keys
+        .open(&task.framework_id, &task.launch.as_ref().unwrap().task)
+        .unwrap();
+    let variables = sent.command.unwrap().environment.unwrap().variables;
+    assert_eq!(variables[0].value(), "correct horse battery staple");
 }

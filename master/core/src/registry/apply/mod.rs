@@ -55,12 +55,15 @@ impl Registry {
         if result.is_ok() {
             self.finish_drains(&command.kind, &mut changes);
         }
-        debug_assert!(
-            self.check_sums().is_ok(),
-            "{:?} after {} at {position:?}",
-            self.check_sums(),
-            command.kind.name()
-        );
+        // Too long a walk for every command of a large cluster.
+        if cfg!(debug_assertions) && self.agents.len() <= 100 {
+            debug_assert_eq!(
+                self.tasks.check_counts(),
+                Ok(()),
+                "after {} at {position:?}",
+                command.kind.name()
+            );
+        }
         match result {
             Ok(outcome) => changes.with(outcome),
             Err(rejection) => changes.with(Outcome::Rejected(rejection)),

@@ -11,10 +11,11 @@ use std::io;
 use std::sync::Arc;
 use std::thread;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 
 use super::decoding::{DecodedFrame, Item};
-use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
+use crate::ids::{AgentId, ExecutorId, FrameworkId};
+use crate::registry::live_tasks::{LiveTasks, TasksById};
 use crate::registry::record::Record;
 use crate::registry::store::total_resources;
 use crate::registry::{
@@ -51,7 +52,7 @@ pub(super) struct Assembly {
     /// Where an agent is in `agents`.
     #[allow(clippy::disallowed_types)] // As above.
     places: HashMap<AgentId, usize>,
-    tasks: OrdMap<(FrameworkId, TaskId), Arc<Task>>,
+    tasks: OrdMap<FrameworkId, TasksById>,
     /// That of the last task.
     framework_id: Option<FrameworkId>,
     /// The live tasks as they came, each with the place of its agent.
@@ -109,8 +110,8 @@ impl Assembly {
     fn put_task(&mut self, mut task: Arc<Task>) -> Result<(), String> {
         // A task without its agent breaks an invariant, but is kept: it stands after all others.
         let place = self.share_ids(&mut task).unwrap_or(usize::MAX);
-        let key = (task.framework_id.clone(), task.id.clone());
-        if self.tasks.insert(key, task.clone()).is_some() {
+        let tasks = self.tasks.entry(task.framework_id.clone()).or_default();
+        if tasks.insert(task.id.clone(), task.clone()).is_some() {
             return Err(format!("task {} of {} is there twice", task.id, task.framework_id));
         }
         self.placed.push((place, task));
@@ -274,18 +275,19 @@ impl Assembly {
             mut placed,
             ..
         } = self;
-        registry.tasks = tasks;
+
         // Stable: the tasks of an agent stay in the order of frameworks and ids, which is that of the index.
         placed.sort_by_key(|(place, _)| *place);
+        let index = || LiveTasks::assemble(tasks, placed.iter().map(|(_, task)| &**task));
         if placed.len() < TASKS_ALONE_MAX {
             put_agents(&mut registry, agents, &placed);
-            registry.tasks_by_agent = index_by_agent(&placed);
+            registry.tasks = index();
             return Ok(registry);
         }
         thread::scope(|scope| {
-            let index = thread::Builder::new().spawn_scoped(scope, || index_by_agent(&placed))?;
+            let index = thread::Builder::new().spawn_scoped(scope, index)?;
             put_agents(&mut registry, agents, &placed);
-            registry.tasks_by_agent = index.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            registry.tasks = index.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             Ok(registry)
         })
     }
@@ -296,13 +298,6 @@ fn put_agents(registry: &mut Registry, agents: Vec<AssembledAgent>, placed: &[(u
         registry.agents_by_pid.insert((agent.pid.clone(), agent.id.clone()));
         registry.agents.insert(agent.id.clone(), agent);
     }
-}
-
-fn index_by_agent(placed: &[(usize, Arc<Task>)]) -> OrdSet<(AgentId, FrameworkId, TaskId)> {
-    placed
-        .iter()
-        .map(|(_, task)| (task.agent_id.clone(), task.framework_id.clone(), task.id.clone()))
-        .collect()
 }
 
 /// The agents with what their executors and tasks use; `placed` is sorted.

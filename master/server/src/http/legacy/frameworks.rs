@@ -6,7 +6,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::{Labels, List, NOTHING, NoMembers};
 use super::resources::Totals;
-use super::task::{ExecutorJson, TaskJson};
+use super::task::{ExecutorJson, write_tasks};
+use super::writer::Writer;
 use crate::http::answer::Parameters;
 use crate::http::view::{FrameworkView, View};
 use crate::leadership::soft_state::OfferSoftState;
@@ -17,39 +18,43 @@ pub(super) struct Frameworks<'a> {
     pub(super) parameters: &'a Parameters,
 }
 
-impl Serialize for Frameworks<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl Frameworks<'_> {
+    pub(super) fn write(&self, out: &mut Writer<'_>) -> serde_json::Result<()> {
         let wanted = self.parameters.get("framework_id");
         let is_wanted = |view: &FrameworkView<'_>| wanted.is_none_or(|id| view.framework.id.as_str() == id);
-        let json = |framework| FrameworkJson {
-            view: self.view,
-            framework,
-        };
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry(
-            "frameworks",
-            &List(|| self.view.frameworks().filter(is_wanted).map(json)),
-        )?;
-        let completed = || self.view.completed_frameworks().filter(is_wanted).map(json);
-        map.serialize_entry("completed_frameworks", &List(completed))?;
+        let (view, mut map) = (self.view, out.object());
+        write_frameworks(map.member("frameworks")?, view, view.frameworks().filter(is_wanted))?;
+        let completed = view.completed_frameworks().filter(is_wanted);
+        write_frameworks(map.member("completed_frameworks")?, view, completed)?;
         map.serialize_entry("unregistered_frameworks", &NOTHING)?;
         map.end()
     }
 }
 
-/// A framework with its tasks, offers and executors.
-pub(super) struct FrameworkJson<'a> {
-    pub(super) view: &'a View<'a>,
-    pub(super) framework: FrameworkView<'a>,
+/// A list of frameworks.
+pub(super) fn write_frameworks<'a>(
+    out: &mut Writer<'_>,
+    view: &'a View<'a>,
+    frameworks: impl Iterator<Item = FrameworkView<'a>>,
+) -> serde_json::Result<()> {
+    out.list(frameworks, |out, framework| {
+        FrameworkJson { view, framework }.write(out)
+    })
 }
 
-impl Serialize for FrameworkJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+/// A framework with its tasks, offers and executors.
+struct FrameworkJson<'a> {
+    view: &'a View<'a>,
+    framework: FrameworkView<'a>,
+}
+
+impl FrameworkJson<'_> {
+    fn write(&self, out: &mut Writer<'_>) -> serde_json::Result<()> {
         let view = &self.framework;
         let framework = view.framework;
         let tasks = self.view.tasks_of(framework);
         let executors = || view.executors.iter().filter(|executor| self.view.shows(executor));
-        let mut map = serializer.serialize_map(None)?;
+        let mut map = out.object();
         write_summary(&mut map, view)?;
         write_settings(&mut map, view)?;
         map.serialize_entry("resources", &Totals(&view.resources()))?;
@@ -57,9 +62,9 @@ impl Serialize for FrameworkJson<'_> {
             map.serialize_entry("reregistered_time", &at.as_seconds_f64())?;
         }
         write_roles(&mut map, view)?;
-        map.serialize_entry("tasks", &List(|| tasks.live().map(TaskJson)))?;
-        map.serialize_entry("unreachable_tasks", &List(|| tasks.unreachable().map(TaskJson)))?;
-        map.serialize_entry("completed_tasks", &List(|| tasks.completed().map(TaskJson)))?;
+        write_tasks(map.member("tasks")?, tasks.live())?;
+        write_tasks(map.member("unreachable_tasks")?, tasks.unreachable())?;
+        write_tasks(map.member("completed_tasks")?, tasks.completed())?;
         map.serialize_entry(
             "offers",
             &List(|| view.offers.iter().map(|(id, offer)| OfferJson(id, offer))),

@@ -14,6 +14,9 @@ mod task;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod writer;
+
+use std::io::{self, Write};
 
 use libprocess::percent::decode_query;
 use libprocess::{HttpRequest, HttpResponse};
@@ -137,22 +140,41 @@ pub(super) async fn read(context: &Context, caller: &Caller, route: Route, reque
     };
     let parameters = parameters(&request);
     let rights = caller.rights.clone();
-    encode(&context.seams, move || {
-        body(route, &View::seen_by(&state, &rights), &process, &parameters)
+    let content_type = if parameters.contains_key("jsonp") {
+        "text/javascript"
+    } else {
+        "application/json"
+    };
+    HttpResponse::written(content_type, move |sink| {
+        write_body(route, &View::seen_by(&state, &rights), &process, &parameters, sink)
     })
-    .await
     .into()
 }
 
-/// The answer of one read endpoint.
-fn body(route: Route, view: &View<'_>, process: &state::Process, parameters: &Parameters) -> HttpResponse {
-    match route {
-        Route::State => json(parameters, &state::State { view, process }),
-        Route::StateSummary => json(parameters, &summary::Summary::new(view, &process.cluster)),
-        Route::Slaves => json(parameters, &slaves::Slaves { view, parameters }),
-        Route::Frameworks => json(parameters, &frameworks::Frameworks { view, parameters }),
-        Route::Tasks => json(parameters, &tasks::Tasks::new(view, parameters)),
-        Route::Roles => json(parameters, &roles::RolesJson(&Roles::new(view))),
-        _ => HttpResponse::status(404),
+/// The answer of one read endpoint; with `?jsonp=name` as a call of that function.
+fn write_body(
+    route: Route,
+    view: &View<'_>,
+    process: &state::Process,
+    parameters: &Parameters,
+    sink: &mut dyn Write,
+) -> io::Result<()> {
+    let out = &mut writer::Writer::new(sink);
+    let function = parameters.get("jsonp");
+    if let Some(function) = function {
+        write!(out, "{function}(")?;
     }
+    match route {
+        Route::State => state::State { view, process }.write(out),
+        Route::StateSummary => out.value(&summary::Summary::new(view, &process.cluster)),
+        Route::Slaves => out.value(&slaves::Slaves { view, parameters }),
+        Route::Frameworks => frameworks::Frameworks { view, parameters }.write(out),
+        Route::Tasks => tasks::Tasks::new(view, parameters).write(out),
+        Route::Roles => out.value(&roles::RolesJson(&Roles::new(view))),
+        other => return Err(io::Error::other(format!("{other:?} is no read endpoint"))),
+    }?;
+    if function.is_some() {
+        out.raw(")");
+    }
+    out.flush()
 }

@@ -110,7 +110,7 @@ pub(super) fn write_slave<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) ->
     let agent = view.agent;
     let nothing = Resources::new();
     write_identity(map, agent)?;
-    map.serialize_entry("pid", &view.soft.pid)?;
+    map.serialize_entry("pid", &view.soft.pid.to_string())?;
     map.serialize_entry("registered_time", &agent.registered_at.as_seconds_f64())?;
     if let Some(reregistered_at) = view.reregistered_at {
         map.serialize_entry("reregistered_time", &reregistered_at.as_seconds_f64())?;

@@ -6,9 +6,10 @@ use authorization::Action;
 use proto::v1::{VersionInfo, master_info::capability};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::frameworks::FrameworkJson;
+use super::frameworks::write_frameworks;
 use super::list::{List, NOTHING};
 use super::slaves::{RecoveredJson, SlaveJson};
+use super::writer::Writer;
 use crate::http::view::View;
 
 /// Facts about this process that the soft state does not hold.
@@ -26,17 +27,16 @@ pub(super) struct State<'a> {
     pub(super) process: &'a Process,
 }
 
-impl Serialize for State<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl State<'_> {
+    pub(super) fn write(&self, out: &mut Writer<'_>) -> serde_json::Result<()> {
         let view = self.view;
-        let mut map = serializer.serialize_map(None)?;
+        let mut map = out.object();
         write_version(&mut map, &self.process.version)?;
         self.write_master(&mut map)?;
         map.serialize_entry("slaves", &List(|| view.agents().map(SlaveJson)))?;
         map.serialize_entry("recovered_slaves", &List(|| view.recovered_agents().map(RecoveredJson)))?;
-        let json = |framework| FrameworkJson { view, framework };
-        map.serialize_entry("frameworks", &List(|| view.frameworks().map(json)))?;
-        map.serialize_entry("completed_frameworks", &List(|| view.completed_frameworks().map(json)))?;
+        write_frameworks(map.member("frameworks")?, view, view.frameworks())?;
+        write_frameworks(map.member("completed_frameworks")?, view, view.completed_frameworks())?;
         map.serialize_entry("orphan_tasks", &NOTHING)?;
         map.serialize_entry("unregistered_frameworks", &NOTHING)?;
         map.end()
@@ -65,7 +65,11 @@ impl State<'_> {
     fn write_master<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let state = self.view.state;
         let info = &state.master_info;
-        let active = state.agents.keys().filter(|id| state.is_active(id)).count();
+        let active = state
+            .agents
+            .iter()
+            .filter(|(id, agent)| agent.connected && state.registry.deactivation(id).is_none())
+            .count();
         map.serialize_entry("start_time", &self.process.start_time)?;
         map.serialize_entry("elected_time", &(state.elected_at as f64 / 1e6))?;
         map.serialize_entry("id", &info.id)?;

@@ -1,38 +1,77 @@
 //! Tasks, their statuses and executors as the legacy endpoints show them.
 
+use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{Executor, Task};
+use master_core::resources::Resources;
+use prost::Message;
 use proto::v1;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::{Labels, List};
 use super::resources::Totals;
+use super::writer::Writer;
 
-/// One task.
-pub(super) struct TaskJson<'a>(pub(super) &'a Task);
+/// A list of tasks.
+pub(super) fn write_tasks<'a>(out: &mut Writer<'_>, tasks: impl Iterator<Item = &'a Task>) -> serde_json::Result<()> {
+    let tasks = prefetched(tasks, |task| {
+        (
+            task.state,
+            task.name.len(),
+            task.id.as_str().len(),
+            task.encoded_statuses().len(),
+        )
+    });
+    let tasks = prefetched(tasks, |task| {
+        let status = task.encoded_statuses().last().map(|status| ends(status.as_bytes()));
+        (
+            ends(task.id.as_str()),
+            ends(&*task.name),
+            ends(task.agent_id.as_str()),
+            status,
+        )
+    });
+    // Neighbours mostly share their resources.
+    let mut last: Option<(&Resources, String)> = None;
+    out.list(tasks, |out, task| {
+        let (_, totals) = match &mut last {
+            Some(same) if std::ptr::eq(same.0, &*task.resources) => same,
+            other => other.insert((&task.resources, serde_json::to_string(&Totals(&task.resources))?)),
+        };
+        write_task(out, task, totals)
+    })
+}
 
-impl Serialize for TaskJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let task = self.0;
-        let details = task.details();
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("id", task.id.as_str())?;
-        map.serialize_entry("name", &*task.name)?;
-        map.serialize_entry("framework_id", task.framework_id.as_str())?;
-        map.serialize_entry("executor_id", task.executor_id.as_ref().map_or("", |id| id.as_str()))?;
-        map.serialize_entry("slave_id", task.agent_id.as_str())?;
-        map.serialize_entry("state", task.state.as_str_name())?;
-        map.serialize_entry("resources", &Totals(&task.resources))?;
-        if let Some(details) = details.as_ref().filter(|details| !details.limits.is_empty()) {
-            map.serialize_entry("limits", &Limits(details))?;
-        }
-        let role = task.resources.iter().find_map(|entry| entry.kind().allocation_role());
-        map.serialize_entry("role", role.unwrap_or("*"))?;
-        map.serialize_entry("statuses", &List(|| task.statuses().into_iter().map(StatusJson)))?;
-        if let Some(details) = details {
-            write_details(&mut map, &details)?;
-        }
-        map.end()
+fn write_task(out: &mut Writer<'_>, task: &Task, totals: &str) -> serde_json::Result<()> {
+    for (key, text) in [
+        (r#"{"id":"#, task.id.as_str()),
+        (r#","name":"#, &task.name),
+        (r#","framework_id":"#, task.framework_id.as_str()),
+        (
+            r#","executor_id":"#,
+            task.executor_id.as_ref().map_or("", |id| id.as_str()),
+        ),
+        (r#","slave_id":"#, task.agent_id.as_str()),
+        (r#","state":"#, task.state.as_str_name()),
+    ] {
+        out.raw(key);
+        out.string(text)?;
     }
+    out.raw(r#","resources":"#);
+    out.raw(totals);
+    let details = task.details();
+    if let Some(details) = details.as_ref().filter(|details| !details.limits.is_empty()) {
+        out.rest_of_object().serialize_entry("limits", &Limits(details))?;
+    }
+    let role = task.resources.iter().find_map(|entry| entry.kind().allocation_role());
+    out.raw(r#","role":"#);
+    out.string(role.unwrap_or("*"))?;
+    out.raw(r#","statuses":"#);
+    out.list(statuses(task), write_status)?;
+    let mut rest = out.rest_of_object();
+    if let Some(details) = &details {
+        write_details(&mut rest, details)?;
+    }
+    rest.end()
 }
 
 fn write_details<M: SerializeMap>(map: &mut M, details: &v1::Task) -> Result<(), M::Error> {
@@ -71,30 +110,47 @@ impl Serialize for Limits<'_> {
     }
 }
 
-struct StatusJson(v1::TaskStatus);
+/// The fields of a `TaskStatus` that are shown, under their numbers there.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ShownStatus {
+    #[prost(enumeration = "v1::TaskState", required, tag = "2")]
+    state: i32,
+    #[prost(double, optional, tag = "6")]
+    pub(super) timestamp: Option<f64>,
+    #[prost(bool, optional, tag = "8")]
+    healthy: Option<bool>,
+    #[prost(message, optional, tag = "12")]
+    labels: Option<v1::Labels>,
+    #[prost(message, optional, boxed, tag = "13")]
+    container_status: Option<Box<v1::ContainerStatus>>,
+}
 
-impl Serialize for StatusJson {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let status = &self.0;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("state", status.state().as_str_name())?;
-        map.serialize_entry("timestamp", &status.timestamp())?;
-        if let Some(labels) = &status.labels {
-            map.serialize_entry("labels", &Labels(labels))?;
-        }
-        if let Some(container) = &status.container_status {
-            // The executor's pid is not part of what these endpoints show.
-            let shown = v1::ContainerStatus {
-                executor_pid: None,
-                ..container.clone()
-            };
-            map.serialize_entry("container_status", &shown)?;
-        }
-        if let Some(healthy) = status.healthy {
-            map.serialize_entry("healthy", &healthy)?;
-        }
-        map.end()
+/// Oldest first.
+pub(super) fn statuses(task: &Task) -> impl Iterator<Item = ShownStatus> {
+    // What the registry holds was encoded or checked there, so it decodes.
+    task.encoded_statuses()
+        .iter()
+        .filter_map(|status| ShownStatus::decode(status.as_bytes()).ok())
+}
+
+fn write_status(out: &mut Writer<'_>, status: ShownStatus) -> serde_json::Result<()> {
+    out.raw(r#"{"state":""#);
+    out.raw(status.state().as_str_name());
+    out.raw(r#"","timestamp":"#);
+    out.value(&status.timestamp())?;
+    let mut map = out.rest_of_object();
+    if let Some(labels) = &status.labels {
+        map.serialize_entry("labels", &Labels(labels))?;
     }
+    if let Some(mut container) = status.container_status {
+        // The executor's pid is not part of what these endpoints show.
+        container.executor_pid = None;
+        map.serialize_entry("container_status", &container)?;
+    }
+    if let Some(healthy) = status.healthy {
+        map.serialize_entry("healthy", &healthy)?;
+    }
+    map.end()
 }
 
 /// One executor.

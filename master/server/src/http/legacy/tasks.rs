@@ -1,10 +1,10 @@
 //! `/tasks`: all tasks, newest first, a page of them at a time.
 
 use master_core::registry::Task;
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::SerializeMap;
 
-use super::list::List;
-use super::task::TaskJson;
+use super::task::{statuses, write_tasks};
+use super::writer::Writer;
 use crate::http::answer::Parameters;
 use crate::http::view::{TasksOf, View};
 
@@ -23,7 +23,7 @@ impl<'a> Tasks<'a> {
             .filter(|tasks| wanted("framework_id", tasks.framework_id.as_str()))
             .flat_map(TasksOf::all)
             .filter(|task| wanted("task_id", task.id.as_str()))
-            .map(|task| (task.statuses().first().and_then(|status| status.timestamp), task))
+            .map(|task| (statuses(task).next().and_then(|status| status.timestamp), task))
             .collect();
         // Stable, and a task without a status is older than any.
         let ascending = parameters.get("order").is_some_and(|order| order == "asc");
@@ -39,6 +39,12 @@ impl<'a> Tasks<'a> {
                 .take(number(parameters, "limit", DEFAULT_LIMIT));
         Tasks(page.map(|(_, task)| task).collect())
     }
+
+    pub(super) fn write(&self, out: &mut Writer<'_>) -> serde_json::Result<()> {
+        let mut map = out.object();
+        write_tasks(map.member("tasks")?, self.0.iter().copied())?;
+        map.end()
+    }
 }
 
 /// A negative number counts as endless, as in Mesos; what is no number as the default.
@@ -46,14 +52,6 @@ fn number(parameters: &Parameters, name: &str, default: usize) -> usize {
     match parameters.get(name).map(|text| text.parse::<i64>()) {
         Some(Ok(number)) => usize::try_from(number).unwrap_or(usize::MAX),
         Some(Err(_)) | None => default,
-    }
-}
-
-impl Serialize for Tasks<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("tasks", &List(|| self.0.iter().map(|task| TaskJson(task))))?;
-        map.end()
     }
 }
 

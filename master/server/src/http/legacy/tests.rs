@@ -20,17 +20,9 @@ fn process() -> state::Process {
 /// The body for a query such as `limit=1&order=asc`, as text.
 fn text(route: Route, query: &str) -> String {
     let parameters = decode_query(query).unwrap();
-    let response = body(
-        route,
-        &crate::http::view::View::new(&soft_state()),
-        &process(),
-        &parameters,
-    );
-    assert_eq!(response.status, 200);
-    match response.body {
-        Body::Full(body) => String::from_utf8(body.to_vec()).unwrap(),
-        other => panic!("{other:?}"),
-    }
+    let mut body = Vec::new();
+    write_body(route, &View::new(&soft_state()), &process(), &parameters, &mut body).unwrap();
+    String::from_utf8(body).unwrap()
 }
 
 fn get(route: Route, query: &str) -> Value {
@@ -195,4 +187,12 @@ fn suppressed_roles_are_shown() {
         r#"{"frameworks":{"c-0000":{"suppressed_roles":["web"],"excluded_by_attribute_constraints":{}}}}"#
     );
     assert_eq!(text(None), r#"{"frameworks":{}}"#);
+}
+
+#[test]
+fn jsonp_wraps_the_same_text() {
+    assert_eq!(
+        text(Route::Tasks, "jsonp=show"),
+        format!("show({})", text(Route::Tasks, ""))
+    );
 }

@@ -163,7 +163,7 @@ fn agent_message(shown: &AgentView<'_>) -> get_agents::Agent {
     let agent = shown.agent;
     shown.rights.redact_agent(get_agents::Agent {
         agent_info: agent_info(agent),
-        pid: Some(shown.soft.pid.clone()),
+        pid: Some(shown.soft.pid.to_string()),
         reregistered_time: shown.reregistered_at.map(|at| at.to_proto()),
         offered_resources: shown.offered.map(endpoint_format).unwrap_or_default(),
         ..event_message::agent(agent, shown.is_active, shown.deactivation)

@@ -272,7 +272,7 @@ pub(in crate::http) fn soft_state() -> SoftState {
         .unwrap()
         .allocated_to(ROLE);
     let agent = AgentSoftState {
-        pid: "slave(1)@192.0.2.10:5051".to_owned(),
+        pid: "slave(1)@192.0.2.10:5051".parse().unwrap(),
         connected: true,
         registered_at: START * 1_000_000,
     };

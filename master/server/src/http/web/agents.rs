@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use master_core::Registry;
 use master_core::ids::{AgentId, OfferId};
+use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{AgentRecord, Deactivation};
 use pages::text;
 use pages::view::{Action, Agent, AgentRow, AgentState, List, Maintenance};
@@ -102,8 +103,7 @@ fn select(scene: &Scene) -> Result<(usize, Vec<AgentId>), Answer> {
         let (total, shown) = window.select(found.enumerate());
         return Ok((total, shown.into_iter().map(|(_, id)| id.clone()).collect()));
     }
-    let admitted = registry
-        .agents()
+    let admitted = prefetched(registry.agents(), |agent| ends(agent.hostname()))
         .map(|agent| (admitted_state(scene, &agent.id), agent.record()));
     let unreachable = registry
         .unreachable_agents()

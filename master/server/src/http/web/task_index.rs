@@ -95,6 +95,19 @@ impl TaskIndex {
         });
     }
 
+    /// One search through all the text is several times faster than one for each row.
+    fn containing(&self, search: &Search) -> Vec<(usize, &Row)> {
+        let finder = Finder::new(&search.0);
+        let (mut rows, mut from, mut found) = (self.rows.iter().enumerate(), 0, Vec::new());
+        while let Some(hit) = finder.find(&self.text[from..]).map(|offset| from + offset)
+            && let Some((at, row)) = rows.find(|(_, row)| hit < row.text.end)
+        {
+            from = row.text.end;
+            found.extend((hit + finder.needle().len() <= from).then_some((at, row)));
+        }
+        found
+    }
+
     /// How many tasks match, and those in `window`. `is_visible` is asked once for each framework and user.
     pub(super) fn find(
         &self,
@@ -103,7 +116,6 @@ impl TaskIndex {
         window: Window,
         is_visible: impl Fn(&Task) -> bool,
     ) -> (usize, Vec<&Arc<Task>>) {
-        let finder = Finder::new(&filter.search.0);
         let agent = filter.agent.map(|id| self.agents.get(id).copied());
         let mut owners = vec![None; self.owners.len()];
         let key = |(at, row): (usize, &Row)| {
@@ -119,8 +131,7 @@ impl TaskIndex {
             };
             let matches = is_in_state
                 && agent.is_none_or(|agent| agent == Some(row.agent))
-                && *owners[row.owner as usize].get_or_insert_with(is_owner_meant)
-                && (finder.needle().is_empty() || finder.find(text).is_some());
+                && *owners[row.owner as usize].get_or_insert_with(is_owner_meant);
             let rank = match order {
                 TaskOrder::Newest => u64::MAX - row.launched_at,
                 TaskOrder::Oldest => row.launched_at,
@@ -131,6 +142,13 @@ impl TaskIndex {
         };
         // Rows are roughly in the order of their launches, and selecting is fastest when the best come first.
         let (total, keys) = match order {
+            _ if !filter.search.0.is_empty() => {
+                let mut found = self.containing(&filter.search);
+                if matches!(order, TaskOrder::Newest) {
+                    found.reverse();
+                }
+                window.select(found.into_iter().filter_map(key))
+            }
             TaskOrder::Newest => window.select(self.rows.iter().enumerate().rev().filter_map(key)),
             _ => window.select(self.rows.iter().enumerate().filter_map(key)),
         };

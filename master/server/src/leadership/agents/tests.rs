@@ -126,6 +126,8 @@ async fn a_leader_that_may_be_deposed_takes_no_agent_back() {
     assert!(is_back(&led));
     assert_eq!(agent.next().await.name, "mesos.internal.SlaveReregisteredMessage");
 
+    led.leadership.agents.pong(&agent.pid);
+
     // Given up while the quorum is asked: what was decided before does not hold any more.
     led.leadership.message(&reregistration(&id, &agent.pid));
     let unreachable = MarkAgentUnreachable {

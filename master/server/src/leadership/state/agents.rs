@@ -30,6 +30,8 @@ pub(crate) struct AgentConnection {
     registered_at: u64,
     /// Number of the first operation that it has not got with the answer to its registration.
     operations_from: u64,
+    /// Digest of the report that was answered last, until the agent shows that something of ours has reached it.
+    answered_report: Option<u64>,
 }
 
 impl AgentConnection {
@@ -168,6 +170,7 @@ impl Agents {
             removing: false,
             registered_at,
             operations_from: 0,
+            answered_report: None,
         };
         self.by_id.insert(agent_id.clone(), connection);
         Connected {
@@ -208,7 +211,21 @@ impl Agents {
             agent.answered = true;
             agent.heard_at = Instant::now();
             agent.missed = 0;
+            agent.answered_report = None;
         }
+    }
+
+    /// The answer to the report with this digest is on its way, and a ping behind it.
+    pub(crate) fn answer_report(&mut self, agent_id: &AgentId, digest: u64) {
+        if let Some(agent) = self.by_id.get_mut(agent_id) {
+            agent.answered_report = Some(digest);
+        }
+    }
+
+    /// Whether this report has crossed the answer to its twin: it has come before the pong to the ping behind that answer.
+    pub(crate) fn has_crossed_answer(&self, pid: &Upid, digest: u64) -> bool {
+        let agent = self.at(pid).and_then(|id| self.get(id));
+        agent.is_some_and(|agent| agent.answered_report == Some(digest) && agent.is_connected() && agent.missed == 0)
     }
 
     /// Somebody elsewhere claims to be this agent. `None` if it is not connected, so that nothing speaks against that.

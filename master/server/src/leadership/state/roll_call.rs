@@ -58,6 +58,11 @@ impl RollCall {
         count(&mut self.recovery.agents, self.started);
     }
 
+    /// When the latest of them came.
+    pub(crate) fn latest_agent_at(&self) -> Option<Instant> {
+        Some(self.started + self.recovery.agents.after?)
+    }
+
     /// What to propose now, if the history lags behind.
     pub(crate) fn report(&mut self, registry: &Registry, now: Instant) -> Option<RecordRecovery> {
         let (term, recovery) = (self.term, self.recovery);
