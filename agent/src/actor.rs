@@ -48,8 +48,10 @@ const START_GRACE: Duration = Duration::from_secs(30);
 /// Inputs taken before they are made durable together.
 const BATCH_MAX: usize = 256;
 
-/// Longest time an agent that was told to end waits for its processes.
+/// Longest time an agent that was told to end waits for its processes, beyond the grace period of its executors.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(30);
+/// Most of that grace period that counts: frameworks choose it.
+const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(90);
 
 /// How often what is over is looked through for removal.
 const GARBAGE_INTERVAL: Duration = Duration::from_secs(60);
@@ -348,11 +350,9 @@ impl Actor {
             authentication.begin_anew();
         }
         let factor = self.config.registration_backoff_factor;
-        let is_known = self.book.agent_id().is_some();
-        let first = if is_known {
-            self.config.failover_jitter.min(factor)
-        } else {
-            factor
+        let first = match self.book.agent_id() {
+            Some(id) => crate::registration::failover_spread(id, self.config.failover_jitter.min(factor)),
+            None => factor,
         };
         let random = self.seams.random_u64();
         self.registration = Some(Registration::begin(Instant::now(), first, factor, random));

@@ -10,6 +10,18 @@ use tokio::time::Instant;
 /// Longest bound of the pause between two attempts.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// About the time in which a master takes one agent back.
+const SPREAD_PER_AGENT: Duration = Duration::from_micros(100);
+
+/// Within which time this agent speaks to a new leader. Masters number their agents (`…-S17`), so an id tells of how many there
+/// may be before it: a small cluster is back at once, and a large one still spreads over `limit`.
+pub(crate) fn failover_spread(agent_id: &str, limit: Duration) -> Duration {
+    let number = agent_id
+        .rsplit_once("-S")
+        .and_then(|(_, number)| number.parse::<u32>().ok());
+    number.map_or(limit, |number| (SPREAD_PER_AGENT * number).min(limit))
+}
+
 /// Attempts to register with one leader.
 #[derive(Debug)]
 pub(crate) struct Registration {
@@ -52,6 +64,15 @@ fn below(bound: Duration, random: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_agents_of_a_cluster_come_back_soonest() {
+        let spread = |id| failover_spread(id, Duration::from_millis(100)).as_millis();
+        assert_eq!(
+            ["c-S0", "c-S50", "c-S20000", "c-S99999999999", "other"].map(spread),
+            [0, 5, 100, 100, 100]
+        );
+    }
 
     #[tokio::test(start_paused = true)]
     async fn bounds_double_up_to_a_minute() {

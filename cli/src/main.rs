@@ -107,6 +107,15 @@ const BAD_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    // Each task waits for this, and building the parser of all commands takes longer than the rest of its start.
+    if let [command, rest @ ..] = &arguments[..]
+        && command == "agent-executor"
+        && rest
+            .first()
+            .is_some_and(|first| first == agent::LAUNCH || std::path::Path::new(first).is_absolute())
+    {
+        return commands::agent_executor::main(commands::agent_executor::Args { args: rest.to_vec() });
+    }
     let is_status = arguments.first().is_some_and(|name| name == "status");
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));

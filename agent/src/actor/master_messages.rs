@@ -16,7 +16,7 @@ use proto::json::JsonMessage;
 use recurring::Recurring;
 use tokio::time::Instant;
 
-use super::{Actor, PING_TIMEOUT, SHUTDOWN_LIMIT};
+use super::{Actor, PING_TIMEOUT, SHUTDOWN_GRACE_MAX, SHUTDOWN_LIMIT};
 use crate::AgentError;
 use crate::messages::{self, from_master};
 
@@ -191,6 +191,7 @@ impl Actor {
         let reason = decode::<ShutdownMessage>(message).and_then(|shutdown| shutdown.message);
         tracing::warn!(reason = reason.unwrap_or_default(), "the master shuts this agent down");
         self.book.shut_down_everything();
-        self.ends_by = Some(Instant::now() + SHUTDOWN_LIMIT);
+        self.ends_by =
+            Some(Instant::now() + self.book.longest_shutdown_grace().min(SHUTDOWN_GRACE_MAX) + SHUTDOWN_LIMIT);
     }
 }

@@ -180,6 +180,13 @@ impl Book {
         );
     }
 
+    /// The most that an executor has asked for to end in.
+    pub(crate) fn longest_shutdown_grace(&self) -> std::time::Duration {
+        let runs = self.frameworks.values().flat_map(|known| known.executors.values());
+        let asked = runs.filter_map(|run| Some(millis(run.info.shutdown_grace_period?.nanoseconds)));
+        std::time::Duration::from_millis(asked.max().unwrap_or(0))
+    }
+
     /// A custom executor did not end in time.
     pub(super) fn shutdown_timed_out(&mut self, framework: &str, container: &str) {
         if let Some(directory) = self.directory_of(container) {

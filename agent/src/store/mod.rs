@@ -137,22 +137,18 @@ pub(crate) fn create_directories(path: &Path) -> Result<(), StoreError> {
 }
 
 fn create_missing(path: &Path) -> Result<(), StoreError> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    if let Some(parent) = path.parent() {
-        create_missing(parent)?;
-    }
-    match fs::create_dir(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            return Err(StoreError::io("create", path)(error));
+    let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.is_dir()).collect();
+    for path in missing.iter().rev() {
+        match fs::create_dir(path) {
+            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+                return Err(StoreError::io("create", path)(error));
+            }
+            _ => {}
         }
-        _ => {}
     }
-    match path.parent() {
-        Some(parent) => atomic::sync_directory(parent).map_err(StoreError::io("sync", parent)),
-        None => Ok(()),
-    }
+    // Only now, so that the file system commits its journal once for all of them.
+    let mut parents = missing.iter().filter_map(|path| path.parent());
+    parents.try_for_each(|parent| atomic::sync_directory(parent).map_err(StoreError::io("sync", parent)))
 }
 
 /// Removes a directory, and of the `levels` directories above it those that it leaves empty.

@@ -11,7 +11,7 @@ use crate::process;
 pub(crate) struct Args {
     /// Handed on as they are
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    args: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
 }
 
 /// Runs it to its end.
