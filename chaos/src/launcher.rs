@@ -4,6 +4,7 @@
 //! Every update is acknowledged. A launch is counted by what is known of it; nothing is launched twice.
 
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,9 +20,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// ACCEPTs, and acknowledgements, of one framework on their way at once: together as many connections as its HTTP
-/// client keeps idle.
+/// ACCEPTs of one framework on their way at once.
 const CALLS_MAX: usize = 4;
+
+/// Updates that are acknowledged together, and offers that are declined together.
+const TOGETHER_MAX: usize = 1_000;
+
 /// Offers that wait to be used: more than there are agents.
 const OFFERS_MAX: usize = 100_000;
 /// Acknowledgements that wait to be sent; then events are read no further.
@@ -114,6 +118,19 @@ impl Launcher {
     /// # Errors
     /// The configuration of the scheduler client is refused.
     pub fn start(config: &LauncherConfig, seams: &Seams) -> Result<Launcher, SchedulerConfigError> {
+        Launcher::start_paced(config, None, seams)
+    }
+
+    /// The same, with at most so many tasks for each second since the start.
+    ///
+    /// # Errors
+    /// As [`Launcher::start`].
+    pub fn start_paced(
+        config: &LauncherConfig,
+        per_second: Option<NonZeroU32>,
+        seams: &Seams,
+    ) -> Result<Launcher, SchedulerConfigError> {
+        let pace = per_second.map(|per_second| (Instant::now(), per_second));
         let counts = Arc::new(LaunchCounts::default());
         let left = Arc::new(AtomicU64::new(config.tasks));
         let mut launcher = Launcher {
@@ -130,21 +147,22 @@ impl Launcher {
                 config: config.clone(),
                 counts: Arc::clone(&counts),
                 left: Arc::clone(&left),
+                pace,
                 next_id: AtomicU64::new(0),
                 sent_at: Mutex::default(),
             });
             let (offers, offers_waiting) = mpsc::channel(OFFERS_MAX);
             let (updates, updates_waiting) = mpsc::channel(ACKNOWLEDGEMENTS_MAX);
             let offers_waiting = Arc::new(AsyncMutex::new(offers_waiting));
-            let updates_waiting = Arc::new(AsyncMutex::new(updates_waiting));
+
             for _ in 0..CALLS_MAX {
                 launcher
                     .loops
                     .spawn(Arc::clone(&framework).use_offers(Arc::clone(&offers_waiting)));
-                launcher
-                    .loops
-                    .spawn(Arc::clone(&framework).acknowledge(Arc::clone(&updates_waiting)));
             }
+            launcher
+                .loops
+                .spawn(Arc::clone(&framework).acknowledge(updates_waiting));
             launcher.loops.spawn(framework.read(notices, offers, updates));
         }
         Ok(launcher)
@@ -180,6 +198,8 @@ struct Framework {
     counts: Arc<LaunchCounts>,
     /// Tasks still to be launched, shared by all frameworks.
     left: Arc<AtomicU64>,
+    /// Since when how many tasks a second may be launched.
+    pace: Option<(Instant, NonZeroU32)>,
     next_id: AtomicU64,
     /// When the ACCEPT of a task that does not run yet was sent.
     sent_at: Mutex<HashMap<String, Instant>>,
@@ -249,31 +269,42 @@ impl Framework {
     /// Uses offers one after the other, until there will be no more.
     async fn use_offers(self: Arc<Self>, waiting: Arc<AsyncMutex<mpsc::Receiver<Offer>>>) {
         loop {
-            let offer = waiting.lock().await.recv().await;
-            match offer {
-                Some(offer) => self.use_offer(offer).await,
-                None => return,
+            let mut offers = Vec::new();
+            let is_done = self.left.load(Ordering::Relaxed) == 0;
+            let together = if is_done { TOGETHER_MAX } else { 1 };
+            if waiting.lock().await.recv_many(&mut offers, together).await == 0 {
+                return;
+            }
+            let mut unused = Vec::new();
+            for offer in offers {
+                match self.tasks_for(&offer) {
+                    tasks if tasks.is_empty() => unused.push(offer.id),
+                    tasks => self.launch(offer, tasks).await,
+                }
+            }
+            if !unused.is_empty() {
+                // Resources of a declined offer come back by themselves; it matters to nobody how the call ended.
+                let outcome = self.scheduler.decline(unused, Some(never())).await;
+                tracing::trace!(%outcome, "declined");
             }
         }
     }
 
-    /// Acknowledges updates one after the other, until there will be no more. One that fails comes again.
-    async fn acknowledge(self: Arc<Self>, waiting: Arc<AsyncMutex<mpsc::Receiver<TaskStatus>>>) {
-        loop {
-            let status = waiting.lock().await.recv().await;
-            let Some(status) = status else { return };
-            if self.scheduler.acknowledge(&status).await.is_accepted() {
-                self.counts.acknowledged.fetch_add(1, Ordering::Relaxed);
-            }
+    /// Acknowledges the updates that have come meanwhile, until there will be no more. One that fails comes again.
+    async fn acknowledge(self: Arc<Self>, mut waiting: mpsc::Receiver<TaskStatus>) {
+        let mut statuses = Vec::new();
+        while waiting.recv_many(&mut statuses, TOGETHER_MAX).await > 0 {
+            let outcomes = self.scheduler.acknowledge_all(&statuses).await;
+            let accepted = outcomes.iter().filter(|outcome| outcome.is_accepted()).count();
+            self.counts.acknowledged.fetch_add(accepted as u64, Ordering::Relaxed);
+            statuses.clear();
         }
     }
 
-    async fn use_offer(&self, offer: Offer) {
-        let tasks = self.tasks_for(&offer);
-        if tasks.is_empty() {
-            // Resources of a declined offer come back by themselves; it matters to nobody how the call ended.
-            let outcome = self.scheduler.decline(vec![offer.id], Some(never())).await;
-            return tracing::trace!(%outcome, "declined");
+    async fn launch(&self, offer: Offer, tasks: Vec<TaskInfo>) {
+        if let Some((since, per_second)) = self.pace {
+            let launched = self.config.tasks.saturating_sub(self.left.load(Ordering::Relaxed));
+            tokio::time::sleep_until(since + Duration::from_secs(launched) / per_second.get()).await;
         }
         let sent_at = Instant::now();
         let ids: Vec<String> = tasks.iter().map(|task| task.task_id.value.clone()).collect();

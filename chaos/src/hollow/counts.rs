@@ -12,6 +12,7 @@ pub struct Counts {
     pub(super) tasks: AtomicU64,
     pub(super) running: AtomicU64,
     pub(super) updates_sent: AtomicU64,
+    pub(super) updates_repeated: AtomicU64,
     pub(super) acknowledged: AtomicU64,
     pub(super) shut_down: AtomicU64,
 }
@@ -33,6 +34,8 @@ pub struct Snapshot {
     pub running: u64,
     /// Status updates sent, repetitions included.
     pub updates_sent: u64,
+    /// The repetitions among them.
+    pub updates_repeated: u64,
     /// Status updates acknowledged.
     pub acknowledged: u64,
     /// Agents the master has told to stop.
@@ -51,6 +54,7 @@ impl Counts {
             tasks: read(&self.tasks),
             running: read(&self.running),
             updates_sent: read(&self.updates_sent),
+            updates_repeated: read(&self.updates_repeated),
             acknowledged: read(&self.acknowledged),
             shut_down: read(&self.shut_down),
         }

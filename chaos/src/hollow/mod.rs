@@ -208,6 +208,8 @@ async fn follow_leader(
         match pid_of(&address, changes.term(), &seams).await {
             Some(pid) => {
                 info!(%pid, "following the leading master");
+                // What other shards have said of the same loss would make all agents register once more.
+                while suspicions.try_recv().is_ok() {}
                 leader.send_replace(Some(Leader { pid, address }));
             }
             None => {

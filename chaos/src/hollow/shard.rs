@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 
-use super::agent::{HollowAgent, Outgoing, Surroundings, TaskKey};
+use super::agent::{HollowAgent, Outgoing, Surroundings, TICKS_PER_RETRY, TaskKey};
 use super::control::Common;
 use super::counts::Counts;
 use super::observe::Observer;
@@ -33,6 +33,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(75);
 const RISE_PAUSE: Duration = Duration::from_secs(1);
 /// How often the clock of the shard ticks while nothing else is due.
 const TICK: Duration = Duration::from_secs(1);
+
+/// So much is done before the connection gets its turn: a thousand reports would pile up in memory.
+const DUE_PER_TURN: usize = 16;
 
 /// What arrives at a shard.
 #[derive(Debug)]
@@ -190,7 +193,7 @@ impl Shard {
         let now = Instant::now();
         let pace = config.pace.max(1);
         let mut due = BinaryHeap::from([
-            Reverse((now + UPDATE_RETRY / pace, Due::RepeatUpdates)),
+            Reverse((now + UPDATE_RETRY / TICKS_PER_RETRY / pace, Due::RepeatUpdates)),
             Reverse((now + PING_TIMEOUT / pace, Due::CheckPings)),
         ]);
         due.extend(memory.ends.into_iter().map(Reverse));
@@ -248,7 +251,10 @@ impl Shard {
                     self.follow(pid);
                 }
                 Some(exited) = exited.recv() => self.exited(exited),
-                () = sleep_until(next_due) => self.do_what_is_due(),
+                () = sleep_until(next_due) => {
+                    self.do_what_is_due();
+                    tokio::task::yield_now().await;
+                }
                 mail = mails.recv() => self.take(mail?),
             }
         }
@@ -432,6 +438,7 @@ impl Shard {
         let mut due = VecDeque::new();
         while let Some(Reverse((at, _))) = self.due.peek()
             && *at <= now
+            && due.len() < DUE_PER_TURN
             && let Some(Reverse((_, next))) = self.due.pop()
         {
             due.push_back(next);
@@ -454,10 +461,12 @@ impl Shard {
                 }),
                 Due::RepeatUpdates => {
                     for slot in 0..self.agents.len() {
-                        self.with_agent(slot, None, HollowAgent::unacknowledged);
+                        self.with_agent(slot, None, HollowAgent::overdue);
                     }
-                    self.due
-                        .push(Reverse((now + UPDATE_RETRY / self.pace, Due::RepeatUpdates)));
+                    self.due.push(Reverse((
+                        now + UPDATE_RETRY / TICKS_PER_RETRY / self.pace,
+                        Due::RepeatUpdates,
+                    )));
                 }
                 Due::CheckPings => self.check_pings(now),
             }

@@ -1,9 +1,10 @@
 //! One hollow agent: messages in, messages out. No I/O here, and no clock but the times handed in.
 
 mod messages;
+mod task;
 mod tasks;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,15 +12,16 @@ use prost::Message;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, DrainSlaveMessage, KillTaskMessage, PingSlaveMessage,
     PongSlaveMessage, RegisterSlaveMessage, ReregisterSlaveMessage, RunTaskGroupMessage, RunTaskMessage,
-    ShutdownExecutorMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdate,
+    ShutdownExecutorMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage, SlaveReregisteredMessage,
     StatusUpdateAcknowledgementMessage, UnregisterSlaveMessage, UpdateFrameworkMessage, UpdateSlaveMessage,
     update_slave_message,
 };
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::task_status::Reason;
-use proto::v1::{AgentId, AgentInfo, ExecutorInfo, FrameworkInfo, Task, TaskState, Uuid, agent_info};
+use proto::v1::{AgentId, AgentInfo, ExecutorInfo, FrameworkInfo, TaskState, Uuid, agent_info};
 
 use self::messages::{key, operation_status, revocable_cpus, to_master};
+use self::task::HollowTask;
 use super::counts::{Counts, add, subtract};
 use super::life::Life;
 use super::observe::{Observed, Observer};
@@ -66,12 +68,8 @@ pub(super) struct Surroundings<'a> {
 /// Task ids are unique per framework.
 pub(super) type TaskKey = (Arc<str>, Arc<str>);
 
-#[derive(Debug)]
-struct HollowTask {
-    task: Task,
-    /// Updates not acknowledged yet, oldest first; only the first has been sent.
-    updates: VecDeque<StatusUpdate>,
-}
+/// Calls of [`HollowAgent::overdue`] after which an update that is not acknowledged is sent again.
+pub(super) const TICKS_PER_RETRY: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct HollowAgent {
@@ -86,6 +84,9 @@ pub(super) struct HollowAgent {
     pub(super) registered: bool,
     pub(super) terminated: bool,
     tasks: BTreeMap<TaskKey, HollowTask>,
+    /// The tasks with an update under way, and the tick at which it was sent.
+    sent: BTreeMap<TaskKey, u32>,
+    ticks: u32,
     frameworks: BTreeMap<Arc<str>, FrameworkInfo>,
     /// Executors of frameworks (command tasks have none), by framework id and their own.
     executors: BTreeMap<(String, String), ExecutorInfo>,
@@ -128,6 +129,8 @@ impl HollowAgent {
             registered: false,
             terminated: false,
             tasks: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            ticks: 0,
             frameworks: BTreeMap::new(),
             executors: BTreeMap::new(),
             is_draining: false,
@@ -161,7 +164,7 @@ impl HollowAgent {
         self.disconnect(counts);
         for task in std::mem::take(&mut self.tasks).values() {
             subtract(&counts.tasks, 1);
-            subtract(&counts.running, u64::from(task.task.state() == TaskState::TaskRunning));
+            subtract(&counts.running, u64::from(task.state() == TaskState::TaskRunning));
         }
         self.observed.give_up(recorder, None, reason);
         if !self.terminated
@@ -205,7 +208,7 @@ impl HollowAgent {
         }
         let message = ReregisterSlaveMessage {
             slave: self.info.clone(),
-            tasks: self.tasks.values().map(|task| task.task.clone()).collect(),
+
             version: Some(VERSION.to_owned()),
             executor_infos: self.executors.values().cloned().collect(),
             frameworks: self.frameworks.values().cloned().collect(),
@@ -215,7 +218,11 @@ impl HollowAgent {
             checkpointed_resources: self.operations.checkpointed.clone(),
             ..ReregisterSlaveMessage::default()
         };
-        to_master("mesos.internal.ReregisterSlaveMessage", &message)
+        let mut outgoing = to_master("mesos.internal.ReregisterSlaveMessage", &message);
+        let mut report = Vec::from(outgoing.body);
+        self.tasks.values().for_each(|task| task.add_to(&mut report));
+        outgoing.body = report.into();
+        outgoing
     }
 
     /// Takes a message. `from_leader`: its sender is the master this agent follows.
@@ -319,10 +326,7 @@ impl HollowAgent {
             let again = self.info.id.as_ref() == Some(&id);
             around.observer.registered(&self.info.hostname, &id.value, again);
         }
-        self.info.id = Some(id.clone());
-        for task in self.tasks.values_mut() {
-            task.task.agent_id = id.clone();
-        }
+        self.info.id = Some(id);
         if !std::mem::replace(&mut self.registered, true) {
             add(&around.counts.registered);
         }

@@ -1,6 +1,5 @@
 //! Its tasks: how they begin, change and end, and the updates that tell the master.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use proto::internal::{
@@ -11,7 +10,7 @@ use proto::v1::task_status::{Reason, Source};
 use proto::v1::{ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, Task, TaskId, TaskInfo, TaskState, TaskStatus};
 
 use super::messages::{key, operation_status, status, status_update, to_master};
-use super::{HollowAgent, HollowTask, Outgoing, Surroundings, TaskKey};
+use super::{HollowAgent, HollowTask, Outgoing, Surroundings, TICKS_PER_RETRY, TaskKey};
 use crate::hollow::counts::{add, subtract};
 use crate::hollow::life;
 
@@ -98,13 +97,7 @@ impl HollowAgent {
             labels: info.labels.clone(),
             ..Task::default()
         };
-        self.tasks.insert(
-            key.clone(),
-            HollowTask {
-                task,
-                updates: VecDeque::new(),
-            },
-        );
+        self.tasks.insert(key.clone(), HollowTask::new(task));
         add(&around.counts.launches);
         add(&around.counts.tasks);
         let mut out = Vec::new();
@@ -173,10 +166,10 @@ impl HollowAgent {
         executor_id: Option<ExecutorId>,
     ) -> Option<Outgoing> {
         let executor_id = executor_id?;
-        let is_used = |task: &HollowTask| {
-            task.task.framework_id == *framework_id && task.task.executor_id.as_ref() == Some(&executor_id)
+        let is_used = |((of, _), task): (&TaskKey, &HollowTask)| {
+            **of == framework_id.value && task.executor_id.as_ref() == Some(&executor_id)
         };
-        if self.tasks.values().any(is_used) {
+        if self.tasks.iter().any(is_used) {
             return None;
         }
         let key = (framework_id.value.clone(), executor_id.value.clone());
@@ -199,17 +192,14 @@ impl HollowAgent {
         let (Some(framework_id), Some(executor_id)) = (&message.framework_id, &message.executor_id) else {
             return Vec::new();
         };
-        let is_of = |task: &Task| {
-            let executor = task
-                .executor_id
-                .as_ref()
-                .map_or(&task.task_id.value, |executor| &executor.value);
-            task.framework_id == *framework_id && *executor == executor_id.value
+        let is_of = |(of, task_id): &TaskKey, task: &HollowTask| {
+            let executor = task.executor_id.as_ref().map_or(&**task_id, |executor| &executor.value);
+            **of == framework_id.value && executor == executor_id.value
         };
         let keys: Vec<TaskKey> = self
             .tasks
             .iter()
-            .filter(|(_, task)| is_of(&task.task))
+            .filter(|(key, task)| is_of(key, task))
             .map(|(key, _)| key.clone())
             .collect();
         let reason = Some(Reason::ExecutorTerminated);
@@ -232,7 +222,7 @@ impl HollowAgent {
             if !stays {
                 observed.task_is_over(&around.observer, key.clone());
                 subtract(&counts.tasks, 1);
-                subtract(&counts.running, u64::from(task.task.state() == TaskState::TaskRunning));
+                subtract(&counts.running, u64::from(task.state() == TaskState::TaskRunning));
             }
             stays
         });
@@ -248,7 +238,7 @@ impl HollowAgent {
         around: &Surroundings<'_>,
     ) -> Option<Outgoing> {
         let task = self.tasks.get_mut(key)?;
-        let before = task.task.state();
+        let before = task.state();
         if before.is_terminal() {
             return None;
         }
@@ -257,18 +247,27 @@ impl HollowAgent {
         } else if before == TaskState::TaskRunning {
             subtract(&around.counts.running, 1);
         }
-        task.task.state = state.into();
+        task.progress.state = state.into();
         let status = TaskStatus {
-            task_id: task.task.task_id.clone(),
-            executor_id: task.task.executor_id.clone(),
+            task_id: TaskId {
+                value: key.1.to_string(),
+            },
+            executor_id: task.executor_id.clone(),
             reason: reason.map(Into::into),
-            ..status(&task.task.agent_id, state, Source::Executor, around)
+            ..status(self.info.id.as_ref()?, state, Source::Executor, around)
         };
         if around.observer.recorder.is_some() {
             // Real agents report how their tasks came to be where they are.
-            task.task.statuses.push(status.clone());
+            task.progress.statuses.push(status.clone());
         }
-        let update = status_update(&task.task.framework_id, status, state, around.now);
+        let update = status_update(
+            &FrameworkId {
+                value: key.0.to_string(),
+            },
+            status,
+            state,
+            around.now,
+        );
         task.updates.push_back(update);
         let is_first = task.updates.len() == 1;
         is_first.then(|| self.send_first(key, around)).flatten()
@@ -289,9 +288,11 @@ impl HollowAgent {
             return Vec::new();
         }
         task.updates.pop_front();
+        task.updates.shrink_to_fit();
+        self.sent.remove(&key);
         add(&around.counts.acknowledged);
-        if task.updates.is_empty() && task.task.state().is_terminal() {
-            let executor = task.task.executor_id.clone();
+        if task.updates.is_empty() && task.state().is_terminal() {
+            let executor = task.executor_id.clone();
             self.tasks.remove(&key);
             subtract(&around.counts.tasks, 1);
             self.observed.task_is_over(&around.observer, key);
@@ -302,7 +303,7 @@ impl HollowAgent {
     }
 
     /// The first update of every task that has any, and what came of operations.
-    pub(in crate::hollow) fn unacknowledged(&mut self, around: &Surroundings<'_>) -> Vec<Outgoing> {
+    pub(super) fn unacknowledged(&mut self, around: &Surroundings<'_>) -> Vec<Outgoing> {
         let keys: Vec<TaskKey> = self
             .tasks
             .iter()
@@ -316,17 +317,36 @@ impl HollowAgent {
         out
     }
 
+    /// Counts a tick, and sends again what has waited too long for its acknowledgement.
+    pub(in crate::hollow) fn overdue(&mut self, around: &Surroundings<'_>) -> Vec<Outgoing> {
+        self.ticks += 1;
+        self.sent.retain(|key, _| self.tasks.contains_key(key));
+        let overdue = self
+            .sent
+            .iter()
+            .filter(|(_, sent)| self.ticks - **sent >= TICKS_PER_RETRY);
+        let keys: Vec<TaskKey> = overdue.map(|(key, _)| key.clone()).collect();
+        let mut out: Vec<Outgoing> = keys.iter().filter_map(|key| self.send_first(key, around)).collect();
+        if self.registered && self.ticks.is_multiple_of(TICKS_PER_RETRY) {
+            out.extend(self.operations.unacknowledged().map(operation_status));
+        }
+        out
+    }
+
     /// Sends the oldest update of a task, with the task's present state beside it.
     pub(super) fn send_first(&mut self, key: &TaskKey, around: &Surroundings<'_>) -> Option<Outgoing> {
         let task = self.tasks.get_mut(key)?;
         let update = task.updates.front_mut()?;
-        update.latest_state = Some(task.task.state);
-        task.task.status_update_state = Some(update.status.state);
-        task.task.status_update_uuid.clone_from(&update.uuid);
+        update.latest_state = Some(task.progress.state);
+        task.progress.status_update_state = Some(update.status.state);
+        task.progress.status_update_uuid = update.uuid.as_deref().map(Vec::from);
         if !self.registered {
             return None;
         }
         add(&around.counts.updates_sent);
+        if self.sent.insert(key.clone(), self.ticks).is_some() {
+            add(&around.counts.updates_repeated);
+        }
         // With an update the agent tells its task's latest state too, and so all that is still to come.
         let told = if update.latest_state == Some(update.status.state) {
             1
