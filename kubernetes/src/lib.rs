@@ -201,7 +201,7 @@ async fn wait_and_lead(
         None => kubelet::check(&config)?,
     }
     // An eviction that a budget refuses is answered with 429, which the client would repeat until it times out.
-    let cluster = connect(&config, kubelets.is_none()).await?;
+    let cluster = connect(config.kubeconfig.as_deref(), kubelets.is_none()).await?;
     let metrics = Metrics::default();
     // Everything that goes on beside ends with this function.
     let mut beside = JoinSet::new();
@@ -327,9 +327,9 @@ async fn lead(
     framework::run(parts, identity, pods, start).await
 }
 
-async fn connect(config: &Config, retries: bool) -> Result<Cluster, RunError> {
+async fn connect(kubeconfig: Option<&std::path::Path>, retries: bool) -> Result<Cluster, RunError> {
     let refuse = |error: &dyn std::fmt::Display| RunError::Kubeconfig(error.to_string());
-    let mut settings = match &config.kubeconfig {
+    let mut settings = match kubeconfig {
         Some(path) => {
             let file = Kubeconfig::read_from(path).map_err(|error| refuse(&error))?;
             let options = KubeConfigOptions::default();

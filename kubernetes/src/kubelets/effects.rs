@@ -7,7 +7,7 @@ use client::{CallOutcome, Scheduler};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::core::Status;
 use proto::v1::scheduler::{Call, call};
 use proto::v1::{Filters, OfferId};
@@ -236,18 +236,10 @@ impl Effects {
     }
 
     async fn remove(&self, pod: PodName, how: Removal, why: String) {
-        let options = DeleteParams {
-            grace_period_seconds: (how == Removal::Purge).then_some(0),
-            preconditions: Some(Preconditions {
-                uid: Some(pod.uid.clone()),
-                resource_version: None,
-            }),
-            ..DeleteParams::default()
-        };
         let removed = if how == Removal::Evict {
-            let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}, "deleteOptions": options});
-            self.post(&pod, "eviction", &eviction).await
+            self.post(&pod, "eviction", &pod.eviction()).await
         } else {
+            let options = pod.deletion((how == Removal::Purge).then_some(0));
             limited(self.pods(&pod).delete(&pod.name, &options)).await.map(drop)
         };
         let (reason, note) = match removed {

@@ -11,7 +11,7 @@
 mod config;
 mod effects;
 mod extender;
-mod pod;
+pub(crate) mod pod;
 mod state;
 mod tasks;
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use kube::api::{DeleteParams, Preconditions};
+use serde_json::{Value, json};
 
 use crate::names::{AGENT, TASK};
 use crate::pod::demand::Demand;
@@ -21,6 +23,24 @@ pub(crate) struct PodName {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) uid: String,
+}
+
+impl PodName {
+    pub(super) fn deletion(&self, grace_period_seconds: Option<u32>) -> DeleteParams {
+        DeleteParams {
+            grace_period_seconds,
+            preconditions: Some(Preconditions {
+                uid: Some(self.uid.clone()),
+                resource_version: None,
+            }),
+            ..DeleteParams::default()
+        }
+    }
+
+    /// What is posted to the pod's subresource `eviction`.
+    pub(crate) fn eviction(&self) -> Value {
+        json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": self.name}, "deleteOptions": self.deletion(None)})
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -119,8 +139,6 @@ fn total(spec: &PodSpec, name: &str, default: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::pod::sample;
 

@@ -7,8 +7,8 @@ use proto::v1::{CommandInfo, DurationInfo, ExecutorInfo, KillPolicy, Resource, T
 use crate::node::protocol::{Assignment, encode};
 use crate::pod::demand::Demand;
 
-/// What an executor gets to end its pods, well above the 30 s that it gives them.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(90);
+/// What an executor gets to end its pods, above the 45 s for evictions and the 30 s that it gives the rest.
+pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(90);
 
 /// What a task is for.
 #[derive(Clone, Debug, PartialEq)]

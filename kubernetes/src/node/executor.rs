@@ -18,9 +18,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use super::check::{Findings, examine};
 use super::groups::{self, Groups};
 use super::protocol::{Assignment, DAEMONS_MEGABYTES, NODE_MEGABYTES, NodeSettings, Order, Report, Share, encode};
-use super::replace;
 use super::runtime::Runtime;
 use super::services::Services;
+use super::{evictions, replace};
 
 const CHECKPOINT: &str = "node.json";
 const TICK: Duration = Duration::from_millis(250);
@@ -69,6 +69,8 @@ struct Node {
     megabytes: Option<u64>,
     updates: VecDeque<TaskStatus>,
     is_subscribed: bool,
+    /// The node ends without a drain. Not stored: a successor of this process has no time left for evictions.
+    is_shut_down: bool,
     checks: JoinSet<Findings>,
     checked_at: Option<Instant>,
     /// `None` until the machine was examined with the newest token.
@@ -97,6 +99,7 @@ pub fn run_node_executor(config: ExecutorConfig, seams: Seams) -> LocalBoxFuture
             megabytes: None,
             updates: VecDeque::new(),
             is_subscribed: false,
+            is_shut_down: false,
             checks: JoinSet::new(),
             checked_at: None,
             findings: None,
@@ -162,14 +165,14 @@ impl Node {
                 tracing::info!(reason, "the agent is gone; pods run on");
                 self.is_subscribed = false;
             }
-            Some(ExecutorNotice::Ended(reason)) => self.stop(&reason, STOP_GRACE),
+            Some(ExecutorNotice::Ended(reason)) => self.shut_down(&reason),
             None => self.stop("the connection to the agent has ended", STOP_GRACE),
         }
     }
 
     fn event(&mut self, event: Event) {
         if event.r#type() == event::Type::Shutdown {
-            self.stop("the agent shuts the executor down", STOP_GRACE);
+            self.shut_down("the agent shuts the executor down");
         } else if let Some(subscribed) = event.subscribed {
             self.is_subscribed = true;
             let own = fs::read_to_string("/proc/self/cgroup")
@@ -251,6 +254,11 @@ impl Node {
             }
             Order::Stop => self.stop("the node was emptied", STOP_GRACE),
         }
+    }
+
+    fn shut_down(&mut self, reason: &str) {
+        self.is_shut_down = true;
+        self.stop(reason, STOP_GRACE);
     }
 
     fn stop(&mut self, reason: &str, grace: Duration) {
@@ -427,9 +435,15 @@ impl Node {
         self.reported = report;
     }
 
-    /// The kubelet first, which would start pods again; then the pods; then their tasks.
+    /// Evictions first; then the kubelet, which would start pods again; then the pods; then their tasks.
     async fn end(&mut self, reason: &str, grace: Duration, events: &mut ExecutorEvents) -> io::Result<()> {
         tracing::info!(reason, "the node ends");
+        if let Some((_, settings)) = &self.known.node
+            && self.is_shut_down
+            && self.services.has_joined()
+        {
+            evictions::empty(&settings.name).await;
+        }
         self.services.kill()?;
         if let (Some((_, settings)), Some(groups), true) = (&self.known.node, &self.known.groups, self.known.is_started)
         {

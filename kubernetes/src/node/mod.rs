@@ -7,6 +7,7 @@
 //! | `protocol.rs` | what framework and executor tell each other |
 //! | `executor.rs` | the loop: tasks, orders, the end |
 //! | `services.rs`, `daemon.rs` | kubelet and kube-proxy: their settings, and keeping them running |
+//! | `evictions.rs` | a last chance for budgets when Mesos shuts the executor down |
 //! | `check.rs` | what the machine lacks |
 //! | `groups.rs` | the pods' control groups inside the executor's |
 //! | `runtime.rs` | the container runtime (CRI) |
@@ -15,6 +16,7 @@
 
 mod check;
 mod daemon;
+mod evictions;
 mod executor;
 mod groups;
 pub(crate) mod protocol;

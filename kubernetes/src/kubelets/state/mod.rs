@@ -121,7 +121,7 @@ struct Task {
     agent: String,
     size: Size,
     state: TaskState,
-    /// When it was launched, first heard of, last used for a Binding, or killed.
+    /// When it was launched, first heard of, last used for a Binding, killed, or given up.
     used_at: Instant,
     /// The current master has named its state.
     is_confirmed: bool,
@@ -384,7 +384,8 @@ impl State {
                     ..Task::new(agent, size, now)
                 });
                 let was_staging = task.state == TaskState::TaskStaging;
-                if status.state() == TaskState::TaskKilling && task.state != TaskState::TaskKilling {
+                let is_taken = matches!(status.state(), TaskState::TaskKilling | TaskState::TaskGoneByOperator);
+                if is_taken && task.state != status.state() {
                     task.used_at = now;
                 }
                 if !task.is_dead() {

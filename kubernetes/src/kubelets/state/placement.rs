@@ -74,12 +74,9 @@ impl State {
             expected_since: Some(self.now),
             asked_at: self.now,
         };
-        if self
-            .placements
-            .waiting
-            .insert(filter.pod.id.uid.clone(), waiting)
-            .is_none()
-        {
+        // What kube-scheduler was woken for may have been declined during the pod's back-off.
+        let before = self.placements.waiting.insert(filter.pod.id.uid.clone(), waiting);
+        if before.is_none_or(|before| before.expected_since.is_some()) {
             self.offers.clear_filters();
         }
         self.placements.filters.push(filter);
@@ -219,8 +216,9 @@ impl State {
                 |node: &&String| waiting.nodes.contains(*node) && self.verdict(&waiting.pod, node, &claimed).is_ok();
             if open.iter().any(fits) || waiting.is_over_quota != self.over_quota(&waiting.pod).is_some() {
                 waiting.expected_since.get_or_insert(self.now);
-                is_due = true;
             }
+            // Also when the room is gone again: a pod that kube-scheduler has not heard of would be forgotten here.
+            is_due |= waiting.expected_since.is_some();
         }
         self.placements.waiting = waiting;
         // kube-scheduler passes over events of a node whose taints keep the pod away, so the nodes take turns.

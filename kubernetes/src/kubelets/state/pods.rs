@@ -7,7 +7,7 @@ use proto::v1::TaskState;
 
 use super::{Action, NodeFacts, RETRY, Removal, State, Task};
 use crate::kubelets::pod::Facts;
-use crate::kubelets::tasks::{Purpose, Size};
+use crate::kubelets::tasks::{Purpose, SHUTDOWN_GRACE, Size};
 use crate::node::protocol::Order;
 
 /// How long a task is kept for a pod without a node: longer than a Binding can be on its way.
@@ -110,6 +110,11 @@ impl State {
             .as_ref()
             .and_then(|(id, _)| self.tasks.get(&pod.id.uid)?.get(id));
         if let Some(task) = own.filter(|task| task.is_dead()) {
+            // The machine may be alive, and then its pods serve until the executor has ended them.
+            let may_run = self.now < task.used_at + SHUTDOWN_GRACE && self.is_started(agent) != Some(false);
+            if task.state == TaskState::TaskGoneByOperator && may_run {
+                return (!pod.is_daemon).then(|| (Removal::Evict, "its Mesos agent was given up".to_owned()));
+            }
             // A task finishes only when it was released, and then its kubelet lives to confirm.
             let how = if task.state == TaskState::TaskFinished {
                 Removal::Delete

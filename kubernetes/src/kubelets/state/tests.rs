@@ -351,6 +351,29 @@ fn only_agents_with_the_attributes_and_without_another_kubelet_become_nodes() {
     assert_eq!(world.state.vacant, ["chosen".to_owned()].into());
 }
 
+/// kube-scheduler asks about the only pod.
+fn ask(world: &mut World) {
+    world.feed(vec![Input::Filter(Box::new(Filter {
+        pod: world.pods.values().next().unwrap().clone(),
+        nodes: [NODE.to_owned()].into(),
+        reply: oneshot::channel().0,
+    }))]);
+}
+
+#[test]
+fn a_refused_pod_is_not_forgotten_when_its_offer_goes_before_the_scheduler_comes() {
+    let mut world = World::new();
+    world.repeat(&[Step::Create, Step::Wait(4), Step::Wait(1)], 1);
+    ask(&mut world);
+    world.repeat(&[Step::Wait(1), Step::Offer], 1);
+    world.repeat(&[Step::Wait(1)], 6);
+    assert!(world.offer.is_none(), "it is still held");
+    assert!(world.under_way.iter().any(|action| matches!(action, Action::Nudge(_))));
+    world.deliver_all();
+    ask(&mut world);
+    assert!(matches!(&world.under_way[..], [Action::Want(roles)] if !roles.is_empty()));
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         2 => Just(Step::Create),
