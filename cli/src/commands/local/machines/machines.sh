@@ -152,7 +152,7 @@ settings() {
 END
   for registry in _default docker.io registry.k8s.io $net.1:5000; do
     mkdir -p /run/registries/$registry
-    printf 'server = "%s"\n[host."%s"]\n' http://$net.1:5000 http://$net.1:5000 >/run/registries/$registry/hosts.toml
+    printf '[host."%s"]\n' http://$net.1:5000 >/run/registries/$registry/hosts.toml
   done
   cat >/run/containerd.toml <<END
 version = 2
@@ -183,7 +183,7 @@ boot() {
   mounts
   settings
   for volume in 1 2 3 4; do mkdir -p /var/lib/volumes/$volume; done
-  keep containerd --config /run/containerd.toml >>/var/log/containerd.log 2>&1 &
+  keep env HTTPS_PROXY=http://$net.1:4999 NO_PROXY=$net.1 containerd --config /run/containerd.toml >>/var/log/containerd.log 2>&1 &
   until [ -S /run/containerd/containerd.sock ]; do sleep 0.1; done
   for image in "$here"/images/*.tar "$here"/own-images/*.tar; do
     [ ! -e "$image" ] || ctr --connect-timeout 1m --namespace k8s.io images import "$image"

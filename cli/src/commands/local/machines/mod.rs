@@ -1,6 +1,7 @@
 //! `mesoraft local --kubernetes` with kubelets: each agent gets a machine of its own, which `machines.sh` makes of namespaces.
 
 mod files;
+mod pulls;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -160,6 +161,13 @@ impl Machines {
             kube,
             switch,
         };
+        match TcpListener::bind((HOST, pulls::PORT)).await {
+            Ok(listener) => drop(tokio::spawn(pulls::serve(listener))),
+            Err(error) => complain(&format!(
+                "mesoraft local: no image can be pulled from outside: port {}: {error}",
+                pulls::PORT
+            )),
+        }
         machines.change(plan, extender_port).await?;
         Ok(machines)
     }
