@@ -7,7 +7,10 @@ version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
 minor=${version#v1.}
 set_version="-X k8s.io/component-base/version"
 flags="-s -w $set_version.gitVersion=$version $set_version.gitMajor=1 $set_version.gitMinor=${minor%%.*}"
+# The compiler is spared what nobody has a use for: debugging data that the linker drops, and thrift with memory.
+export CGO_ENABLED=0 GOGC=400 GOMEMLIMIT=3GiB
 case "${2:-.}" in
-  *conformance) CGO_ENABLED=0 exec go test -c -trimpath -ldflags="$flags" -o "$1" "$2" ;;
-  *) CGO_ENABLED=0 exec go build -trimpath -ldflags="$flags" -o "$1" "${2:-.}" ;;
+  *conformance) verb="test -c -vet=off" ;;
+  *) verb=build ;;
 esac
+exec go $verb -trimpath -gcflags=all=-dwarf=false -ldflags="$flags" -o "$1" "${2:-.}"

@@ -14,10 +14,15 @@ pub struct Pki(PathBuf);
 impl Pki {
     /// Makes them in a new folder.
     pub fn new(folder: &Path) -> Result<Self> {
+        Self::for_hosts(folder, "127.0.0.1,localhost")
+    }
+
+    /// The same for servers with other addresses.
+    pub fn for_hosts(folder: &Path, hosts: &str) -> Result<Self> {
         let pki = Pki(folder.to_owned());
         pki.certs(&["init"])?;
-        pki.certs(&["issue", "master", "master", "--hosts=127.0.0.1,localhost"])?;
-        pki.certs(&["issue", "agent", "agent", "--hosts=127.0.0.1,localhost"])?;
+        pki.certs(&["issue", "master", "master", "--hosts", hosts])?;
+        pki.certs(&["issue", "agent", "agent", "--hosts", hosts])?;
         pki.certs(&["issue", "operator", "operator"])?;
         Ok(pki)
     }

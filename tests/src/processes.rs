@@ -75,16 +75,25 @@ pub fn parent(pid: u32) -> Option<u32> {
 /// The process and everything that it started, at any remove.
 pub fn descendants(pid: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all: Vec<u32> = entries
+    let all: Vec<(u32, u32)> = entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter_map(|pid| Some((pid, parent(pid)?)))
         .collect();
     let mut found = vec![pid];
     let mut next = 0;
     while let Some(member) = found.get(next).copied() {
         next += 1;
-        found.extend(all.iter().copied().filter(|pid| parent(*pid) == Some(member)));
+        found.extend(all.iter().filter(|(_, parent)| *parent == member).map(|(pid, _)| *pid));
     }
     found
+}
+
+/// What the process has used of processors so far, without its children.
+pub fn processor_time(pid: u32) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("no process {pid}"))?;
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let ticks = fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
+    Ok(Duration::from_secs_f64(ticks / TICKS_PER_SECOND))
 }
 
 /// Memory of the process that is in RAM, in bytes.

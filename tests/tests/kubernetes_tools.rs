@@ -11,6 +11,7 @@ use cluster_tests::http;
 use cluster_tests::kube::is_ready;
 use cluster_tests::kube::stage::{Stage, condition, maker, manifest, pod, restarts};
 use cluster_tests::node::Node;
+use cluster_tests::pki::Pki;
 use cluster_tests::terminal::Terminal;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
 use cluster_tests::{image, network, processes};
@@ -232,6 +233,82 @@ fn type_at(stage: &Stage) -> Result<()> {
     wait_until("the pod has ended with its shell", PATIENCE, || {
         Ok(stage.control_plane.pods("typed")?[0]["status"]["phase"] == "Succeeded")
     })
+}
+
+#[test]
+fn limits_volumes_restarts_and_probes_mean_what_they_mean_on_a_kubelet() -> Result<()> {
+    let stage = Stage::set(
+        Cluster::builder()
+            .agents(1)
+            .agent_flag("--isolation=cgroups/cpu,cgroups/mem"),
+    )?;
+    let ends = |app: &str, phase: &str| {
+        wait_for_slowly(&format!("{app} has {phase}"), 2 * PATIENCE, || {
+            let pod = stage.control_plane.pods(app)?.pop().context("no pod")?;
+            ensure!(pod["status"]["phase"] == phase, "{}", pod["status"]);
+            Ok(Some(pod))
+        })
+    };
+    let mut hungry = stage.container("main", "exec dd if=/dev/zero of=/dev/null bs=200M count=1");
+    stage.control_plane.create_pod(&pod("unlimited", "Never", &hungry))?;
+    hungry["resources"]["limits"] = json!({"memory": "32Mi"});
+    stage.control_plane.create_pod(&pod("limited", "Never", &hungry))?;
+    ends("unlimited", "Succeeded")?;
+    ends("limited", "Failed")?;
+
+    let mut stranger = stage.container(
+        "main",
+        "cd /mnt && exec setpriv --reuid=65534 --regid=65534 --clear-groups touch written",
+    );
+    stranger["volumeMounts"] = json!([{"name": "scratch", "mountPath": "/mnt"}]);
+    let mut writes = pod("writes", "Never", &stranger);
+    writes["spec"]["volumes"] = json!([{"name": "scratch", "emptyDir": {}}]);
+    stage.control_plane.create_pod(&writes)?;
+    ends("writes", "Succeeded")?;
+
+    // The second container fails once, after the first has done its work.
+    let cue = stage.pids.with_file_name("cue");
+    let script = format!(
+        "test -e {0}.seen && exit; until test -e {0}; do sleep 0.1; done; touch {0}.seen; exit 1",
+        cue.display()
+    );
+    let mut pair = pod("pair", "OnFailure", &Value::Null);
+    pair["spec"]["containers"] = json!([stage.container("done", "true"), stage.container("late", &script)]);
+    stage.control_plane.create_pod(&pair)?;
+    let done = wait_for_slowly("the first container has ended", PATIENCE, || {
+        let status = stage.control_plane.pods("pair")?[0]["status"]["containerStatuses"].take();
+        Ok((status[0]["state"]["terminated"].is_object() && status[1]["ready"] == true).then(|| status[0].clone()))
+    })?;
+    std::fs::write(cue, "")?;
+    let status = &ends("pair", "Succeeded")?["status"]["containerStatuses"];
+    ensure!(status[0] == done && status[1]["restartCount"] == 1, "{status}");
+
+    probes_heed_scheme_and_threshold(&stage)?;
+    stage.cluster.passed()
+}
+
+fn probes_heed_scheme_and_threshold(stage: &Stage) -> Result<()> {
+    let (pki, port) = (Pki::new(&stage.pids.with_file_name("pki"))?, test_ports::free_port());
+    let server = format!(
+        "cd {}; exec openssl s_server -www -accept 127.0.0.1:{port} -cert cert.pem -key key.pem",
+        pki.path("agent")
+    );
+    let mut secure = stage.container("main", &server);
+    secure["readinessProbe"] =
+        json!({"httpGet": {"scheme": "HTTPS", "port": port}, "periodSeconds": 1, "timeoutSeconds": 60});
+    stage.control_plane.create_pod(&pod("secure", "Always", &secure))?;
+
+    // Succeeds once, and fails from then on.
+    let asked = stage.pids.with_file_name("asked");
+    let probe = format!("echo >> {0}; test $(wc -l < {0}) = 1", asked.display());
+    let mut ailing = stage.container("main", "exec sleep 100000");
+    ailing["readinessProbe"] = json!({"exec": {"command": ["sh", "-c", probe]}, "periodSeconds": 1, "timeoutSeconds": 60, "failureThreshold": 10000});
+    stage.control_plane.create_pod(&pod("ailing", "Always", &ailing))?;
+    wait_until("the probe has failed four times", PATIENCE, || {
+        Ok(std::fs::read(&asked)?.len() > 5)
+    })?;
+    stage.control_plane.wait_for_ready("ailing", 1)?;
+    stage.control_plane.wait_for_ready("secure", 1).map(drop)
 }
 
 #[test]

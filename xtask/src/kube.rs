@@ -25,21 +25,13 @@ pub(crate) fn build() -> Result<PathBuf> {
 
 /// The same, with what the tests of kubelets run besides.
 pub(crate) fn build_for_nodes() -> Result<PathBuf> {
-    packages::ensure(packages::NODES)?;
-    let kube = build()?;
+    let kube = build_for_specifications()?;
     go(&kube.with_file_name("helm"), "helm.sh/helm/v4/cmd/helm")?;
     go(&kube.with_file_name("metrics-server"), "./metrics-server")?;
     Ok(kube)
 }
 
-fn go(program: &Path, package: &str) -> Result<PathBuf> {
-    let mut command = Command::new(shell::root().join("tests/kube/build.sh"));
-    shell::must(command.arg(program).arg(package))?;
-    Ok(program.to_path_buf())
-}
-
-/// Runs the specifications, or those that the last argument selects, a regular expression; the page is written anew if all were run.
-pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
+fn build_for_specifications() -> Result<PathBuf> {
     packages::ensure(packages::NODES)?;
     packages::ensure(packages::CONFORMANCE)?;
     let kube = build()?;
@@ -50,22 +42,43 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
     ] {
         go(&kube.with_file_name(name), package)?;
     }
-    shell::must(&mut shell::cargo([
+    Ok(kube)
+}
+
+fn go(program: &Path, package: &str) -> Result<PathBuf> {
+    let mut command = Command::new(shell::root().join("tests/kube/build.sh"));
+    shell::must(command.arg(program).arg(package))?;
+    Ok(program.to_path_buf())
+}
+
+/// Runs the specifications, or those that regular expressions select; the page is written anew if all were run.
+pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
+    let kube = build_for_specifications()?;
+    go(&kube.with_file_name("etcd"), "go.etcd.io/etcd/server/v3")?;
+    go(&kube.with_file_name("sample-apiserver"), "k8s.io/sample-apiserver")?;
+    // With a test among the targets, dependencies have the features that `cargo xtask test` has compiled them with.
+    let targets = [
         "build",
-        "--package",
-        "mesoraft",
-        "--package",
-        "cluster-tests",
-    ]))?;
-    let page = match arguments {
-        [] => shell::root().join(NODES_PAGE),
-        [only] if only == TASKS => shell::root().join(PAGE),
-        _ => shell::target().join("conformance.md"),
+        "--workspace",
+        "--bin=mesoraft",
+        "--bin=kubernetes_conformance",
+        "--test=kubernetes_nodes",
+    ];
+    shell::must(&mut shell::cargo(targets))?;
+    let page = match arguments.iter().any(|argument| argument == TASKS) {
+        _ if arguments.iter().any(|argument| !argument.starts_with("--")) => {
+            shell::target().join("some-conformance.md")
+        }
+        true => shell::root().join(PAGE),
+        false => shell::root().join(NODES_PAGE),
     };
+    let results = shell::target()
+        .join(page.file_name().unwrap_or_default())
+        .with_extension("jsonl");
     let binaries = shell::target().join("debug");
     let mut command = Command::new(binaries.join("kubernetes_conformance"));
     command
-        .arg(&page)
+        .args([&page, &results])
         .args(arguments)
         .env("MESORAFT_BIN", binaries.join("mesoraft"))
         .env("MESORAFT_KUBE", kube);

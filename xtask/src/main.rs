@@ -42,8 +42,9 @@ usage: cargo xtask <verb>
   chaos [--minutes M] [ARGUMENTS]
                   clusters of real processes under faults, with 3 and with 5 masters in turn, for M minutes (60); further
                   arguments go to `mesoraft chaos run`; histories are left under target/chaos
-  conformance [--nodes=tasks] [PATTERN]
-                  Kubernetes's own specifications on a local cluster (the better part of an hour), or some of them
+  conformance [--nodes=tasks] [--resume] [PATTERN...]
+                  Kubernetes's own specifications on a local cluster (the better part of an hour), or some of them;
+                  --resume runs only what has not passed in the run before
   simulate        many seeds of the simulation on all cores: --seeds N [--seed S] [--minutes M]; one of them again:
                   simulate run --seed S [...]; the test of the tests: simulate planted [BUG...] [--seeds-max N]
   planted         whether unit tests find the planted bugs that are theirs

@@ -185,6 +185,11 @@ pub(crate) const NODES: &[Need] = &[
         present: || exist(&["/bin/busybox"]) && !shell::quietly(Command::new("ldd").arg("/bin/busybox")),
     },
     Need {
+        what: "faketime",
+        packages: &["faketime"],
+        present: || exist(&["/usr/bin/faketime"]),
+    },
+    Need {
         what: "Redis",
         packages: &["redis-tools"],
         present: || exist(&["/usr/bin/redis-check-rdb"]),

@@ -22,7 +22,7 @@ const AT_ONCE: usize = 3;
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
 /// Longest time of one test program: twice what the slowest takes on two busy cores.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(25 * 60);
+const PROGRAM_LIMIT: Duration = Duration::from_secs(40 * 60);
 
 /// How many tests passed and failed, counted from the summaries of the test programs.
 #[derive(Default)]

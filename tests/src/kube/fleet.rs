@@ -1,6 +1,6 @@
 //! `mesoraft local --kubernetes` with kubelets, and a registry, in a network of the test's own that has no way out.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,9 +14,12 @@ use super::{Api, program};
 use crate::cluster::{PATIENCE, binary};
 use crate::image::Layer;
 use crate::node::Node;
+use crate::pki::Pki;
 use crate::wait::wait_for_slowly;
 use crate::{http, network, processes};
 
+/// An address of the test itself, to which the machines have no route.
+pub const HOST: &str = "192.0.2.1";
 /// Where the machines pull images from.
 pub const REGISTRY_PORT: u16 = 5000;
 const MASTER_PORTS: [u16; 3] = [5050, 5051, 5052];
@@ -83,6 +86,22 @@ pub fn command_line(pid: u32) -> Vec<String> {
     line.split_terminator('\0').map(str::to_owned).collect()
 }
 
+fn registry(folder: &Path, name: &str, http: &Value) -> Result<Node> {
+    let storage = json!({"filesystem": {"rootdirectory": folder.join(name)}});
+    let file = folder.join(format!("{name}.yml"));
+    std::fs::write(
+        &file,
+        json!({"version": "0.1", "storage": storage, "http": http}).to_string(),
+    )?;
+    let arguments = vec!["serve".to_owned(), file.display().to_string()];
+    Ok(Node::new(
+        name,
+        "docker-registry",
+        arguments,
+        file.with_extension("log"),
+    ))
+}
+
 /// The running cluster. Members that are killed are started again. Its folder is kept unless the test has [passed](Fleet::passed).
 pub struct Fleet {
     /// Data and logs.
@@ -97,7 +116,7 @@ pub struct Fleet {
 impl Fleet {
     /// Moves this thread into a new network, and starts the cluster there. The registry has `busybox:1`.
     pub fn start(machines: usize) -> Result<Self> {
-        network::enter_own("192.0.2.1")?;
+        network::enter_own(HOST)?;
         let folder = tempfile::Builder::new().prefix("mesoraft-nodes-").tempdir()?.keep();
         println!("data and logs: {}", folder.display());
         let arguments = format!("local --kubernetes --nodes=kubelets --agents={machines}");
@@ -109,14 +128,10 @@ impl Fleet {
         );
         local.set_flag("work_dir", &folder.display().to_string());
         local.set_env("MESORAFT_KUBE", &program()?.display().to_string());
-        let settings = json!({
-            "version": "0.1",
-            "storage": {"filesystem": {"rootdirectory": folder.join("registry")}},
-            "http": {"addr": format!(":{REGISTRY_PORT}")},
-        });
-        std::fs::write(folder.join("registry.yml"), settings.to_string())?;
-        let arguments = vec!["serve".to_owned(), folder.join("registry.yml").display().to_string()];
-        let registry = Node::new("registry", "docker-registry", arguments, folder.join("registry.log"));
+        // For a registry with TLS, which a test may add.
+        Pki::for_hosts(&folder.join("pki"), HOST)?;
+        local.set_env("SSL_CERT_FILE", &folder.join("pki/ca.pem").display().to_string());
+        let registry = registry(&folder, "registry", &json!({"addr": format!(":{REGISTRY_PORT}")}))?;
         let mut fleet = Fleet {
             api: Api::new(folder.join("kubernetes"))?,
             folder,
@@ -157,6 +172,39 @@ impl Fleet {
             fleet.api.proxy_port,
         )?);
         Ok(fleet)
+    }
+
+    /// Starts a registry with TLS at [`HOST`], which alone has the image `far:1`.
+    pub fn start_far_registry(&self) -> Result<Node> {
+        Layer::of_busybox()?.push(REGISTRY_PORT, "far:1", &[], &["sh"])?;
+        output(
+            Command::new("cp")
+                .args(["-rl", "registry", "far"])
+                .current_dir(&self.folder),
+        )?;
+        std::fs::remove_dir_all(self.folder.join("registry/docker/registry/v2/repositories/far"))?;
+        let own = self.folder.join("pki/master");
+        let tls = json!({"certificate": own.join("cert.pem"), "key": own.join("key.pem")});
+        let mut far = registry(&self.folder, "far", &json!({"addr": format!("{HOST}:443"), "tls": tls}))?;
+        far.start()?;
+        Ok(far)
+    }
+
+    /// Starts another process of the framework, with these flags in place of its own.
+    pub fn second_framework(&self, flags: &[String]) -> Result<Node> {
+        let words = command_line(self.pid("kubernetes")?);
+        let is_kept = |word: &&String| {
+            !word.contains("port=")
+                && flags
+                    .iter()
+                    .all(|flag| flag.split('=').next() != word.split('=').next())
+        };
+        self.spawn(
+            "second",
+            Command::new(&words[0])
+                .args(words[1..].iter().filter(is_kept))
+                .args(flags),
+        )
     }
 
     /// Waits until pods can be placed there.

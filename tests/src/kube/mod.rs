@@ -1,5 +1,6 @@
 //! A stock Kubernetes control plane of real processes: etcd, kube-apiserver, kube-controller-manager; and kubectl as a user has it.
 
+pub mod conformance;
 pub mod fleet;
 pub mod invariants;
 pub mod stage;

@@ -49,7 +49,7 @@ impl Stage {
 
     /// Another process of the same framework, not started yet.
     pub fn framework(&self, name: &str) -> Result<Node> {
-        let arguments = vec![
+        let mut arguments = vec![
             "kubernetes".to_owned(),
             format!("--master={}", self.cluster.addresses()),
             format!("--kubeconfig={}", self.account.display()),
@@ -57,6 +57,7 @@ impl Stage {
             format!("--status_port={}", free_port()),
             "--lease_duration=4secs".to_owned(),
         ];
+        arguments.extend(self.cluster.pki().map(|pki| pki.flag("operator")));
         let log = self.cluster.folder().join(format!("{name}.log"));
         Ok(Node::new(name, binary()?, arguments, log).env("RUST_LOG", "info,kubernetes=debug"))
     }

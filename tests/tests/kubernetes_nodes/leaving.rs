@@ -1,9 +1,12 @@
 //! Every way in which a machine stops being a node.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use cluster_tests::kube::fleet::{Fleet, ask_leader, eventually, eventually_says, mesoraft, tasks};
+use cluster_tests::kube::is_ready;
 use cluster_tests::kube::stage::{maker, uids};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{SERVER, deployment, server};
 
@@ -28,6 +31,65 @@ fn pods_leave_by_their_budgets_and_none_outlives_its_task() -> Result<()> {
     all_on(&fleet, "agent-2")?;
     without_an_api_server(&fleet)?;
     fleet.passed()
+}
+
+#[test]
+fn budgets_count_for_a_while_when_an_agent_is_given_up_or_the_framework_torn_down() -> Result<()> {
+    let fleet = Fleet::watched(2)?;
+    fleet.kubectl("cordon agent-2")?;
+    fleet.api.apply(&deployment("web", 2, "32Mi"))?;
+    fleet.api.apply(&deployment("free", 1, "32Mi"))?;
+    fleet.ready("free", 1)?;
+    let before = uids(&fleet.ready("web", 2)?);
+    fleet.kubectl("uncordon agent-2")?;
+    fleet.kubectl("create poddisruptionbudget web --selector=app=web --min-available=2")?;
+
+    mesoraft("agents gone agent-1")?;
+    fleet.event_says(
+        "default",
+        "was given up, but its PodDisruptionBudget allows no eviction yet",
+    )?;
+    only_the_budget_is_left(&fleet, "agent-1", &before)?;
+    // The machine comes back as a new agent.
+    fleet.kubectl("cordon agent-1")?;
+    let budget = |count| {
+        fleet.kubectl(&format!(
+            "patch pdb web --patch={}",
+            json!({"spec": {"minAvailable": count}})
+        ))
+    };
+    budget(1)?;
+    all_on(&fleet, "agent-2")?;
+
+    budget(2)?;
+    fleet.ready("free", 1)?;
+    let before = uids(&fleet.ready("web", 2)?);
+    tear_down()?;
+    only_the_budget_is_left(&fleet, "agent-2", &before)?;
+    // Nothing can take their place, so the budget never gives way.
+    eventually("the machine is empty", || is_empty(&fleet, "agent-2"))?;
+    fleet.passed()
+}
+
+/// The pod without a budget is evicted, while those of `web` run on.
+fn only_the_budget_is_left(fleet: &Fleet, machine: &str, web: &BTreeSet<String>) -> Result<()> {
+    eventually("one pod of three has left", || {
+        let is_away = |pod: &Value| pod["spec"]["nodeName"] != machine || !is_ready(pod);
+        ensure!(fleet.api.pods("free")?.iter().all(is_away));
+        ensure!(fleet.processes_on(machine, SERVER)?.len() == web.len());
+        Ok(())
+    })?;
+    let pods = fleet.api.pods("web")?;
+    ensure!(
+        uids(&pods) == *web && pods.iter().all(is_ready),
+        "the budget was passed over"
+    );
+    Ok(())
+}
+
+fn tear_down() -> Result<()> {
+    let framework = eventually("tasks are listed", tasks)?.first().context("no task")?["framework_id"].clone();
+    ask_leader(&json!({"type": "TEARDOWN", "teardown": {"framework_id": framework}})).map(drop)
 }
 
 fn all_on(fleet: &Fleet, machine: &str) -> Result<()> {
@@ -107,13 +169,12 @@ fn without_an_api_server(fleet: &Fleet) -> Result<()> {
     for machine in MACHINES {
         ensure!(!fleet.processes_on(machine, SERVER)?.is_empty(), "{machine} has no pod");
     }
-    let framework = eventually("tasks are listed", tasks)?.first().context("no task")?["framework_id"].clone();
     fleet.pause("kube-apiserver")?;
     mesoraft("agents drain agent-2 --max_grace_period=4secs")?;
     mesoraft("agents gone agent-3")?;
     for machine in ["agent-2", "agent-3"] {
         eventually("the machine is empty", || is_empty(fleet, machine))?;
     }
-    ask_leader(&json!({"type": "TEARDOWN", "teardown": {"framework_id": framework}}))?;
+    tear_down()?;
     eventually("the last machine is empty", || is_empty(fleet, "agent-1"))
 }

@@ -1,6 +1,8 @@
 //! Kubernetes with stock kubelets, containerd and kube-scheduler on Mesos offers. A cluster takes long to start, so each test goes
 //! through several things on one.
 
+mod conformance;
+mod joining;
 mod leaving;
 mod poor_hosts;
 mod sharing;

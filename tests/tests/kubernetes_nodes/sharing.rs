@@ -8,7 +8,7 @@ use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, items, meso
 use cluster_tests::kube::stage::{pod, restarts};
 use serde_json::json;
 
-use crate::{deployment, poor_hosts, server};
+use crate::{deployment, joining, poor_hosts, server};
 
 #[test]
 fn pods_get_what_mesos_gives_and_a_poor_node_gets_none() -> Result<()> {
@@ -17,6 +17,8 @@ fn pods_get_what_mesos_gives_and_a_poor_node_gets_none() -> Result<()> {
     quota_holds(&fleet)?;
     pods_past_the_scheduler(&fleet)?;
     poor_hosts::a_node_says_what_is_wrong(&fleet)?;
+    joining::a_certificate_is_renewed(&fleet)?;
+    joining::attributes_choose_the_agents(&fleet)?;
     fleet.passed()
 }
 

@@ -1,14 +1,13 @@
 //! 100 pods on 5 nodes, half of them in a rolling update, while everything around them is killed.
 
 use std::io::Write;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http;
-use cluster_tests::kube::fleet::{Fleet, command_line, eventually, eventually_says, tasks, text};
+use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, mesoraft, tasks, text};
 use cluster_tests::kube::stage::{restarts, uids};
-use cluster_tests::node::Node;
+
 use serde_json::json;
 
 use crate::deployment;
@@ -31,7 +30,7 @@ const VICTIMS: [&str; 5] = [
 #[test]
 fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Result<()> {
     let fleet = Fleet::watched(MACHINES)?;
-    let mut second = second_process(&fleet)?;
+    let mut second = fleet.second_framework(&[format!("--status_port={SECOND}")])?;
     // These are placed through a standby.
     while leading()? != SECOND {
         fleet.kill("kubernetes")?;
@@ -70,6 +69,9 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
         for victim in &VICTIMS[..if machine == spared { 3 } else { 4 + round / MACHINES }] {
             fleet.kill_on(&machine, victim)?;
         }
+        eventually("another framework gets its task done", || {
+            mesoraft("run --resources=cpus:0.5;mem:500 --command=true")
+        })?;
         writeln!(shell.stdin()?, "round {round}")?;
         eventually_says(&format!("round {round}"), || Ok(shell.log_text()))?;
         eventually_says(pod, || Ok(http::get(FORWARDED, "/hostname", PATIENCE)?.text()))?;
@@ -88,13 +90,6 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
         Ok(())
     })?;
     fleet.passed()
-}
-
-fn second_process(fleet: &Fleet) -> Result<Node> {
-    let words = command_line(fleet.pid("kubernetes")?);
-    let mut command = Command::new(&words[0]);
-    command.args(words[1..].iter().filter(|word| !word.contains("port=")));
-    fleet.spawn("second", command.arg(format!("--status_port={SECOND}")))
 }
 
 /// The status port of the process that leads and is subscribed.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cluster_tests::image::Layer;
-use cluster_tests::kube::fleet::{Fleet, REGISTRY_PORT, eventually, eventually_says, output, tasks, text};
+use cluster_tests::kube::fleet::{Fleet, HOST, REGISTRY_PORT, eventually, eventually_says, output, tasks, text};
 use cluster_tests::kube::program;
 use cluster_tests::kube::stage::{manifest, restarts, uids};
 
@@ -16,6 +16,7 @@ use crate::deployment;
 fn stock_workloads_and_tools_work() -> Result<()> {
     let fleet = Fleet::watched(2)?;
     first_steps(&fleet)?;
+    images_from_outside(&fleet)?;
     a_pod_with_everything(&fleet)?;
     charts(&fleet)?;
     autoscaling(&fleet)?;
@@ -39,6 +40,17 @@ fn first_steps(fleet: &Fleet) -> Result<()> {
     let after = fleet.ready("hello", 2)?;
     ensure!(uids(&after) == uids(&before) && after.iter().all(|pod| restarts(pod) == 0));
     Ok(())
+}
+
+fn images_from_outside(fleet: &Fleet) -> Result<()> {
+    let _registry = fleet.start_far_registry()?;
+    fleet.kubectl(&format!(
+        "run far --image={HOST}/far:1 --labels=app=far -- sleep 100000"
+    ))?;
+    fleet.kubectl(&format!("run astray --image={HOST}:{REGISTRY_PORT}/far:1"))?;
+    fleet.ready("far", 1)?;
+    fleet.event_says("default", "reach registries on port 443 only")?;
+    fleet.kubectl("delete pod far astray --wait=false").map(drop)
 }
 
 fn curl(fleet: &Fleet, url: &str) -> Result<String> {

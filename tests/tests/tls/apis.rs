@@ -5,6 +5,8 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::framework::{Framework, scripts};
+use cluster_tests::kube::fleet::eventually_says;
+use cluster_tests::kube::stage::{Stage, pod};
 use cluster_tests::node::Node;
 use cluster_tests::pki::Pki;
 use cluster_tests::{http, network};
@@ -82,6 +84,14 @@ fn the_variables_and_default_suites_of_mesos_work_and_others_get_modern_ones() -
     )?;
     logs(&cluster.masters[0], "not heeded: LIBPROCESS_SSL_ENABLE_DOWNGRADE")?;
 
+    let mut driver = Command::new(std::env::var("MESORAFT_PYTHON")?);
+    driver.arg(scripts().join("tls_driver.py")).arg(cluster.addresses());
+    let (_, text) = outcome(driver.args([&pki.path("agent/cert.pem"), &pki.path("agent/key.pem"), MESOS_CIPHERS]))?;
+    ensure!(
+        text.contains("AES128-SHA AES128-SHA\nFrameworkRegisteredMessage\nResourceOffersMessage"),
+        "{text}"
+    );
+
     for (offered, expected) in [
         (["-tls1_2", "-cipher", MESOS_CIPHERS], "Cipher is AES128-SHA"),
         (["-tls1_2", "-cipher", "AES128-SHA:ECDHE+AESGCM"], "Cipher is ECDHE-RSA"),
@@ -149,4 +159,18 @@ fn a_master_that_others_can_reach_warns_until_it_is_closed() -> Result<()> {
     ensure!(!says(&cluster, &["status", &operator], 0, "healthy")?.contains("warning"));
     ensure!(http::get(cluster.port(0), "/health", PATIENCE)?.status == 426);
     cluster.passed()
+}
+
+#[test]
+fn kubernetes_follows_the_leader_and_reaches_its_agents() -> Result<()> {
+    let mut stage = Stage::set(Cluster::builder().tls().agents(1))?;
+    let container = stage.container("main", "echo started; exec sleep 100000");
+    for name in ["before", "after"] {
+        stage.control_plane.apply(&pod(name, "Always", &container))?;
+        stage.control_plane.wait_for_ready(name, 1)?;
+        eventually_says("started", || stage.control_plane.kubectl(&["logs", name]))?;
+        ensure!(stage.control_plane.kubectl(&["exec", name, "--", "echo", "inside"])? == "inside\n");
+        stage.kill_leader()?;
+    }
+    stage.cluster.passed()
 }

@@ -1,82 +1,64 @@
-//! The specifications on three kubelets. None is left out; the images are made here, since the cluster reaches no registry but its own.
+//! The specifications on kubelets. None is left out.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::process::Command;
+use std::{fs, thread};
 
-use anyhow::{Context, Result};
-use cluster_tests::image::{Layer, with_libraries};
-use cluster_tests::kube::fleet::{Fleet, REGISTRY_PORT, output};
+use anyhow::{Result, anyhow, ensure};
+use cluster_tests::kube::conformance::{Results, Selection, images};
+use cluster_tests::kube::fleet::Fleet;
 
-use crate::{image_root, specifications};
+/// Those that need a cluster to themselves get a second one, so that they need not wait for the others.
+const CLUSTERS: [(&str, usize); 2] = [("Conformance && !Serial", 16), ("Conformance && Serial", 1)];
+/// A complete run fails below this.
+const PERCENT_MIN: usize = 95;
+const ABOUT: &str = "[nodes.md](nodes.md#conformance) says how they are run on kubelets, and with which images.";
 
-const PAGES: &str = "usr/share/nginx/html";
-/// Stands in for nginx.
-const WEB_SERVER: &[&str] = &["sh", "-c", "trap exit TERM; httpd -f -h /usr/share/nginx/html & wait"];
-/// Name below registry.k8s.io, entrypoint and command.
-const IMAGES: &[(&str, &[&str], &[&str])] = &[
-    ("e2e-test-images/agnhost:2.66.1", &["/agnhost"], &["pause"]),
-    ("e2e-test-images/agnhost:2.55", &["/agnhost"], &["pause"]),
-    ("e2e-test-images/busybox:1.37.0-1", &[], &["sh"]),
-    ("e2e-test-images/glibc-dns-testing:2.0.0", &[], &["sh"]),
-    ("e2e-test-images/nautilus:1.8", &["/agnhost"], &["test-webserver"]),
-    ("e2e-test-images/nonewprivs:1.4", &["/agnhost"], &["nonewprivs"]),
-    ("e2e-test-images/nginx:1.15-4", &[], WEB_SERVER),
-    ("e2e-test-images/nginx:1.27-0", &[], WEB_SERVER),
-    ("pause:3.10.2", &["/agnhost", "pause"], &[]),
-];
-const PROGRAMS: [(&str, &str); 5] = [
-    ("bash", "/bin/bash-static"),
-    ("curl", "/usr/bin/curl"),
-    ("dig", "/usr/bin/dig"),
-    ("getent", "/usr/bin/getent"),
-    ("nc", "/bin/nc.openbsd"),
-];
-/// Below `test/images` of Kubernetes's sources.
-const FILES: [(&str, &str); 3] = [
-    ("agnhost/porter", "localhost.crt"),
-    ("agnhost/porter", "localhost.key"),
-    ("nautilus/html", "data.json"),
+/// Why some cannot pass here, by parts of their names. Of other failures the page quotes the message.
+const REASONS: &[(&str, &str)] = &[
+    (
+        "ImageVolume should succeed",
+        "containerd 1.6 has no image volumes, and the image `kitten` is not among the local ones",
+    ),
+    (
+        "should not write to root filesystem",
+        "the write is refused, but the specification expects the words of busybox's shell, and the local image has bash",
+    ),
 ];
 
-fn layer() -> Result<Layer> {
-    let folder = image_root()?;
-    let root = folder.path();
-    let mut files = with_libraries(&PROGRAMS.map(|(name, path)| (name, Path::new(path))))?;
-    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/kube");
-    let sources = output(Command::new("go").args(["list", "-C", module, "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes"]))?;
-    files.extend(FILES.map(|(folder, name)| {
-        (
-            name.to_owned(),
-            format!("{}/test/images/{folder}/{name}", sources.trim()).into(),
-        )
-    }));
-    for (name, source) in files {
-        let target = root.join(name);
-        fs::create_dir_all(target.parent().unwrap_or(root))?;
-        if target.is_symlink() {
-            fs::remove_file(&target)?;
+pub(crate) fn run(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> {
+    let on_a_cluster = |(labels, at_once)| {
+        let fleet = Fleet::start(3)?;
+        images::push_common()?;
+        images::push_rare()?;
+        Selection {
+            patterns,
+            labels,
+            left_out: &[],
+            at_once,
         }
-        fs::copy(&source, target).with_context(|| format!("cannot copy {}", source.display()))?;
+        .run(&fleet.api.kubeconfig(), results)?;
+        fleet.passed()
+    };
+    let ends = thread::scope(|scope| {
+        CLUSTERS
+            .map(|part| scope.spawn(move || on_a_cluster(part)))
+            .map(|thread| thread.join())
+    });
+    for end in ends {
+        end.map_err(|_| anyhow!("the thread of a cluster has panicked"))??;
     }
-    fs::create_dir_all(root.join(PAGES))?;
-    fs::write(root.join(PAGES).join("index.html"), "It works.\n")?;
-    symlink("/agnhost", root.join("bin/agnhost"))?;
-    fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777))?;
-    Layer::of(root)
-}
-
-pub(crate) fn run(page: &str, focus: &str) -> Result<()> {
-    let layer = layer()?;
-    let fleet = Fleet::start(3)?;
-    for (name, entrypoint, command) in IMAGES {
-        layer.push(REGISTRY_PORT, name, entrypoint, command)?;
+    let results = Results::read(results)?;
+    println!("{results}");
+    fs::write(page, results.page(ABOUT, REASONS))?;
+    match patterns {
+        [] => ensure!(
+            results.passed() * 100 >= results.total() * PERCENT_MIN,
+            "fewer than {PERCENT_MIN} % have passed"
+        ),
+        _ => ensure!(
+            results.passed() > 0 && results.failed() == 0,
+            "none was selected, or some have failed"
+        ),
     }
-    let about = "`cargo xtask conformance` runs them on three [kubelets](nodes.md).";
-    fs::write(
-        page,
-        specifications(&fleet.api.kubeconfig(), focus, &[])?.page(about, &[]),
-    )?;
-    fleet.passed()
+    Ok(())
 }

@@ -1,19 +1,16 @@
 //! Runs the end-to-end specifications of Kubernetes that are tagged `[Conformance]` against pods on Mesos agents, and writes what came of
-//! each into a page. `cargo xtask conformance` builds what it needs and starts it; it takes the better part of an hour.
+//! each into a page. `cargo xtask conformance` builds what it needs and starts it.
 
 mod kubelets;
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::kube::conformance::{Results, Selection, images};
 use cluster_tests::kube::stage::Stage;
 use cluster_tests::{image, network};
-use serde_json::Value;
 
 /// What is left out, by the beginning of the names or a part of them, and why. The first that applies counts.
 const LEFT_OUT: &[(&str, &str)] = &[
@@ -28,7 +25,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("[sig-storage] VolumeAttributesClass", "needs a storage driver"),
     ("[sig-storage] CSIStorageCapacity", "needs a storage driver"),
     ("[sig-storage] Subpath", "needs init containers"),
-    ("[sig-node] DRA", "needs a driver of dynamic resources"),
+    ("[DRA]", "needs a driver of dynamic resources"),
     (
         "AdmissionWebhook",
         "the API server calls a Service of the cluster, which takes kube-proxy",
@@ -164,69 +161,32 @@ const IMAGES: &[(&str, &[&str], &[&str])] = &[
 
 /// Of a range that is kept for documentation.
 const ADDRESS: &str = "192.0.2.1";
-/// Specifications at the same time: they mostly wait.
-const AT_ONCE: &str = "12";
-
-fn program(name: &str) -> Result<PathBuf> {
-    let folder =
-        std::env::var_os("MESORAFT_KUBE").context("MESORAFT_KUBE is not set: use `cargo xtask conformance`")?;
-    let path = Path::new(&folder).with_file_name(name);
-    ensure!(
-        path.exists(),
-        "{} is not there: use `cargo xtask conformance`",
-        path.display()
-    );
-    Ok(path)
-}
-
-/// The files of all images.
-fn image_root() -> Result<tempfile::TempDir> {
-    let root = tempfile::tempdir()?;
-    for directory in [
-        "bin", "etc", "tmp", "usr", "var", "run", "proc", "sys", "dev", "root", "home",
-    ] {
-        fs::create_dir(root.path().join(directory))?;
-    }
-    fs::copy(program("agnhost")?, root.path().join("agnhost"))?;
-    symlink("agnhost", root.path().join("agnhost-2"))?;
-    let busybox = Command::new("busybox")
-        .arg("--list")
-        .output()
-        .context("cannot start busybox")?;
-    fs::copy("/bin/busybox", root.path().join("bin/busybox"))?;
-    for applet in String::from_utf8(busybox.stdout)?
-        .lines()
-        .filter(|applet| *applet != "busybox")
-    {
-        symlink("busybox", root.path().join("bin").join(applet))?;
-    }
-    // Unlike the shell of busybox it passes variables on whose names it does not understand, which Kubernetes allows.
-    fs::remove_file(root.path().join("bin/sh"))?;
-    fs::copy("/bin/bash-static", root.path().join("bin/sh")).context("missing: Debian's bash-static")?;
-    symlink("../bin", root.path().join("usr/bin"))?;
-    fs::write(
-        root.path().join("etc/passwd"),
-        "root:x:0:0:root:/root:/bin/sh\ndefault-user:x:1000:1000::/home:/bin/sh\n",
-    )?;
-    fs::write(root.path().join("etc/group"), "root:x:0:\n")?;
-    Ok(root)
-}
+/// Keeps the results of the run before, and runs only what has not passed.
+const RESUME: &str = "--resume";
 
 fn main() -> Result<()> {
-    let (flags, words): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
-    let page = words.first().context("expected the path of the page to write")?;
-    let focus = words.get(1).map_or("\\[Conformance\\]", String::as_str);
-    match flags.join(" ").as_str() {
-        "" | "--nodes=kubelets" => kubelets::run(page, focus),
-        "--nodes=tasks" => on_tasks(page, focus),
-        other => bail!("expected --nodes=tasks or --nodes=kubelets, not {other}"),
+    let (mut flags, words): (Vec<String>, Vec<String>) =
+        std::env::args().skip(1).partition(|word| word.starts_with("--"));
+    let [page, results, patterns @ ..] = &words[..] else {
+        bail!("expected the paths of the page and of the results to write");
+    };
+    let resumes = flags.extract_if(.., |flag| flag == RESUME).count() > 0;
+    let run = match flags.join(" ").as_str() {
+        "" | "--nodes=kubelets" => kubelets::run,
+        "--nodes=tasks" => on_tasks,
+        other => bail!("expected {RESUME}, --nodes=tasks or --nodes=kubelets, not {other}"),
+    };
+    if !resumes {
+        fs::write(results, "")?;
     }
+    let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+    run(Path::new(page), Path::new(results), &patterns)
 }
 
-fn on_tasks(page: &str, focus: &str) -> Result<()> {
+fn on_tasks(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> {
     network::enter_own(ADDRESS)?;
     let folder = tempfile::tempdir()?;
-    let layer = image::Layer::of(image_root()?.path())?;
+    let layer = image::Layer::of(images::root()?.path())?;
     for (name, entrypoint, command) in IMAGES {
         layer.write(&folder.path().join("images"), name, entrypoint, command)?;
     }
@@ -236,135 +196,17 @@ fn on_tasks(page: &str, focus: &str) -> Result<()> {
     stage.framework.add_argument("--ignore_security_context");
     stage.framework.start()?;
 
+    let selection = Selection {
+        patterns,
+        labels: "Conformance",
+        left_out: LEFT_OUT,
+        at_once: 12,
+    };
+    selection.run(&stage.control_plane.kubeconfig(), results)?;
     let about = "`cargo xtask conformance --nodes=tasks` runs them. The others are left out, each group for its reason; what it means \
                  for pods is in [kubernetes.md](../kubernetes.md#what-a-container-is).";
-    fs::write(
-        page,
-        specifications(&stage.control_plane.kubeconfig(), focus, LEFT_OUT)?.page(about, LEFT_OUT),
-    )?;
+    let results = Results::read(results)?;
+    println!("{results}");
+    fs::write(page, results.page(about, LEFT_OUT))?;
     stage.cluster.passed()
-}
-
-fn specifications(kubeconfig: &Path, focus: &str, left_out: &[(&str, &str)]) -> Result<Results> {
-    let folder = tempfile::tempdir()?;
-    let report = folder.path().join("report.json");
-    let skip: Vec<String> = left_out
-        .iter()
-        .map(|(part, _)| part.replace('[', "\\[").replace(']', "\\]"))
-        .collect();
-    let status = Command::new(program("ginkgo")?)
-        .args(["--procs", AT_ONCE, "--timeout=2h", "--no-color", "--silence-skips"])
-        .arg(format!("--focus={focus}"))
-        .args(skip.iter().map(|part| format!("--skip={part}")))
-        .arg("--label-filter=Conformance")
-        .arg(format!("--output-dir={}", folder.path().display()))
-        .arg("--json-report=report.json")
-        .arg(program("conformance.test")?)
-        .arg("--")
-        .arg(format!("--kubeconfig={}", kubeconfig.display()))
-        .arg(format!("--kubectl-path={}", kubectl(folder.path())?.display()))
-        .args([
-            "--provider=skeleton",
-            "--num-nodes=3",
-            "--dump-logs-on-failure=false",
-            "--allowed-not-ready-nodes=-1",
-        ])
-        .status()?;
-    println!("ginkgo: {status}");
-    let report: Value = serde_json::from_slice(&fs::read(&report).context("there is no report")?)?;
-    let results = Results::of(&report)?;
-    println!("{} passed, {} failed", results.count("passed"), results.count("failed"));
-    Ok(results)
-}
-
-/// `kubectl` as a program of its own.
-fn kubectl(folder: &Path) -> Result<PathBuf> {
-    let path = folder.join("kubectl");
-    fs::write(
-        &path,
-        format!("#!/bin/sh\nexec {} kubectl \"$@\"\n", program("kube")?.display()),
-    )?;
-    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    fs::set_permissions(&path, executable)?;
-    Ok(path)
-}
-
-/// State and, if it failed, the first line of the reason, by the names of the specifications.
-struct Results(BTreeMap<String, (String, String)>);
-
-impl Results {
-    fn of(report: &Value) -> Result<Self> {
-        let mut results = BTreeMap::new();
-        let specs = report[0]["SpecReports"]
-            .as_array()
-            .context("the report has no specifications")?;
-        for spec in specs.iter().filter(|spec| spec["LeafNodeType"] == "It") {
-            let texts = spec["ContainerHierarchyTexts"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .chain([&spec["LeafNodeText"]]);
-            let name: Vec<&str> = texts.filter_map(Value::as_str).collect();
-            let name = name.join(" ");
-            let labels = spec["LeafNodeLabels"].as_array().into_iter().flatten();
-            if !labels.into_iter().any(|label| label == "Conformance") && !name.contains("[Conformance]") {
-                continue;
-            }
-            let state = spec["State"].as_str().unwrap_or("unknown").to_owned();
-            let message = spec["Failure"]["Message"].as_str().unwrap_or_default();
-            let reason = message.lines().next().unwrap_or_default().to_owned();
-            results.insert(name.replace("[Conformance]", "").trim().to_owned(), (state, reason));
-        }
-        if results.is_empty() {
-            bail!("no specification was found");
-        }
-        Ok(Results(results))
-    }
-
-    fn count(&self, state: &str) -> usize {
-        self.0.values().filter(|(it, _)| it == state).count()
-    }
-
-    fn page(&self, about: &str, left_out: &[(&str, &str)]) -> String {
-        let left_out = |name: &str| {
-            left_out
-                .iter()
-                .find(|(part, _)| name.contains(part))
-                .map(|(_, reason)| *reason)
-        };
-        let (passed, run) = (self.count("passed"), self.0.len() - self.count("skipped"));
-        let mut text = format!(
-            "# Conformance\n\nOf the {} end-to-end specifications of Kubernetes 1.36.8 that are tagged `[Conformance]`, {run} were run \
-             and {passed} passed.\n{about}\n\n",
-            self.0.len()
-        );
-        let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (name, (state, _)) in &self.0 {
-            if state == "skipped" {
-                reasons
-                    .entry(left_out(name).unwrap_or("it was not selected, or skips itself on this cluster"))
-                    .or_default()
-                    .push(name);
-            }
-        }
-        text.push_str("## Failed\n\n");
-        for (name, (_, reason)) in self
-            .0
-            .iter()
-            .filter(|(_, (state, _))| !matches!(state.as_str(), "passed" | "skipped"))
-        {
-            text.push_str(&format!("* {name}: {reason}\n"));
-        }
-        text.push_str("\n## Left out\n\n");
-        for (reason, names) in reasons {
-            text.push_str(&format!("**{reason}** ({})\n\n", names.len()));
-            names.iter().for_each(|name| text.push_str(&format!("* {name}\n")));
-            text.push('\n');
-        }
-        text.push_str("## Passed\n\n");
-        for (name, _) in self.0.iter().filter(|(_, (state, _))| state == "passed") {
-            text.push_str(&format!("* {name}\n"));
-        }
-        text
-    }
 }
