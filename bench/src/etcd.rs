@@ -18,6 +18,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
+use crate::cost::Meter;
 use crate::load::Client;
 
 /// How long three members may take to elect a leader.
@@ -101,6 +102,11 @@ impl Etcd {
             value: Bytes::from(vec![0x61; value_bytes]),
         };
         Ok((0..count).map(client).collect())
+    }
+
+    /// Counts the processor time of all three.
+    pub fn meter(&self) -> Result<Meter> {
+        Meter::of(&self.members)
     }
 
     /// How many members still run.

@@ -9,6 +9,7 @@ use chaos::hollow::{Fleet, FleetConfig};
 use chaos::launcher::{Launcher, LauncherConfig};
 use cluster_tests::cluster::{Builder, Cluster};
 use cluster_tests::node::Node;
+use cluster_tests::wait::wait_for_slowly;
 use master_core::resources::Resources;
 use tokio::runtime::Runtime;
 
@@ -22,6 +23,8 @@ const TASK_RESOURCES: &str = "cpus:0.1;mem:16";
 pub const AGENTS_PER_PORT: usize = 1_000;
 /// Longest wait for registration, launches or reregistration.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// Several runs of the allocator.
+const CALM: Duration = Duration::from_secs(3);
 /// Pause between two looks at the counts.
 const POLL: Duration = Duration::from_millis(2);
 
@@ -32,7 +35,7 @@ pub struct FilledCluster {
     /// The agents.
     pub fleet: Fleet,
     /// Keeps the frameworks subscribed.
-    _launcher: Launcher,
+    launcher: Launcher,
     /// Runs the fleet.
     _runtime: Runtime,
 }
@@ -41,6 +44,25 @@ impl FilledCluster {
     /// Starts three masters, the fleet and the frameworks, and waits until every task runs.
     pub fn start(agents: usize, tasks: u64, frameworks: usize) -> Result<FilledCluster> {
         Self::start_with(Cluster::builder(), (agents, AGENTS_PER_PORT), tasks, frameworks)
+    }
+
+    /// Waits until every framework has declined every agent, which keeps the processors busy for a while after the last launch.
+    pub fn wait_until_calm(&mut self) -> Result<()> {
+        let port = self.cluster.leader_port()?;
+        let (mut declines, mut since) = (0.0, Instant::now());
+        wait_for_slowly("offers have ceased", PATIENCE, || {
+            let now = masters::metric(port, "master/messages_decline")?;
+            if now != declines {
+                (declines, since) = (now, Instant::now());
+            }
+            Ok((since.elapsed() > CALM).then_some(()))
+        })
+    }
+
+    /// The id of one of the frameworks.
+    pub fn framework_id(&self) -> Result<String> {
+        let id = self.launcher.schedulers().iter().find_map(|it| it.framework_id());
+        Ok(id.context("no framework is subscribed")?.value)
     }
 
     /// The same with other masters, and another number of agents that share a port.
@@ -60,7 +82,7 @@ impl FilledCluster {
         Ok(FilledCluster {
             cluster,
             fleet,
-            _launcher: launcher,
+            launcher,
             _runtime: runtime,
         })
     }
@@ -131,9 +153,14 @@ pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_
 
 /// Kills the leader; answers how long it took until the first of the agents, and all of them, had reregistered.
 pub fn fail_over(leader: &mut Node, fleet: &Fleet, agents: u64) -> Result<(Duration, Duration)> {
+    come_back(fleet, agents, || leader.kill9())
+}
+
+/// The same after any fault.
+pub fn come_back(fleet: &Fleet, agents: u64, fault: impl FnOnce() -> Result<()>) -> Result<(Duration, Duration)> {
     let before = fleet.counts().snapshot().reregistrations;
     let killed = Instant::now();
-    leader.kill9()?;
+    fault()?;
     let back = || fleet.counts().snapshot().reregistrations - before;
     wait_for("an agent reregisters", || back() > 0)?;
     let first = killed.elapsed();

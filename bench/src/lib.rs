@@ -4,6 +4,7 @@
 //! a rival measured in the same run. Nothing here may ever assert a time: a slow machine gives slow figures, not a
 //! failure. A benchmark fails only when it could not measure.
 
+pub mod cost;
 pub mod disk;
 pub mod download;
 pub mod etcd;

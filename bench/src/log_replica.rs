@@ -19,6 +19,7 @@ use test_ports::free_port;
 use tls::pki::Authority;
 use tokio::time::{Instant, sleep};
 
+use crate::cost::Meter;
 use crate::load::{Client, Length};
 use crate::secured;
 
@@ -157,6 +158,11 @@ impl LogCluster {
     /// The status line of the leader.
     pub async fn status(&self) -> Result<String> {
         read_status(&self.http, &self.leader).await
+    }
+
+    /// Counts the processor time of all three.
+    pub fn meter(&self) -> Result<Meter> {
+        Meter::of(&self.replicas)
     }
 
     /// How many replicas still run.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use bench::cost::{Meter, per};
 use bench::machine;
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
@@ -43,14 +44,23 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     machine::print_facts();
-    let mut table = Table::new(&["cycle over", "offers", "cycles", "p50 ms", "p90", "p99", "max"]);
+    let mut table = Table::new(&[
+        "cycle over",
+        "offers",
+        "cycles",
+        "p50 ms",
+        "p90",
+        "p99",
+        "max",
+        "processor time a cycle",
+    ]);
     let mut slowest: f64 = 0.0;
     for case in [Case::Free, Case::Refused, Case::Offered, Case::Suppressed] {
         let mut spread = Spread::default();
         let mut offers = 0;
         let mut bench = Bench::new(&arguments, case)?;
         for _ in 0..arguments.trials {
-            let (took, count) = bench.cycle(case);
+            let (took, count) = bench.cycle(case)?;
             spread.record(took);
             offers = count;
         }
@@ -58,6 +68,7 @@ fn main() -> Result<()> {
         slowest = slowest.max(spread.percentile(50.0));
         let mut cells = vec![case.title().to_owned(), offers.to_string()];
         cells.extend(spread.cells());
+        cells.push(per(bench.spent, arguments.trials as u64));
         table.row(cells);
     }
     table.print(&format!(
@@ -104,6 +115,8 @@ struct Bench {
     allocator: Allocator,
     now: u64,
     seed: u64,
+    /// Processor time of the timed cycles.
+    spent: Duration,
 }
 
 impl Bench {
@@ -150,29 +163,32 @@ impl Bench {
             allocator,
             now: INTERVAL,
             seed: 1,
+            spent: Duration::ZERO,
         };
         if case == Case::Offered {
-            bench.cycle(case);
+            bench.cycle(case)?;
+            bench.spent = Duration::ZERO;
         }
         Ok(bench)
     }
 
     /// One timed cycle; what it offers comes back afterwards as the case wants it.
-    fn cycle(&mut self, case: Case) -> (Duration, usize) {
+    fn cycle(&mut self, case: Case) -> Result<(Duration, usize)> {
         self.now += INTERVAL;
         self.seed += 1;
-        let begin = Instant::now();
+        let (meter, begin) = (Meter::own()?, Instant::now());
         let allocations = self.allocator.allocate(self.now, self.seed, None);
         let took = begin.elapsed();
+        self.spent += meter.spent()?;
         let refuse = match case {
             Case::Free | Case::Suppressed => None,
             Case::Refused => Some(REFUSE),
-            Case::Offered => return (took, allocations.len()),
+            Case::Offered => return Ok((took, allocations.len())),
         };
         for allocation in &allocations {
             self.give_back(allocation, refuse);
         }
-        (took, allocations.len())
+        Ok((took, allocations.len()))
     }
 
     fn give_back(&mut self, allocation: &Allocation, refuse: Option<u64>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::cost::{Meter, per};
 use bench::fleet::{start_agents, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::{Table, mebibytes, verdict};
@@ -23,8 +24,6 @@ const OTHER_FILES: u64 = 1_000;
 const FILES_PER_AGENT: u64 = 3;
 /// Clients that connect at the same time.
 const CONNECTING: usize = 200;
-/// The unit of `/proc/<pid>/stat`, the same on every Linux.
-const TICK: Duration = Duration::from_millis(10);
 /// For how long the cost of idle sessions is watched.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -94,9 +93,9 @@ fn main() -> Result<()> {
         informed.record(elapsed);
         busy.record(cost);
         println!(
-            "kill {trial}: all informed after {} ms; processor time of the master {} ms; load average {}",
+            "kill {trial}: all informed after {} ms; processor time of the master {} a session; load average {}",
             elapsed.as_millis(),
-            cost.as_millis(),
+            per(cost, sessions as u64),
             machine::load_average()
         );
         cluster.masters[leader].kill9()?;
@@ -227,20 +226,7 @@ fn resident(cluster: &Cluster, master: usize) -> Result<u64> {
 
 /// The processor time that a master takes while `work` is done.
 fn cost_of(cluster: &Cluster, master: usize, work: impl FnOnce() -> Result<()>) -> Result<Duration> {
-    let pid = pid(cluster, master)?;
-    let before = processor_time(&pid)?;
+    let meter = Meter::of([&cluster.masters[master]])?;
     work()?;
-    Ok(processor_time(&pid)?.saturating_sub(before))
-}
-
-fn processor_time(pid: &str) -> Result<Duration> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |at: usize| {
-        fields
-            .get(at)
-            .and_then(|ticks| ticks.parse::<u32>().ok())
-            .context("no processor time")
-    };
-    Ok(TICK * (ticks(11)? + ticks(12)?))
+    meter.spent()
 }

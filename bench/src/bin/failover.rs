@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use bench::cost::{Meter, per};
 use bench::failover::journal::{Journal, Watch};
 use bench::failover::tasks::{self, Board, Times};
 use bench::failover::writer::Writer;
@@ -146,6 +147,9 @@ struct Figures {
     /// Calm times in which nothing was written.
     stalls: u64,
     calm: Duration,
+    /// Writes in the calm times, and the processor time of the masters meanwhile.
+    calm_writes: u64,
+    calm_cost: Duration,
     further_terms: u64,
     lost_tasks: u64,
     writes: u64,
@@ -242,7 +246,10 @@ impl Run {
     fn calm(&mut self, figures: &mut Figures) -> Result<u64> {
         let before = masters::term(&mut self.cluster)?;
         let written = self.journal.count();
+        let meter = Meter::of(&self.cluster.masters)?;
         std::thread::sleep(CALM);
+        figures.calm_cost += meter.spent()?;
+        figures.calm_writes += self.journal.count() - written;
         let after = masters::term(&mut self.cluster)?;
         figures.calm += CALM;
         figures.false_elections += after - before;
@@ -339,6 +346,10 @@ impl Figures {
                 .unwrap_or_default(),
             machine::load_average(),
         );
+        println!(
+            "processor time of the three masters between faults: {} a write",
+            per(self.calm_cost, self.calm_writes)
+        );
         self.print_goals(variant);
     }
 
@@ -380,9 +391,9 @@ impl Figures {
                     " ms",
                 );
                 goal(
-                    "new task running p50 ≤ 500 ms",
+                    "new task running p50 ≤ 50 ms",
                     self.running.percentile(50.0),
-                    500.0,
+                    50.0,
                     " ms",
                 );
             }

@@ -1,11 +1,13 @@
 //! `bench-launches`: launches per second from end to end. Three masters as real processes, hollow agents and launching
 //! frameworks in this one: accepted, committed, sent to the agent, TASK_RUNNING forwarded, acknowledged.
 
+use std::num::NonZeroU32;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use bench::cost::Meter;
 use bench::spread::{median, show};
 use bench::table::{Table, verdict};
 use bench::{machine, masters};
@@ -23,7 +25,7 @@ const AGENT_RESOURCES: &str = "cpus:200;mem:200000;disk:100000;ports:[31000-3200
 /// Resources of a task.
 const TASK_RESOURCES: &str = "cpus:0.01;mem:1";
 /// The goal, in tasks per second.
-const GOAL: f64 = 5000.0;
+const GOAL: f64 = 10_000.0;
 /// Longest wait for the agents to register.
 const REGISTER_MAX: Duration = Duration::from_secs(120);
 /// Not counted at the beginning.
@@ -40,7 +42,7 @@ struct Arguments {
     #[arg(long = "seconds", default_value_t = 60)]
     seconds: u64,
     /// Hollow agents
-    #[arg(long = "agents", default_value_t = 1000)]
+    #[arg(long = "agents", default_value_t = 20_000)]
     agents: usize,
     /// Frameworks that share the work
     #[arg(long = "frameworks", default_value_t = 8)]
@@ -48,6 +50,12 @@ struct Arguments {
     /// Most tasks in one ACCEPT
     #[arg(long = "tasks_per_accept", default_value_t = 10)]
     tasks_per_accept: usize,
+    /// Tasks launched each second, 0 for as many as go. They all stay in memory
+    #[arg(long = "rate", default_value_t = 10_500)]
+    rate: u32,
+    /// Masters
+    #[arg(long = "masters", default_value_t = 3)]
+    masters: usize,
     /// Further flags of the masters, such as --allocation_interval=200ms
     #[arg(long = "master_flag", allow_hyphen_values = true)]
     master_flags: Vec<String>,
@@ -56,15 +64,15 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     for _ in 0..arguments.trials {
-        let mut builder = Cluster::builder().own_timers();
+        let mut builder = Cluster::builder().masters(arguments.masters).own_timers();
         for flag in &arguments.master_flags {
             builder = builder.master_flag(flag);
         }
         let mut cluster = builder.start()?;
-        let list: MasterList = cluster.addresses().parse()?;
+        let leader = cluster.wait_for_leader()?;
         let runtime = tokio::runtime::Runtime::new()?;
-        let (rates, counts) = runtime.block_on(run(&arguments, list))?;
-        print(&arguments, &cluster, &rates, &counts);
+        let measured = runtime.block_on(run(&arguments, &cluster, leader))?;
+        print(&arguments, &cluster, &measured);
         let leader = cluster.wait_for_leader()?;
         println!(
             "term at the end: {}; tasks in the leader: {}",
@@ -84,7 +92,15 @@ struct Second {
     acknowledged: f64,
 }
 
-async fn run(arguments: &Arguments, list: MasterList) -> Result<(Vec<Second>, std::sync::Arc<LaunchCounts>)> {
+struct Measured {
+    seconds: Vec<Second>,
+    counts: std::sync::Arc<LaunchCounts>,
+    /// Updates that agents sent again.
+    repeated: u64,
+}
+
+async fn run(arguments: &Arguments, cluster: &Cluster, leader: usize) -> Result<Measured> {
+    let list: MasterList = cluster.addresses().parse()?;
     let resources = |text: &str| Resources::parse_flag(text, "*").map_err(|error| anyhow::anyhow!("{text}: {error}"));
     let config = FleetConfig {
         starting_updates: false,
@@ -101,7 +117,7 @@ async fn run(arguments: &Arguments, list: MasterList) -> Result<(Vec<Second>, st
         arguments.agents,
         begin.elapsed().as_millis()
     );
-    let launcher = Launcher::start(
+    let launcher = Launcher::start_paced(
         &LauncherConfig {
             masters: list,
             frameworks: arguments.frameworks,
@@ -110,10 +126,16 @@ async fn run(arguments: &Arguments, list: MasterList) -> Result<(Vec<Second>, st
             tasks_per_accept: arguments.tasks_per_accept,
             command: "sleep 100000".to_owned(),
         },
+        NonZeroU32::new(arguments.rate),
         &Seams::real(),
     )?;
     sleep(WARM_UP).await;
     let counts = launcher.counts().clone();
+    let meters = [
+        Meter::of([&cluster.masters[leader]])?,
+        Meter::of(&cluster.masters)?,
+        Meter::own()?,
+    ];
     let mut seconds = Vec::new();
     let mut before = read(&counts);
     let mut next = Instant::now();
@@ -128,7 +150,18 @@ async fn run(arguments: &Arguments, list: MasterList) -> Result<(Vec<Second>, st
         });
         before = now;
     }
-    Ok((seconds, counts))
+    let tasks = seconds.iter().map(|second| second.acknowledged).sum::<f64>() as u64;
+    let [leader, all, own] = meters.map(|meter| meter.per(tasks));
+    println!(
+        "processor time a task: leader {}, all masters {}, agents and frameworks {}",
+        leader?, all?, own?
+    );
+    let repeated = fleet.counts().snapshot().updates_repeated;
+    Ok(Measured {
+        seconds,
+        counts,
+        repeated,
+    })
 }
 
 fn read(counts: &LaunchCounts) -> Second {
@@ -140,10 +173,15 @@ fn read(counts: &LaunchCounts) -> Second {
     }
 }
 
-fn print(arguments: &Arguments, cluster: &Cluster, seconds: &[Second], counts: &LaunchCounts) {
+fn print(arguments: &Arguments, cluster: &Cluster, measured: &Measured) {
+    let Measured {
+        seconds,
+        counts,
+        repeated,
+    } = measured;
     machine::print_facts();
     let mut table = Table::new(&["tasks", "mean per second", "median", "slowest second", "fastest second"]);
-    let mut mean_running = 0.0;
+    let mut mean_acknowledged = 0.0;
     for (name, pick) in [
         (
             "launch accepted (committed)",
@@ -154,8 +192,8 @@ fn print(arguments: &Arguments, cluster: &Cluster, seconds: &[Second], counts: &
     ] {
         let values: Vec<f64> = seconds.iter().map(pick).collect();
         let mean = values.iter().sum::<f64>() / values.len().max(1) as f64;
-        if name.starts_with("TASK_RUNNING") {
-            mean_running = mean;
+        if name.starts_with("acknowledgement") {
+            mean_acknowledged = mean;
         }
         let low = values.iter().copied().fold(f64::MAX, f64::min);
         let high = values.iter().copied().fold(0.0, f64::max);
@@ -189,9 +227,14 @@ fn print(arguments: &Arguments, cluster: &Cluster, seconds: &[Second], counts: &
     );
     let mut goals = Table::new(&["goal", "figure", "verdict"]);
     goals.row([
-        "launches accepted, committed, sent and running ≥ 5,000/s".to_owned(),
-        format!("{mean_running:.0}/s over {} s", arguments.seconds),
-        verdict(GOAL, mean_running).to_owned(),
+        "tasks launched, reported and acknowledged ≥ 10,000/s".to_owned(),
+        format!("{mean_acknowledged:.0}/s over {} s", arguments.seconds),
+        verdict(GOAL, mean_acknowledged).to_owned(),
+    ]);
+    goals.row([
+        "no update is sent twice",
+        &repeated.to_string(),
+        verdict(*repeated as f64, 0.0),
     ]);
     goals.print("goals");
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::cost::Meter;
 use bench::fleet::{FilledCluster, fail_over, start_agents, start_tasks};
 use bench::spread::{Spread, median, show};
 use bench::table::{Table, verdict};
@@ -36,6 +37,9 @@ const PAGES: [&str; 10] = [
     "/ui/masters",
     "/ui/why-not?role=*&resources=cpus:4",
 ];
+
+/// Timed as well: a question for which no agent has room.
+const TOO_MUCH: &str = "/ui/why-not?role=*&resources=cpus:15.95;mem:8192";
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Part {
@@ -95,6 +99,7 @@ fn milliseconds(time: Duration) -> f64 {
 
 fn time_pages(arguments: &Arguments) -> Result<()> {
     let mut run = FilledCluster::start(arguments.agents, arguments.tasks, 10)?;
+    run.wait_until_calm()?;
     let (port, memory) = (run.cluster.leader_port()?, masters::memory(&run.cluster));
     let visit = ["/", "/ui/style.css", "/ui/live.js", "/ui/icon.svg"]
         .into_iter()
@@ -105,17 +110,31 @@ fn time_pages(arguments: &Arguments) -> Result<()> {
         sizes.iter().sum::<usize>(),
         show(milliseconds(times.iter().sum()))
     );
-    let mut table = Table::new(&["page", "bytes", "first ms", "requests", "p50 ms", "p90", "p99", "max"]);
+    let mut table = Table::new(&[
+        "page",
+        "bytes",
+        "first ms",
+        "requests",
+        "p50 ms",
+        "p90",
+        "p99",
+        "max",
+        "processor time",
+    ]);
     let mut goals = Table::new(&["goal", "figure", "verdict"]);
-    for page in PAGES {
+    let leader = run.cluster.wait_for_leader()?;
+    let framework = format!("/ui/framework?id={}", run.framework_id()?);
+    for page in PAGES.into_iter().chain([TOO_MUCH, &framework]) {
         let ((first, bytes), mut times) = (load(port, page)?, Spread::default());
+        let meter = Meter::of([&run.cluster.masters[leader]])?;
         for _ in 0..arguments.requests {
             times.record(load(port, page)?.0);
         }
         table.row(
             [page.to_owned(), bytes.to_string(), show(milliseconds(first))]
                 .into_iter()
-                .chain(times.cells()),
+                .chain(times.cells())
+                .chain([meter.per(arguments.requests as u64)?]),
         );
         let p99 = times.percentile(99.0);
         goals.row([

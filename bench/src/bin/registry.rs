@@ -6,6 +6,7 @@ use std::io::{BufReader, BufWriter, Write};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::cost::Meter;
 use bench::filling::{Builder, Size};
 use bench::machine;
 use bench::spread::show;
@@ -57,6 +58,7 @@ struct Restart {
 
 fn in_process(arguments: &Arguments) -> Result<Restart> {
     let before = machine::resident_bytes();
+    let meter = Meter::own()?;
     let mut builder = Builder::begin()?;
     let size = arguments.size;
     let frameworks = builder.frameworks(size.frameworks)?;
@@ -70,6 +72,10 @@ fn in_process(arguments: &Arguments) -> Result<Restart> {
 
     let mut table = Table::new(&["what", "figure"]);
     table.row(["commands applied".to_owned(), builder.index.to_string()]);
+    table.row([
+        "processor time to make, decode and apply one".to_owned(),
+        meter.per(builder.index)?,
+    ]);
     table.row([
         "decode and apply".to_owned(),
         format!(

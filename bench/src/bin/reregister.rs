@@ -1,20 +1,33 @@
 //! `bench-reregister`: a fleet of hollow agents with tasks; the leading master is killed; how long until every agent has
-//! reregistered with the new one.
+//! reregistered with the new one. Also what the whole `/state` of that cluster costs.
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use bench::fleet::{AGENTS_PER_PORT, FilledCluster, fail_over, wait_for};
+use anyhow::{Context, Result, ensure};
+use bench::cost::{Meter, per};
+use bench::download::download;
+use bench::fleet::{AGENTS_PER_PORT, FilledCluster, come_back, fail_over, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
 use bench::{machine, masters, secured};
 use clap::Parser;
+use cluster_tests::processes::processor_time;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// The goal: this long for [`GOAL_AGENTS`].
 const GOAL: Duration = Duration::from_secs(4);
 /// Agents of the goal.
 const GOAL_AGENTS: f64 = 40_000.0;
+
+/// Tasks of the next two goals, which hold in proportion for other numbers.
+const GOAL_TASKS: f64 = 400_000.0;
+/// The goal for a restart, in milliseconds.
+const RESTART_GOAL: f64 = 3000.0;
+/// The goals for `/state` with 400,000 tasks, and for `/health` meanwhile.
+const STATE_GOAL: f64 = 300.0;
+const HEALTH_GOAL: f64 = 5.0;
+/// How often `/state` is read.
+const STATE_READS: u64 = 10;
 
 /// Reregistration of hollow agents with tasks after the leader was killed
 #[derive(Debug, Parser)]
@@ -38,6 +51,9 @@ struct Arguments {
     /// TLS on every connection, mutual between replicas
     #[arg(long = "tls")]
     tls: bool,
+    /// One master, which is killed and started again, in place of three
+    #[arg(long = "restart")]
+    restart: bool,
 }
 
 fn main() -> Result<()> {
@@ -46,11 +62,16 @@ fn main() -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, open_files, open_files)?;
     let agents = (arguments.agents, arguments.agents_per_port);
     let mut run = FilledCluster::start_with(
-        secured::cluster(arguments.tls),
+        secured::cluster(arguments.tls).masters(if arguments.restart { 1 } else { 3 }),
         agents,
         arguments.tasks,
         arguments.frameworks,
     )?;
+    run.wait_until_calm()?;
+    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
+    if !arguments.tls {
+        read_state(&mut run, &mut goals)?;
+    }
     let mut all = Spread::default();
     let mut first = Spread::default();
     let launches = run.fleet.counts().snapshot().launches;
@@ -88,19 +109,60 @@ fn main() -> Result<()> {
         now.launches - launches,
         now.shut_down
     );
-    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
-    let limit = GOAL.as_secs_f64() * 1000.0 * (arguments.agents as f64 / GOAL_AGENTS);
-    goals.row([
-        format!(
+
+    if arguments.restart {
+        judge(
+            &mut goals,
+            "restart with 400,000 tasks ≤ 3 s; in proportion",
+            all.percentile(50.0),
+            RESTART_GOAL * arguments.tasks as f64 / GOAL_TASKS,
+        );
+    } else {
+        let limit = GOAL.as_secs_f64() * 1000.0 * (arguments.agents as f64 / GOAL_AGENTS);
+        let goal = format!(
             "40,000 agents with 400,000 tasks ≤ 4 s; for {} agents in proportion",
             arguments.agents
-        ),
-        format!("{} ms", show(all.percentile(50.0))),
-        format!("{} ms", show(limit)),
-        verdict(all.percentile(50.0), limit).to_owned(),
-    ]);
+        );
+        judge(&mut goals, &goal, all.percentile(50.0), limit);
+    }
     goals.print("goals");
     run.cluster.passed()
+}
+
+fn judge(goals: &mut Table, goal: &str, millis: f64, limit: f64) {
+    let [figure, most] = [millis, limit].map(|millis| format!("{} ms", show(millis)));
+    goals.row([goal, &figure, &most, verdict(millis, limit)]);
+}
+
+fn read_state(run: &mut FilledCluster, goals: &mut Table) -> Result<()> {
+    let leader = masters::settle(&mut run.cluster)?;
+    let pid = run.cluster.masters[leader]
+        .pid()
+        .context("the leader ended")?
+        .to_string();
+    let (meter, peak) = (Meter::of([&run.cluster.masters[leader]])?, machine::peak_bytes_of(&pid));
+    let (mut whole, mut health, mut bytes) = (Spread::default(), Spread::default(), 0);
+    for _ in 0..STATE_READS {
+        let answer = download(run.cluster.port(leader), "/state")?;
+        whole.record(answer.whole);
+        health.add(&answer.health);
+        bytes = answer.bytes;
+    }
+    println!(
+        "/state, {bytes} bytes: {} ms (p50 / p99), processor time {}; peak memory grew by {} MiB; /health meanwhile {} ms",
+        whole.short(),
+        meter.per(STATE_READS)?,
+        machine::peak_bytes_of(&pid).saturating_sub(peak) >> 20,
+        health.short()
+    );
+    judge(
+        goals,
+        "/state with 400,000 tasks ≤ 0.3 s; in proportion",
+        whole.percentile(50.0),
+        STATE_GOAL * run.fleet.counts().snapshot().tasks as f64 / GOAL_TASKS,
+    );
+    judge(goals, "/health meanwhile, p99", health.percentile(99.0), HEALTH_GOAL);
+    Ok(())
 }
 
 /// Kills the leader and waits until the first agent, and every agent, is back.
@@ -111,13 +173,33 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
         run.fleet.counts().snapshot().registered >= agents
     })?;
     let held = run.fleet.counts().snapshot().tasks;
-    let (first, all) = fail_over(&mut run.cluster.masters[leader], &run.fleet, agents)?;
+    let others = run
+        .cluster
+        .masters
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| *index != leader);
+    let meter = Meter::of(others.map(|(_, master)| master))?;
+    let master = &mut run.cluster.masters[leader];
+    let (times, spent) = if arguments.restart {
+        let times = come_back(&run.fleet, agents, || master.kill9().and_then(|()| master.start()))?;
+        (times, processor_time(master.pid().context("the master ended")?)?)
+    } else {
+        let figures = (fail_over(master, &run.fleet, agents)?, meter.spent()?);
+        master.start()?;
+        figures
+    };
     let snapshot = run.fleet.counts().snapshot();
     ensure!(
         snapshot.tasks >= held,
         "the agents hold {} tasks instead of {held}",
         snapshot.tasks
     );
-    run.cluster.masters[leader].start()?;
-    Ok((first, all))
+    let leader = masters::settle(&mut run.cluster)?;
+    let served = masters::metric(run.cluster.port(leader), "master/slave_reregistrations")?;
+    println!(
+        "{served} reregistrations served for {agents} agents; processor time of the masters {} an agent",
+        per(spent, agents)
+    );
+    Ok(times)
 }

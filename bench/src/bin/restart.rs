@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::cost::{Meter, per};
 use bench::download::download;
 use bench::filling::{Builder, Size, running_again};
 use bench::spread::show;
@@ -15,6 +16,7 @@ use bench::{machine, masters, prefilled};
 use clap::Parser;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
+use cluster_tests::processes::processor_time;
 use master_core::{Command, Registry, Timestamp};
 
 /// The goal for the restart of a replica.
@@ -70,6 +72,7 @@ fn main() -> Result<()> {
         "leading or caught up after ms",
         "VmRSS",
         "VmHWM",
+        "processor time",
     ]);
     let mut states = Table::new(&[
         "answer",
@@ -79,6 +82,7 @@ fn main() -> Result<()> {
         "MB/s",
         "/health meanwhile, p50 / p99 ms",
         "max ms",
+        "processor time",
     ]);
     for mut cluster in clusters {
         let slowest = if cluster.masters.len() == 1 {
@@ -197,7 +201,7 @@ fn row(
     ready: Duration,
     cluster: &Cluster,
     index: usize,
-) -> Result<[String; 7]> {
+) -> Result<[String; 8]> {
     let pid = cluster.masters[index].pid().context("the master ended")?.to_string();
     Ok([
         what,
@@ -207,10 +211,12 @@ fn row(
         show(millis(ready)),
         mebibytes(machine::resident_bytes_of(&pid)),
         mebibytes(machine::peak_bytes_of(&pid)),
+        per(processor_time(pid.parse()?)?, 1),
     ])
 }
 
 fn tell(cluster: &Cluster, leader: usize, path: &str, table: &mut Table) -> Result<()> {
+    let meter = Meter::of([&cluster.masters[leader]])?;
     let answer = download(cluster.port(leader), path)?;
     table.row([
         format!("{path} of {}", cluster.masters.len()),
@@ -220,6 +226,7 @@ fn tell(cluster: &Cluster, leader: usize, path: &str, table: &mut Table) -> Resu
         format!("{:.0}", answer.bytes as f64 / 1e6 / answer.whole.as_secs_f64()),
         answer.health.short(),
         show(answer.health.max()),
+        meter.per(1)?,
     ]);
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use bench::cost::Meter;
 use bench::failover::journal::Journal;
 use bench::failover::writer::Writer;
 use bench::fleet::{start_agents, start_tasks};
@@ -131,8 +132,13 @@ fn main() -> Result<()> {
     }
     run.slow_down(Duration::from_secs_f64(arguments.disk_millis / 1000.0))?;
     let snapshots = run.count("raft/snapshots_built")?;
+    let meter = Meter::of(&run.cluster.masters)?;
     let seen = watch(&mut run, &journal, Duration::from_secs(arguments.seconds))?;
     let snapshots = run.count("raft/snapshots_built")? - snapshots;
+    println!(
+        "processor time of the three masters: {} a write",
+        meter.per(seen.writes)?
+    );
     drop((launcher, fleet));
     runtime.shutdown_background();
     run.slow_down(Duration::ZERO)?;

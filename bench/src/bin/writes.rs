@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use bench::cost::Meter;
 use bench::disk::{BLOCK_BYTES, Layout, sync_rate};
 use bench::etcd::Etcd;
 use bench::load::{Figures, Length, closed_loop};
@@ -41,7 +42,7 @@ struct Arguments {
     #[arg(long = "clients", value_delimiter = ',', default_values_t = [1, 16, 256, 1000])]
     clients: Vec<usize>,
     /// Bytes of the large values, which fewer clients write
-    #[arg(long = "large", value_delimiter = ',', default_values_t = [30_000, 1 << 20])]
+    #[arg(long = "large", num_args = 0.., value_delimiter = ',', default_values_t = [30_000, 1 << 20])]
     large: Vec<usize>,
     /// Leave etcd out
     #[arg(long = "without_etcd")]
@@ -100,6 +101,8 @@ struct Series {
     rates: Vec<f64>,
     p50s: Vec<f64>,
     p99s: Vec<f64>,
+    /// Processor time of the three replicas, in microseconds a write.
+    costs: Vec<f64>,
     failed: u64,
     first_failure: Option<String>,
 }
@@ -123,7 +126,14 @@ impl Series {
         self.first_failure = self.first_failure.take().or(first_failure);
     }
 
-    fn cells(&self) -> [String; 4] {
+    /// Of the round that was added last, whose warm-up the meter has counted too.
+    fn add_cost(&mut self, meter: &Meter, length: Length) -> Result<()> {
+        let writes = self.rates.last().unwrap_or(&0.0) * (length.warm_up + length.measured).as_secs_f64();
+        self.costs.push(meter.spent()?.as_secs_f64() * 1e6 / writes.max(1.0));
+        Ok(())
+    }
+
+    fn cells(&self) -> [String; 5] {
         let (low, high) = self.rates.iter().fold((f64::MAX, 0.0_f64), |(low, high), rate| {
             (low.min(*rate), high.max(*rate))
         });
@@ -131,6 +141,11 @@ impl Series {
             format!("{:.0}", median(&self.rates)),
             format!("{low:.0}–{high:.0}"),
             format!("{} / {}", show(median(&self.p50s)), show(median(&self.p99s))),
+            if self.costs.is_empty() {
+                String::new()
+            } else {
+                show(median(&self.costs))
+            },
             self.failed.to_string(),
         ]
     }
@@ -175,7 +190,10 @@ impl Bench {
             bench.measure_disk(folder).await?;
             for (Load { clients, bytes }, [by_http, inside, by_etcd]) in &mut bench.systems {
                 log.find_leader().await?;
+                let meter = log.meter()?;
                 by_http.add(&closed_loop(log.clients(*clients, *bytes), length).await);
+                by_http.add_cost(&meter, length)?;
+                let meter = log.meter()?;
                 let figures = log.load_inside(*clients, *bytes, length).await?;
                 inside.add_parts(
                     figures.per_second,
@@ -184,8 +202,11 @@ impl Bench {
                     figures.failed,
                     figures.first_failure,
                 );
+                inside.add_cost(&meter, length)?;
                 if let Some(etcd) = &etcd {
+                    let meter = etcd.meter()?;
                     by_etcd.add(&closed_loop(etcd.clients(*clients, *bytes).await?, length).await);
+                    by_etcd.add_cost(&meter, length)?;
                 }
             }
         }
@@ -224,6 +245,7 @@ impl Bench {
             "writes/s",
             "lowest–highest round",
             "p50 / p99 ms",
+            "processor µs a write",
             "failed",
             "beside etcd",
         ]);
@@ -276,11 +298,14 @@ impl Bench {
                 ]);
             }
         }
-        if let (false, Some(many)) = (arguments.without_etcd, self.of_small(1000)) {
-            let ours = median(&many[0].rates);
-            let rival = median(&many[2].rates);
+        for (clients, factor) in [(1, 1.5), (1000, 1.0)] {
+            let Some(series) = self.of_small(clients).filter(|_| !arguments.without_etcd) else {
+                continue;
+            };
+            let ours = median(&series[0].rates);
+            let rival = median(&series[2].rates) * factor;
             goals.row([
-                "1,000 clients: at least etcd's writes/s".to_owned(),
+                format!("clients: {clients}; at least {factor} × etcd's writes/s"),
                 format!("{ours:.0}/s"),
                 format!("{rival:.0}/s"),
                 verdict(rival, ours).to_owned(),

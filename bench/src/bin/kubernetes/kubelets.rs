@@ -7,13 +7,13 @@ use anyhow::{Context, Result, ensure};
 use bench::machine;
 use bench::spread::{Spread, show};
 use bench::table::{Table, mebibytes};
-use cluster_tests::kube::fleet::{Fleet, command_line, eventually, mesoraft};
+use cluster_tests::kube::fleet::{Fleet, command_line, eventually, items, mesoraft};
 use cluster_tests::kube::program;
 use cluster_tests::kube::stage::{maker, pod};
 use cluster_tests::node::Node;
-use cluster_tests::processes::resident_bytes;
 use serde_json::{Value, json};
 
+use crate::usage::{Kind, Usage};
 use crate::{Arguments, Watch};
 
 const PODS_EACH_MAX: usize = 100;
@@ -38,8 +38,8 @@ fn until_running(watch: &Watch, prefix: &str, count: usize, began: Instant) -> R
     })
 }
 
-/// One column of the table.
-fn measure(fleet: &Fleet, arguments: &Arguments) -> Result<[String; 4]> {
+/// One column of the table, with the titles of its rows.
+fn measure(fleet: &Fleet, nodes: u64, has_mesos: bool, arguments: &Arguments) -> Result<Vec<(String, String)>> {
     let watch = Watch::start(&fleet.api);
     // Two of them do not fit on the node.
     let create = |trial: u32, name: &str| {
@@ -63,7 +63,7 @@ fn measure(fleet: &Fleet, arguments: &Arguments) -> Result<[String; 4]> {
             without.record(afterwards);
         }
     }
-    let began = Instant::now();
+    let (empty, began) = (Usage::now()?, Instant::now());
     fleet.api.apply(&maker(
         "apps/v1",
         "Deployment",
@@ -72,20 +72,50 @@ fn measure(fleet: &Fleet, arguments: &Arguments) -> Result<[String; 4]> {
         &json!({"replicas": arguments.pods}),
     ))?;
     let all = until_running(&watch, "many", usize::try_from(arguments.pods)?, began)?;
-    let executor = fleet.processes_on("agent-1", "mesoraft kubernetes node")?;
-    let memory = executor.into_iter().map(resident_bytes).sum::<Result<u64>>()?;
-    fleet.kubectl("delete deployment many")?;
-    fleet.ready("many", 0)?;
-    Ok([
-        with_room.short(),
-        without.short(),
-        show(all.as_secs_f64() * 1000.0),
-        mebibytes(memory),
-    ])
+    let mut rows = vec![
+        (
+            "a pod with room, created to Running: p50 / p99 ms".to_owned(),
+            with_room.short(),
+        ),
+        (
+            "a pod without room, another deleted to Running: p50 / p99 ms".to_owned(),
+            without.short(),
+        ),
+        (
+            format!("{} pods at once, all Running: ms", arguments.pods),
+            show(all.as_secs_f64() * 1000.0),
+        ),
+    ];
+    let mut memory = Vec::new();
+    for ((kind, empty), full) in Kind::ALL.into_iter().zip(empty).zip(Usage::now()?) {
+        // Masters and agents are still there, with nothing to do.
+        let cell = |text| {
+            if kind.is_of_mesos() && !has_mesos {
+                "-".to_owned()
+            } else {
+                text
+            }
+        };
+        let time = full.time.saturating_sub(empty.time) / arguments.pods;
+        rows.push((
+            format!("processor ms per pod: {}", kind.name()),
+            cell(show(time.as_secs_f64() * 1000.0)),
+        ));
+        if kind.is_on_nodes() {
+            let both = [empty, full].map(|usage| mebibytes(usage.bytes / nodes)).join(" / ");
+            memory.push((format!("memory per node, empty / full: {}", kind.name()), cell(both)));
+        }
+    }
+    Ok([rows, memory].concat())
 }
 
 /// Ends the nodes, and starts their programs by hand, with a kube-scheduler that asks nobody.
 fn take_mesos_away(fleet: &Fleet, machines: &[String]) -> Result<Vec<Node>> {
+    fleet.kubectl("delete deployment many")?;
+    eventually("the pods are gone", || {
+        ensure!(items(&fleet.api.get("/api/v1/pods?limit=1")?["items"]).is_empty());
+        Ok(())
+    })?;
     let mut commands = Vec::new();
     for machine in machines {
         let inside = *fleet
@@ -132,21 +162,15 @@ pub(crate) fn run(count: usize, arguments: &Arguments) -> Result<()> {
         "--pods={pods}: expected 1 to {PODS_EACH_MAX} for each kubelet"
     );
     let fleet = Fleet::start(count)?;
-    let managed = measure(&fleet, arguments)?;
+    let managed = measure(&fleet, count as u64, true, arguments)?;
     let machines: Vec<String> = (1..=count).map(|number| format!("agent-{number}")).collect();
     let _by_hand = take_mesos_away(&fleet, &machines)?;
-    let plain = measure(&fleet, arguments)?;
+    let plain = measure(&fleet, count as u64, false, arguments)?;
 
     machine::print_facts();
     let mut table = Table::new(&["what", "on Mesos", "without Mesos"]);
-    let rows = [
-        "a pod with room, created to Running: p50 / p99 ms",
-        "a pod without room, another deleted to Running: p50 / p99 ms",
-        &format!("{pods} pods at once, all Running: ms"),
-        "resident memory of a node's executor",
-    ];
-    for ((what, managed), plain) in rows.into_iter().zip(managed).zip(plain) {
-        table.row([what.to_owned(), managed, plain]);
+    for ((what, managed), (_, plain)) in managed.into_iter().zip(plain) {
+        table.row([what, managed, plain]);
     }
     table.print(&format!("real pods on {count} kubelets"));
     fleet.passed()

@@ -2,6 +2,7 @@
 //! and how long after the death of the leading master the next pod runs.
 
 mod kubelets;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
