@@ -190,7 +190,9 @@ async fn a_damaged_log_is_refused_with_what_to_do() {
     let log = replica.start().await;
     wait_for(log, "it leads", |status| status.is_leader()).await;
     for number in 0..20 {
-        log.propose(crate::support::command(number.to_string())).await.unwrap();
+        log.propose(crate::support::command(format!("{number:2000}")))
+            .await
+            .unwrap();
     }
     replica.kill().await;
     {

@@ -30,6 +30,8 @@ impl Stage {
     /// Starts all of it.
     pub fn set(cluster: Builder) -> Result<Self> {
         let cluster = cluster.start()?;
+        // The API server's proxy speaks plain text.
+        crate::http::trust(None)?;
         let control_plane = ControlPlane::start(cluster.folder())?;
         control_plane.kubectl(&["apply", "-f", &manifest("rbac.yaml")])?;
         let account = control_plane.kubeconfig_of("kube-system", "mesoraft-kubernetes")?;

@@ -170,7 +170,9 @@ fn kubernetes_follows_the_leader_and_reaches_its_agents() -> Result<()> {
         stage.control_plane.wait_for_ready(name, 1)?;
         eventually_says("started", || stage.control_plane.kubectl(&["logs", name]))?;
         ensure!(stage.control_plane.kubectl(&["exec", name, "--", "echo", "inside"])? == "inside\n");
+        http::trust(Some(&pki(&stage.cluster)?.path("ca.pem")))?;
         stage.kill_leader()?;
+        http::trust(None)?;
     }
     stage.cluster.passed()
 }
