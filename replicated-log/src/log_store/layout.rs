@@ -32,9 +32,9 @@ const FORMER_VALUE_BYTES_MAX: usize = 96 << 10;
 /// Entries of one record at most, so that purge and truncation work on small pieces.
 const RECORD_ENTRIES_MAX: usize = 4096;
 
-/// Purged records removed with one write, or twice as many as it appends. A purge covers tens of thousands of small records, and
-/// removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
-const RECORDS_REMOVED_PER_WRITE: usize = 4;
+/// Values of purged records removed with one write, or twice as many as it appends; a record goes as a whole. A purge covers tens of
+/// thousands, and removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
+const VALUES_REMOVED_PER_WRITE: usize = 4;
 
 /// Bytes of each entry that are not its commands.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -86,13 +86,13 @@ impl<T: Trees> Layout<T> {
     /// Applies changes in order and numbers the write.
     pub(super) fn write(&mut self, changes: &[Change]) -> io::Result<()> {
         let mut appended: Vec<Entry> = Vec::new();
-        let mut records = 0;
+        let mut values = 0;
         for change in changes {
             if let Change::Append(entries) = change {
                 appended.extend(entries.iter().cloned());
                 continue;
             }
-            records += self.append(&std::mem::take(&mut appended))?;
+            values += self.append(&std::mem::take(&mut appended))?;
             match change {
                 Change::Append(_) => {}
                 Change::Vote(vote) => self.put(keys::VOTE, vote)?,
@@ -102,8 +102,8 @@ impl<T: Trees> Layout<T> {
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
             }
         }
-        records += self.append(&appended)?;
-        self.remove_purged(RECORDS_REMOVED_PER_WRITE.max(2 * records))?;
+        values += self.append(&appended)?;
+        self.remove_purged(VALUES_REMOVED_PER_WRITE.max(2 * values))?;
         self.writes += 1;
         self.put(keys::WRITES, &self.writes.clone())
     }
@@ -113,15 +113,20 @@ impl<T: Trees> Layout<T> {
         self.trees.set_meta(vec![(key, bytes)])
     }
 
-    /// Writes the entries as records and says how many.
+    /// Writes the entries as records and says how many values they take.
     fn append(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
-        let mut records = 0;
+        self.remove_replaced()?;
+        let mut values = 0;
         while !entries.is_empty() {
             let count = self.put_record(&entries[..record_length(entries)])?;
             entries = &entries[count..];
-            records += 1;
+            values += self
+                .records
+                .values()
+                .next_back()
+                .map_or(0, |record| usize::from(record.parts));
         }
-        Ok(records)
+        Ok(values)
     }
 
     /// Writes a record of the first of these entries, as many as fit into one value and at least one. Says how many.
@@ -176,27 +181,35 @@ impl<T: Trees> Layout<T> {
 
     /// The purged id first, then whole records: the record that `upto` lies in stays until it is covered as a whole.
     ///
-    /// A crash in between leaves records that nobody looks at; the next purge removes them too. When everything is purged,
-    /// because a snapshot replaces the log, everything is removed at once: what follows does not join on to it.
+    /// A crash in between leaves records that nobody looks at; the writes after the next start remove them.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.put(keys::PURGED, &Some(upto))?;
         self.purged_upto = self.purged_upto.max(Some(upto.index));
-        let last = self.records.last_key_value().map(|(_, record)| record.last_index);
-        if last.is_some_and(|last| last <= upto.index) {
-            self.remove_purged(usize::MAX)?;
-        }
-        Ok(())
+        self.remove_replaced()
     }
 
-    fn remove_purged(&mut self, count_max: usize) -> io::Result<()> {
-        let Some(upto) = self.purged_upto else {
-            return Ok(());
-        };
-        for _ in 0..count_max {
-            match self.records.first_key_value() {
-                Some((&first_index, record)) if record.last_index <= upto => self.remove_record(first_index)?,
-                _ => break,
-            }
+    /// Whether all records are purged, as when a snapshot has replaced the log: what follows need not join on to them.
+    fn is_replaced(&self) -> bool {
+        let last = self.records.last_key_value().map(|(_, record)| record.last_index);
+        last <= self.purged_upto
+    }
+
+    /// Also precedes each append, since a crash may have cut it short.
+    fn remove_replaced(&mut self) -> io::Result<()> {
+        match self.is_replaced() {
+            true => self.remove_purged(usize::MAX),
+            false => Ok(()),
+        }
+    }
+
+    /// Begins no further record once so many values are removed.
+    fn remove_purged(&mut self, mut values: usize) -> io::Result<()> {
+        while values > 0
+            && let Some((&first_index, &record)) = self.records.first_key_value()
+            && Some(record.last_index) <= self.purged_upto
+        {
+            self.remove_record(first_index)?;
+            values = values.saturating_sub(record.parts.into());
         }
         Ok(())
     }

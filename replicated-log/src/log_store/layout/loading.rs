@@ -11,7 +11,7 @@ use super::super::codec::{decode_record, decode_value, encode_value, parse_part}
 use super::super::keys::LogKey;
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, record_error};
-use crate::type_config::Entry;
+use crate::type_config::{Entry, LogId};
 
 /// Why the store cannot be used.
 #[derive(Debug)]
@@ -103,20 +103,22 @@ pub(in super::super) fn writes(trees: &impl Trees) -> Result<u64, OpenError> {
 
 /// Reads and checks everything, and removes what is left of records that a crash kept from being written or removed.
 pub(in super::super) fn load<T: Trees>(mut trees: T) -> Result<(Layout<T>, Recovered), OpenError> {
+    let purged = get::<Option<LogId>>(&trees, keys::PURGED)?.flatten();
+    let purged_upto = purged.map(|purged| purged.index);
     let Log {
         records,
         entries,
         unfinished,
         has_larger_values,
-    } = read_log(&trees)?;
+    } = read_log(&trees, purged_upto)?;
     for key in unfinished {
         trees.change_log(key, None)?;
     }
-    let recovered = Recovered {
+    let mut recovered = Recovered {
         cluster: get(&trees, keys::CLUSTER)?,
         vote: get(&trees, keys::VOTE)?,
         committed: get::<Option<_>>(&trees, keys::COMMITTED)?.flatten(),
-        purged: get::<Option<_>>(&trees, keys::PURGED)?.flatten(),
+        purged,
         entries,
         torn: false,
     };
@@ -125,9 +127,12 @@ pub(in super::super) fn load<T: Trees>(mut trees: T) -> Result<(Layout<T>, Recov
         writes: writes(&trees)?,
         trees,
         records,
-        purged_upto: None,
+        purged_upto,
         has_larger_values,
     };
+    if layout.is_replaced() {
+        recovered.entries.clear();
+    }
     Ok((layout, recovered))
 }
 
@@ -152,8 +157,8 @@ struct Log {
     has_larger_values: bool,
 }
 
-/// Reads every record in order and checks that no index is missing between them.
-fn read_log(trees: &impl Trees) -> Result<Log, OpenError> {
+/// Reads every record in order and checks that no index is missing between them, unless it is purged.
+fn read_log(trees: &impl Trees, purged_upto: Option<u64>) -> Result<Log, OpenError> {
     let mut log = Log::default();
     // The record whose parts are expected, and how many of them.
     let mut expected = (0, 0);
@@ -182,7 +187,7 @@ fn read_log(trees: &impl Trees) -> Result<Log, OpenError> {
             Err(_) if is_planted(Bug::CutDamagedLog) => break,
             found => found.map_err(|error| damaged(error.to_string()))?,
         };
-        log.add(found, parts).map_err(damaged)?;
+        log.add(found, parts, purged_upto).map_err(damaged)?;
     }
     if expected.1 != 0 {
         return Err(OpenError::Damaged("the last log record is not complete".into()));
@@ -192,11 +197,16 @@ fn read_log(trees: &impl Trees) -> Result<Log, OpenError> {
 
 impl Log {
     /// Adds a record, which has to follow the one before.
-    fn add(&mut self, found: Vec<Entry>, parts: u16) -> Result<(), String> {
+    fn add(&mut self, found: Vec<Entry>, parts: u16, purged_upto: Option<u64>) -> Result<(), String> {
         let (Some(first), Some(last)) = (found.first(), found.last()) else {
             return Err("it has no entries".into());
         };
         let (first_index, last_index) = (first.log_id.index, last.log_id.index);
+        // Earlier releases appended behind what a crash had left of a replaced log.
+        let follows_gap = (self.entries.last()).is_some_and(|before| before.log_id.index + 1 < first_index);
+        if follows_gap && first_index.checked_sub(1) <= purged_upto {
+            self.entries.clear();
+        }
         let expected = self.entries.last().map_or(first_index, |last| last.log_id.index + 1);
         for (index, entry) in (expected..).zip(&found) {
             if entry.log_id.index != index {

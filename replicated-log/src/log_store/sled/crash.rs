@@ -210,6 +210,38 @@ fn a_missing_record_is_refused() {
 }
 
 #[test]
+fn a_small_write_waits_for_the_removal_of_one_large_record_at_most() {
+    let large = |index| Change::Append(vec![entry(index, 30_000)]);
+    let directory = create(&[large(0), large(1), large(2), append(3..4), Change::Purge(log_id(2))]);
+    let (mut disk, recovered) = reopen(&directory);
+    assert_eq!(recovered.entries[0].log_id, log_id(1));
+    for (index, first) in [(4, 2), (5, 3)] {
+        write(&mut disk, &[append(index..index + 1)]);
+        let (key, _) = disk.layout.trees.log.first().unwrap().unwrap();
+        assert_eq!(keys::parse_log_key(&key), Some((first, 0)));
+    }
+}
+
+#[test]
+fn a_gap_is_harmless_only_if_all_of_it_is_purged() {
+    let with_gap = |purged: u64| {
+        let directory = create(&[append(0..5), append(5..9)]);
+        let (mut disk, _) = reopen(&directory);
+        disk.layout.put(keys::PURGED, &Some(log_id(purged))).unwrap();
+        write(&mut disk, &[append(20..23)]);
+        directory
+    };
+    let reason = damage(&with_gap(18));
+    assert!(reason.contains("index 9 is missing, 20 follows"), "{reason}");
+
+    let directory = with_gap(19);
+    let (mut disk, recovered) = reopen(&directory);
+    assert!(recovered.entries == Vec::from_iter((20..23).map(|index| entry(index, 10))));
+    write(&mut disk, &[append(23..24)]);
+    assert_eq!(disk.layout.trees.log.len(), 2, "the purged records are gone");
+}
+
+#[test]
 fn a_missing_part_of_a_record_is_refused() {
     for part in 0..4 {
         let directory = create(&[append(0..5), Change::Append(vec![entry(5, 300_000)]), append(6..7)]);

@@ -173,6 +173,34 @@ async fn a_log_is_whole_whichever_operation_the_power_ends() {
     assert!(ends.len() > 5, "{ends:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_log_goes_on_behind_a_snapshot_whose_purge_the_power_ended() {
+    let append = |range: std::ops::Range<u64>| Change::Append(range.map(entry).collect());
+    let mut cut_short = 0;
+    for (operation, entropy) in (0..8).flat_map(|operation| (0..20).map(move |entropy| (operation, entropy))) {
+        let disk = MemoryStore::new();
+        let (mut memory_disk, _) = disk.mount().open_log(&node()).unwrap();
+        for index in 0..6 {
+            memory_disk.write(&[append(index..index + 1)]).unwrap();
+        }
+        memory_disk.sync().await.unwrap();
+        disk.lose_power_after(operation, entropy);
+        memory_disk.write(&[Change::Purge(log_id(19))]).unwrap_err();
+
+        let (mut memory_disk, found) = disk.mount().open_log(&node()).unwrap();
+        match found.purged {
+            Some(_) => cut_short += 1,
+            None => memory_disk.write(&[Change::Purge(log_id(19))]).unwrap(),
+        }
+        memory_disk.write(&[append(20..22)]).unwrap();
+        let records = disk.contents().visible.log.len();
+        assert_eq!(records, 1, "operation {operation}, seed {entropy}");
+        memory_disk.sync().await.unwrap();
+        assert!(recover(&disk).unwrap().entries == [entry(20), entry(21)]);
+    }
+    assert!(cut_short > 0);
+}
+
 /// What a disk that loses nothing holds after the script up to and including `last`.
 fn recover_copy(script: &[Vec<Change>], last: &[Change]) -> Recovered {
     let disk = MemoryStore::new();
