@@ -21,7 +21,7 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
     if !keeps_order {
         turn.comes_first().await;
     }
-    if context.mailbox.send(Input::Scheduler(Box::new(call))).await.is_err() {
+    if context.mailbox.send(Input::Scheduler(call)).await.is_err() {
         return HttpResponse::text(503, "The master is stopping").into();
     }
     if keeps_order {
@@ -60,7 +60,7 @@ fn keeps_order(kind: call::Type) -> bool {
 }
 
 /// The checks that need no state.
-fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<SchedulerCall, HttpResponse> {
+fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<Box<SchedulerCall>, HttpResponse> {
     if request.method != "POST" {
         return Err(HttpResponse::method_not_allowed(&["POST"], request.method));
     }
@@ -84,7 +84,7 @@ fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<Schedu
             "Subscribe calls should not include the 'Mesos-Stream-Id' header",
         ));
     }
-    Ok(SchedulerCall {
+    Ok(Box::new(SchedulerCall {
         call,
         kind,
         stream_id,
@@ -93,7 +93,7 @@ fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<Schedu
         peer: request.peer,
         closed: request.closed,
         reply,
-    })
+    }))
 }
 
 /// The body's media type, compared exactly as Mesos does: parameters are refused.

@@ -169,30 +169,33 @@ impl Edge {
         response
     }
 
+    /// What schedulers do not need is boxed, here and below: each of their calls copies the whole future, and a connection holds
+    /// up to a thousand.
     async fn answer(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         let path = self.routes.rewrite(&request.path).into_owned();
         match route {
             Route::Health => return HttpResponse::new(200),
             Route::Version => return legacy::version(&request),
             Route::Flags => return legacy::flags(&self.context, &request),
-            Route::MetricsSnapshot => return metrics::snapshot(&self.context, &request).await,
-            Route::Prometheus => return metrics::exposition(&self.context).await,
+            Route::MetricsSnapshot => return Box::pin(metrics::snapshot(&self.context, &request)).await,
+            Route::Prometheus => return Box::pin(metrics::exposition(&self.context)).await,
             Route::RaftStatus => return raft_status::status(&self.context, &request),
             Route::Snapshot => {
                 caller.record("snapshot");
                 caller.audit.describe_change("GET /raft/snapshot", || Value::Null);
-                return self.snapshots.answer(&self.context, &request).await;
+                return Box::pin(self.snapshots.answer(&self.context, &request)).await;
             }
             Route::Logging => return logging::toggle(&self.context, caller, &request),
-            Route::Files(endpoint) => return files::endpoint(&self.context, caller, endpoint, &request).await,
-            Route::Registry => return legacy::registry(&self.context, &request).await,
+            Route::Files(endpoint) => {
+                return Box::pin(files::endpoint(&self.context, caller, endpoint, &request)).await;
+            }
+            Route::Registry => return Box::pin(legacy::registry(&self.context, &request)).await,
             Route::RecentLog => return logging::recent(&self.context),
             Route::System => return system::stats(&request),
             Route::OfferConstraintsDebug => {
-                return legacy::offer_constraints_debug(&self.context, caller, &request).await;
+                return Box::pin(legacy::offer_constraints_debug(&self.context, caller, &request)).await;
             }
             Route::Redirect => return redirect::redirect(&self.context, &path, &request).await,
-            // Boxed, here and below, so that the future of every other request stays small.
             Route::Page | Route::PageAction => return Box::pin(self.page(route, request, caller)).await,
             _ => {}
         }
@@ -242,7 +245,7 @@ impl Edge {
                     return redirect::to(address, path, request.query.as_deref());
                 }
                 (LeaderView::Elsewhere { address, .. }, Some(forwarder)) => {
-                    if let Some(response) = forwarder.forward(address, &request, leader.clone()).await {
+                    if let Some(response) = Box::pin(forwarder.forward(address, &request, leader.clone())).await {
                         return response;
                     }
                 }
@@ -260,6 +263,13 @@ impl Edge {
     }
 
     async fn lead(&self, route: Route, request: HttpRequest, caller: &Caller) -> Answer {
+        match route {
+            Route::Scheduler => scheduler::call(&self.context, request, caller).await,
+            _ => Box::pin(self.answer_operator(route, request, caller)).await,
+        }
+    }
+
+    async fn answer_operator(&self, route: Route, request: HttpRequest, caller: &Caller) -> Answer {
         if !matches!(route, Route::Operator | Route::PageAction)
             && route.realm() == Some(Realm::Readwrite)
             && request.method != "GET"
@@ -267,7 +277,6 @@ impl Edge {
             caller.record(&request.path);
         }
         match route {
-            Route::Scheduler => scheduler::call(&self.context, request, caller).await,
             Route::Operator => operator::call(&self.context, request, caller).await,
             Route::Maintenance(endpoint) => maintenance::endpoint(&self.context, caller, endpoint, request).await,
             Route::Teardown => legacy::teardown(&self.context, caller, request).await,
@@ -386,6 +395,14 @@ mod tests {
 
     fn route(path: &str) -> Option<Route> {
         routes().lookup(path).map(|(route, _)| *route)
+    }
+
+    #[test]
+    fn the_future_of_a_request_fits_into_a_page_of_memory() {
+        fn bytes<F>(_: impl FnOnce(&'static Edge, HttpRequest) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(bytes(Edge::route) <= 4096, "{} bytes", bytes(Edge::route));
     }
 
     #[test]
