@@ -92,7 +92,12 @@ pub struct Declined {
 impl Allocator {
     /// What speaks against the demand on each of these agents at `now`; of several frameworks, for the one that comes closest.
     /// Changes nothing that the next run would not.
-    pub fn explain(&mut self, now: u64, demand: &Demand, agents: &[AgentId]) -> Vec<Explained> {
+    pub fn explain<'a>(
+        &'a mut self,
+        now: u64,
+        demand: &Demand,
+        agents: impl IntoIterator<Item = &'a AgentId>,
+    ) -> Vec<Explained> {
         self.expire_filters(now);
         let headroom = (!self.quotas.is_empty()).then(|| self.headroom_of_slots());
         let inquiry = Inquiry {
@@ -147,7 +152,12 @@ impl Allocator {
     }
 
     /// When each of these filters ends, with its role and the place of its agent in `agents`: cheap enough for all agents.
-    pub fn filter_ends(&self, now: u64, framework: &FrameworkId, agents: &[AgentId]) -> Vec<(u64, Arc<str>, usize)> {
+    pub fn filter_ends<'a>(
+        &'a self,
+        now: u64,
+        framework: &FrameworkId,
+        agents: impl IntoIterator<Item = &'a AgentId>,
+    ) -> Vec<(u64, Arc<str>, usize)> {
         let framework = self.frameworks.number(framework).and_then(|it| self.frameworks.get(it));
         let mut ends = Vec::new();
         let agents = prefetched(self.agents.find_all(agents), |agent| {

@@ -58,9 +58,9 @@ impl<Id: Ord + Clone, T> Slab<Id, T> {
     }
 
     /// The value of each id. Ids that follow each other here cost no search.
-    pub(super) fn find_all<'a>(&'a self, ids: &'a [Id]) -> impl Iterator<Item = Option<&'a T>> {
+    pub(super) fn find_all<'a>(&'a self, ids: impl IntoIterator<Item = &'a Id>) -> impl Iterator<Item = Option<&'a T>> {
         let mut following = self.numbers.range::<Id, _>(..).peekable();
-        ids.iter().map(move |id| {
+        ids.into_iter().map(move |id| {
             if following.peek().is_none_or(|(next, _)| *next != id) {
                 following = self.numbers.range(id..).peekable();
             }

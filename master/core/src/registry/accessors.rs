@@ -64,6 +64,11 @@ impl Registry {
         self.agents.keys()
     }
 
+    /// The same from this id on.
+    pub fn agent_ids_from(&self, first: &AgentId) -> impl Iterator<Item = &AgentId> {
+        self.agents.range(first.clone()..).map(|(id, _)| id)
+    }
+
     /// Whether an agent was taken over from another cluster and is not back yet. Costs a walk over the agents.
     pub fn awaits_agents(&self) -> bool {
         self.agents.values().any(|agent| agent.is_awaited())

@@ -6,25 +6,26 @@
 
 mod question;
 mod reason;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod wording;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use authorization::Rights;
 use master_core::Registry;
 use master_core::allocator::{Demand, EXPLAINED_FRAMEWORKS_MAX};
 use master_core::ids::{AgentId, FrameworkId};
-use master_core::prefetch::{self, prefetched};
-use master_core::registry::AgentRecord;
+use master_core::registry::{Agent, AgentRecord};
 use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, ReasonCount};
 
 use crate::actor::{self, Context};
 use crate::leadership::{Fate, Leadership};
 pub(crate) use question::Question;
 use reason::Reason;
+use tally::Tally;
 use wording::Row;
 
 /// Agents that the actor looks at before it goes on with its work.
@@ -51,19 +52,13 @@ pub(crate) enum Error {
 pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rights) -> Result<Explanation, Error> {
     let registry = context.published.load().registry.clone();
     let demand = question.demand(&registry)?;
-    let rows = rows(context, &registry, question, &demand).await?;
-    let mut sorted: Vec<(Reason, &Row<'_>)> = rows.iter().map(|row| (row.reason(&registry), row)).collect();
-    sorted.sort_by_key(|(reason, _)| *reason);
-    let groups = sorted.chunk_by(|a, b| a.0 == b.0);
-    let mut counts: Vec<(Reason, usize)> = groups.map(|group| (group[0].0, group.len())).collect();
-    counts.sort_by_key(|(_, agents)| Reverse(*agents));
-    let mut summary = wording::summary(&counts, rows.len());
+    let tally = tally(context, &registry, question, &demand).await?;
+    let counts = tally.counts();
+    let mut summary = wording::summary(&counts, counts.iter().map(|(_, agents)| agents).sum());
     let in_role = registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
     if demand.framework.is_none() && in_role.count() > EXPLAINED_FRAMEWORKS_MAX {
         summary += &format!(" Only {EXPLAINED_FRAMEWORKS_MAX} frameworks of the role were looked at: name yours.");
     }
-    sorted.retain(|(reason, _)| question.reason.is_none_or(|wanted| wanted == *reason));
-    let page = sorted.iter().skip(question.offset).take(question.limit);
     let reasons = counts.into_iter().map(|(reason, agents)| ReasonCount {
         reason: reason.name().to_owned(),
         agents,
@@ -74,43 +69,47 @@ pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rig
         summary,
         reasons: reasons.collect(),
         agents: List {
-            total: sorted.len(),
+            total: tally.listed(),
             offset: question.offset,
             limit: question.limit,
-            items: page.map(|(_, row)| row.verdict(&registry, &demand, rights)).collect(),
+            items: tally
+                .page()
+                .map(|row| row.verdict(&registry, &demand, rights))
+                .collect(),
         },
         offers: None,
     })
 }
 
-async fn rows<'a>(
+async fn tally<'a>(
     context: &Context,
     registry: &'a Registry,
     question: &'a Question,
     demand: &Demand,
-) -> Result<Vec<Row<'a>>, Error> {
+) -> Result<Tally<'a>, Error> {
     let wanted = question.wanted_attributes()?;
     let lacks = |agent: &'a AgentRecord| {
         let missing = wanted.iter().find(|wanted| !wanted.is_among(&agent.info.attributes));
         missing.map(|missing| Row::Lacks(agent, *missing))
     };
-    let demand = demand.clone();
-    let findings = scan(context, registry, move |leadership, ids| {
-        leadership.explain(&demand, ids)
+    let (demand, mut tally) = (demand.clone(), Tally::new(registry, question));
+    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.explain(&demand, ids);
+    scan(context, registry, look, |agents, findings| {
+        for (&agent, found) in agents.iter().zip(findings) {
+            tally.add(match wanted.is_empty() {
+                true => Row::Asked(agent, found),
+                false => lacks(agent.record()).unwrap_or(Row::Asked(agent, found)),
+            });
+        }
     })
     .await?;
-    let admitted = registry.agents().zip(findings);
-    let admitted = admitted.map(|(agent, found)| match wanted.is_empty() {
-        true => Row::Asked(agent, found),
-        false => lacks(agent.record()).unwrap_or(Row::Asked(agent, found)),
-    });
-    let unreachable = registry
-        .unreachable_agents()
-        .map(|it| lacks(&it.record).unwrap_or(Row::Unreachable(&it.record)));
-    let down = registry.machines().filter(|it| it.is_down).map(|it| Row::Down(it));
-    let mut rows = Vec::with_capacity(registry.agent_count());
-    admitted.chain(unreachable).chain(down).for_each(|row| rows.push(row));
-    Ok(rows)
+    for unreachable in registry.unreachable_agents() {
+        tally.add(lacks(&unreachable.record).unwrap_or(Row::Unreachable(&unreachable.record)));
+    }
+    for machine in registry.machines().filter(|it| it.is_down) {
+        tally.add(Row::Down(machine));
+    }
+    Ok(tally)
 }
 
 /// What the framework was offered, what it has declined until when, and what holds it back.
@@ -132,11 +131,14 @@ pub(crate) async fn framework_offers(
         };
         roles.insert(role.to_owned(), why_not(context, &question, rights).await?.summary);
     }
-    let id = framework_id.clone();
-    let mut ends = scan(context, &registry, move |leadership, ids| {
-        let ends = leadership.filter_ends(&id, ids).into_iter();
-        ends.map(|(until, role, place)| (until, role, ids[place].clone()))
-            .collect()
+    let (id, mut ends) = (framework_id.clone(), Vec::new());
+    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.filter_ends(&id, ids);
+    scan(context, &registry, look, |agents, found| {
+        ends.extend(
+            found
+                .into_iter()
+                .map(|(until, role, place)| (until, role, agents[place])),
+        );
     })
     .await?;
     ends.retain(|(_, role, _)| rights.sees_role(role));
@@ -144,7 +146,11 @@ pub(crate) async fn framework_offers(
     if filter_count > FILTERS_MAX {
         ends.select_nth_unstable_by_key(FILTERS_MAX, |(until, ..)| *until);
     }
-    let first: BTreeSet<AgentId> = ends.into_iter().take(FILTERS_MAX).map(|(.., agent)| agent).collect();
+    let first: BTreeSet<AgentId> = ends
+        .into_iter()
+        .take(FILTERS_MAX)
+        .map(|(.., agent)| agent.id.clone())
+        .collect();
     let (id, first) = (framework_id.clone(), Vec::from_iter(first));
     let read = move |leadership: &mut Leadership| (leadership.offer_history(&id), leadership.declined(&id, &first));
     let (history, mut declined) = actor::ask(context, read).await.ok_or(Error::NotLeading)?;
@@ -181,22 +187,25 @@ pub(crate) async fn framework_offers(
     })
 }
 
-/// Has the actor look at all agents of `registry`, in their order, some in each turn.
-async fn scan<T: Send + 'static>(
+/// Has the actor `look` at all agents of `registry`, in their order, some in each turn. `take` gets those of a turn with what was found.
+async fn scan<'a, T: Send + 'static>(
     context: &Context,
-    registry: &Registry,
-    look: impl Fn(&mut Leadership, &[AgentId]) -> Vec<T> + Clone + Send + 'static,
-) -> Result<Vec<T>, Error> {
-    let ids: Vec<AgentId> = prefetched(registry.agent_ids(), |id| prefetch::ends(id.as_str()))
-        .cloned()
-        .collect();
-    let mut ids = ids.into_iter();
-    let mut found = Vec::with_capacity(ids.len());
-    while ids.len() > 0 {
-        let (some, look): (Vec<AgentId>, _) = (ids.by_ref().take(AGENTS_PER_TURN).collect(), look.clone());
-        let _turn = context.mailbox.long_read().await;
-        let seen = actor::ask(context, move |leadership| look(leadership, &some)).await;
-        found.extend(seen.ok_or(Error::NotLeading)?);
+    registry: &'a Registry,
+    look: impl Fn(&mut Leadership, &[&AgentId]) -> T + Clone + Send + 'static,
+    mut take: impl FnMut(&[&'a Arc<Agent>], T),
+) -> Result<(), Error> {
+    let agents: Vec<&Arc<Agent>> = registry.agents().collect();
+    for some in agents.chunks(AGENTS_PER_TURN) {
+        // The actor borrows the ids: cloning each would fetch it from memory.
+        let (registry, first, look) = (registry.clone(), some[0].id.clone(), look.clone());
+        let turn = context.mailbox.long_read().await;
+        let found = actor::ask(context, move |leadership| {
+            let ids: Vec<&AgentId> = registry.agent_ids_from(&first).take(AGENTS_PER_TURN).collect();
+            look(leadership, &ids)
+        })
+        .await;
+        drop(turn);
+        take(some, found.ok_or(Error::NotLeading)?);
     }
-    Ok(found)
+    Ok(())
 }

@@ -77,6 +77,12 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
     );
     assert!(answer.agents.items.iter().map(|it| &*it.reason).eq(["role"; 50]));
 
+    question.offset = 1540;
+    let answer = why_not(context, &question, &Rights::default()).await.unwrap();
+    let reasons = Vec::from_iter(answer.agents.items.iter().map(|it| &*it.reason));
+    assert_eq!(reasons, [["role"; 10].as_slice(), &["too_small"; 40]].concat());
+    assert_eq!(answer.agents.total, AGENTS);
+
     (question.reason, question.offset) = (Some(Reason::TooSmall), 480);
     let answer = why_not(context, &question, &Rights::default()).await.unwrap();
     assert_eq!((answer.agents.total, answer.agents.items.len()), (500, 20));

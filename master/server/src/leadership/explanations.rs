@@ -10,8 +10,10 @@ use super::state::offer_history::OfferHistory;
 
 impl Leadership {
     /// One finding for each agent.
-    pub(crate) fn explain(&mut self, demand: &Demand, agents: &[AgentId]) -> Vec<Explained> {
-        let mut explained = self.allocator.explain(self.now_micros(), demand, agents);
+    pub(crate) fn explain(&mut self, demand: &Demand, agents: &[&AgentId]) -> Vec<Explained> {
+        let mut explained = self
+            .allocator
+            .explain(self.now_micros(), demand, agents.iter().copied());
         for (finding, _) in &mut explained {
             if let Finding::Filtered(until) = finding {
                 *until = self.on_wall_clock(*until);
@@ -30,8 +32,9 @@ impl Leadership {
     }
 
     /// Only when they end, by the allocator's clock, with the role and the place of the agent in `agents`.
-    pub(crate) fn filter_ends(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Vec<(u64, Arc<str>, usize)> {
-        self.allocator.filter_ends(self.now_micros(), framework_id, agents)
+    pub(crate) fn filter_ends(&self, framework_id: &FrameworkId, agents: &[&AgentId]) -> Vec<(u64, Arc<str>, usize)> {
+        self.allocator
+            .filter_ends(self.now_micros(), framework_id, agents.iter().copied())
     }
 
     pub(crate) fn offer_history(&self, framework_id: &FrameworkId) -> OfferHistory {
