@@ -3,6 +3,7 @@
 
 mod goals;
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -219,19 +220,13 @@ fn run(bench: &Bench, quick: bool, arguments: &[&str], goals: &mut Goals) -> Res
     if bench.has_control_plane {
         kube::build()?;
     }
-    shell::must(&mut shell::cargo(["build", "--release", "--package", "mesoraft"]))?;
-    let mut command = shell::cargo([
-        "run",
-        "--release",
-        "--quiet",
-        "--package",
-        bench.package,
-        "--bin",
-        bench.program,
-        "--",
-    ]);
+    // Together, or what they share is compiled twice, with different features.
+    let mut build = shell::cargo(["build", "--release", "--package=mesoraft", "--bin=mesoraft"]);
+    shell::must(build.args(["--package", bench.package, "--bin", bench.program]))?;
+    let mut command = Command::new(shell::target().join("release").join(bench.program));
     command
         .args(all)
+        .current_dir(shell::root())
         .env("MESORAFT_BIN", shell::target().join("release/mesoraft"));
     shell::watched(&mut command, |line| goals.see(line))
 }

@@ -1,11 +1,12 @@
 //! Planted bugs that a single unit test finds, where whole clusters would need luck: the tests are built with the defects, and
 //! each has to pass without its defect and to fail with it.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::programs;
+use crate::{programs, shell};
 
 /// Chooses the defect; see `chaos/planted`.
 const VARIABLE: &str = "MESORAFT_PLANTED_BUG";
@@ -86,12 +87,24 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
 ];
 
+/// The unit tests of the packages that have them, with the defects.
+const SELECTION: &[&str] = &[
+    "--lib",
+    "--features=planted/planted-bugs",
+    "--package=planted",
+    "--package=master-core",
+    "--package=master-server",
+    "--package=replicated-log",
+];
+
+/// Compiles all that [`by_unit_tests`] runs.
+pub(crate) fn compilation() -> Command {
+    shell::cargo(["test", "--no-run", "--quiet"].iter().chain(SELECTION))
+}
+
 /// Looks for all of them. Returns how many were found and how many not.
 pub(crate) fn by_unit_tests() -> Result<(u64, u64)> {
-    let packages = ["planted", "master-core", "master-server", "replicated-log"];
-    let mut selection = vec!["--lib", "--features", "planted/planted-bugs"];
-    selection.extend(packages.iter().flat_map(|package| ["--package", *package]));
-    let programs = programs::build(&selection)?;
+    let programs = programs::build(SELECTION)?;
     let (mut found, mut missed) = (0, 0);
     for (bug, folder, test) in BUGS {
         let program = programs.iter().find(|program| program.is_in(folder));

@@ -3,9 +3,11 @@
 //! The last line is always `N passed, N failed`.
 
 use std::fmt;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::programs::{self, Conditions, Program};
 use crate::tidy::Untidy;
@@ -102,7 +104,8 @@ pub(crate) fn test(arguments: &[String]) -> Result<bool> {
     Ok(matches!(passed, Ok(true)))
 }
 
-fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
+/// Installs and builds what the tests run besides the product. Returns the variables that tell them where it is.
+fn other_programs() -> Result<Vec<(&'static str, PathBuf)>> {
     let clients = clients::install()?;
     packages::ensure(packages::GO)?;
     packages::ensure(packages::ZOOKEEPER_CLIENT)?;
@@ -111,43 +114,53 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
     packages::ensure(packages::BROWSER)?;
-    let mesos_go = mesos_go::build()?;
-    let kube = kube::build_for_nodes()?;
-    let mut passed = true;
+    Ok(vec![
+        ("MESORAFT_PYTHON", clients.python),
+        ("MESORAFT_NODE_MODULES", clients.node_modules),
+        ("MESORAFT_MESOS_GO", mesos_go::build()?),
+        ("MESORAFT_KUBE", kube::build_for_nodes()?),
+    ])
+}
+
+/// Does `work` while the commands compile with what it leaves of the processors: downloads and clusters mostly wait.
+fn while_compiling<T>(compilations: &[Command], work: impl FnOnce() -> Result<T>) -> Result<T> {
+    std::thread::scope(|scope| {
+        let compiler = scope.spawn(|| compilations.iter().try_for_each(|it| shell::must(&mut shell::nice(it))));
+        let done = work();
+        compiler
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        done
+    })
+}
+
+fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     // Everything in one go, so that each dependency is compiled once, with the features of the whole workspace. It also
     // makes the binary that the clusters run.
-    shell::must(&mut shell::cargo(["build", "--workspace", "--all-targets"]))?;
+    let workspace = shell::cargo(["build", "--workspace", "--all-targets"]);
+    let mut environment = while_compiling(&[workspace], other_programs)?;
+    environment.push(("MESORAFT_BIN", shell::target().join("debug/mesoraft")));
     let clusters = Conditions {
         at_once: AT_ONCE,
         limit: PROGRAM_LIMIT,
         arguments: &["--test-threads=1", "--show-output"],
-        environment: vec![
-            ("MESORAFT_BIN", shell::target().join("debug/mesoraft")),
-            ("MESORAFT_PYTHON", clients.python),
-            ("MESORAFT_NODE_MODULES", clients.node_modules),
-            ("MESORAFT_MESOS_GO", mesos_go),
-            ("MESORAFT_KUBE", kube),
-        ],
+        environment,
     };
     if let Some(name) = only {
-        let named = programs::build(&["--package", CLUSTER_PACKAGE, "--test", name])?;
+        let mut named = programs::build(&["--workspace", "--test", name])?;
+        named.retain(|program| program.is_in(CLUSTER_FOLDER));
+        ensure!(!named.is_empty(), "there is no file of cluster tests called {name}");
         return programs::run(named, &clusters, tally);
     }
     let (of_clusters, others) = programs::build(&["--workspace"])?
         .into_iter()
         .partition(|program| program.is_in(CLUSTER_FOLDER));
-    passed &= without_clusters(others, tally)?;
+    let mut passed = without_clusters(others, tally)?;
     // What takes longest begins first: nobody waits for it at the end.
     let mut of_clusters: Vec<Program> = of_clusters;
     of_clusters.sort_by_key(|program| !program.is_named(LONGEST));
-    // Clusters mostly wait, and compilers have a use for that time.
-    let compilations = [simulate::compilation(), fuzz::compilation()?];
-    let compiler = std::thread::spawn(move || compilations.iter().try_for_each(|it| shell::must(&mut shell::nice(it))));
-    let have_passed = programs::run(of_clusters, &clusters, tally);
-    compiler
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    passed &= have_passed?;
+    let compilations = [simulate::compilation(), fuzz::compilation()?, planted::compilation()];
+    passed &= while_compiling(&compilations, || programs::run(of_clusters, &clusters, tally))?;
     for (held, broken) in [planted::by_unit_tests()?, simulate::bounded()?, fuzz::bounded()?] {
         tally.passed += held;
         tally.failed += broken;
