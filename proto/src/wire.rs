@@ -3,9 +3,12 @@
 //!
 //! Unlike Mesos, text that is not UTF-8 is refused too.
 
+mod fields;
+
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
+pub use self::fields::{Field, Unreadable, Value, fields};
 use crate::json::JsonMessage;
 use crate::table::{EnumTable, Kind, MAX_MESSAGE_DEPTH, MessageTable, Shape};
 
@@ -69,6 +72,9 @@ pub fn decode<T: Message + Default + JsonMessage>(body: &[u8], message_label: &s
 }
 
 fn check_required(table: &MessageTable, body: &[u8]) -> Result<(), Reason> {
+    if is_plainly_complete(table, body, 0) {
+        return Ok(());
+    }
     let mut walk = Walk {
         path: Vec::new(),
         missing: Vec::new(),
@@ -79,6 +85,34 @@ fn check_required(table: &MessageTable, body: &[u8]) -> Result<(), Reason> {
     } else {
         Err(Reason::Missing(walk.missing))
     }
+}
+
+/// Whether each message in `body` has its required fields by itself, as nearly all do. Takes no memory, unlike the [`Walk`] that
+/// puts the parts of a message together and names what is missing.
+fn is_plainly_complete(table: &MessageTable, body: &[u8], depth: usize) -> bool {
+    if depth >= MAX_MESSAGE_DEPTH {
+        return false;
+    }
+    let mut present: u64 = 0;
+    for field in fields(body) {
+        let Ok(Field { number, value, .. }) = field else {
+            return false;
+        };
+        let Some(index) = table.fields.iter().position(|listed| listed.number == number) else {
+            continue;
+        };
+        let is_sound = match (&table.fields[index].kind, value) {
+            (Kind::Message(nested), Value::Delimited(content)) => is_plainly_complete(nested, content, depth + 1),
+            (Kind::Enum(values), Value::Varint(number)) => values.name(number as i32).is_some(),
+            (kind, _) => matches!(kind, Kind::Other),
+        };
+        if !is_sound {
+            return false;
+        }
+        present |= 1 << index;
+    }
+    let mut listed = table.fields.iter().enumerate();
+    listed.all(|(index, field)| !field.required || present & 1 << index != 0)
 }
 
 /// One step from a message into a field, with the index if it is repeated.
