@@ -163,9 +163,12 @@ pub(crate) fn write_field(name: &str, value: &str, out: &mut BytesMut) {
     out.put_slice(b": ");
     out.put_slice(value.as_bytes());
     for byte in &mut out[start..] {
-        if byte.is_ascii_control() && *byte != b'\t' {
-            *byte = b' ';
-        }
+        // Every byte is written, so that the compiler takes many at once.
+        *byte = if byte.is_ascii_control() && *byte != b'\t' {
+            b' '
+        } else {
+            *byte
+        };
     }
     out.put_slice(b"\r\n");
 }

@@ -52,10 +52,7 @@ impl HeadScan {
     /// Length of the head at the start of `bytes` including the empty line that ends it; `None` while incomplete.
     pub(crate) fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut from = self.searched;
-        while let Some(offset) = bytes
-            .get(from..)
-            .and_then(|rest| rest.iter().position(|byte| *byte == b'\n'))
-        {
+        while let Some(offset) = bytes.get(from..).and_then(|rest| memchr::memchr(b'\n', rest)) {
             let newline = from + offset;
             match (bytes.get(newline + 1), bytes.get(newline + 2)) {
                 (Some(b'\n'), _) => return Some(newline + 2),

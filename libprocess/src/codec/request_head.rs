@@ -73,7 +73,7 @@ pub(crate) struct RequestHead {
 
 /// Parses a complete head, which begins with the request line and includes the empty line at its end.
 pub(crate) fn parse_request_head(raw: &Bytes) -> Result<RequestHead, Malformed> {
-    let line_end = raw.iter().position(|byte| *byte == b'\n').ok_or(Malformed::StartLine)?;
+    let line_end = memchr::memchr(b'\n', raw).ok_or(Malformed::StartLine)?;
     let line = parse_request_line(&raw[..line_end])?;
     let mut headers = Headers::over(raw.clone(), 8);
     let offset_of = |part: &[u8]| {
