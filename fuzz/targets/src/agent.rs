@@ -19,7 +19,7 @@ pub fn agent_messages(bytes: &[u8]) {
     let mut registry = world::registry();
     let command = match kind % 12 {
         0 => decoded(body).and_then(|message| register(&registry, &message)),
-        1 => decoded(body).and_then(|message| reregister(&mut registry, &message)),
+        1 => reregister(&mut registry, body),
         2 => decoded(body).and_then(|message| status_update(&message)),
         3 => decoded(body).and_then(|message: internal::UpdateSlaveMessage| {
             let agent_id = AgentId::from(&message.slave_id);
@@ -77,11 +77,16 @@ fn register(registry: &Registry, message: &internal::RegisterSlaveMessage) -> Op
     }
 }
 
-fn reregister(registry: &mut Registry, message: &internal::ReregisterSlaveMessage) -> Option<CommandKind> {
-    validate::reregister_agent(message).ok()?;
-    let agent_id = message.slave.id.as_ref().map(AgentId::from)?;
-    let is_disconnected = message.tasks.len() % 2 == 1;
-    let mut decision = decide::reregistration(registry, message, PID, MASTER_PID, is_disconnected);
+fn reregister(registry: &mut Registry, body: &[u8]) -> Option<CommandKind> {
+    let is_disconnected = body.len() % 2 == 1;
+    let report = decide::Report::read(registry, body, |_| is_disconnected).ok()?;
+    validate::reregister_agent(&report.message).ok()?;
+    let agent_id = report.message.slave.id.as_ref().map(AgentId::from)?;
+    let mut decision = report.decide(registry, PID, MASTER_PID, is_disconnected);
+    if let Some(whole) = decoded(body) {
+        let expected = decide::reregistration(registry, &whole, PID, MASTER_PID, is_disconnected);
+        assert_eq!(decision, expected, "leaving out unchanged tasks changes the decision");
+    }
     if let Some(command) = decision.command.take() {
         world::apply(registry, command);
     }

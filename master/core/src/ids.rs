@@ -18,6 +18,7 @@ macro_rules! id {
 
         impl $name {
             /// The id as text, exactly as on the wire.
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -53,12 +54,14 @@ macro_rules! id {
         }
 
         impl std::borrow::Borrow<str> for $name {
+            #[inline]
             fn borrow(&self) -> &str {
                 &self.0
             }
         }
 
         impl AsRef<str> for $name {
+            #[inline]
             fn as_ref(&self) -> &str {
                 &self.0
             }
@@ -66,6 +69,7 @@ macro_rules! id {
 
         // Shared ids are usually the very same allocation: that is looked at before the bytes.
         impl PartialEq for $name {
+            #[inline]
             fn eq(&self, other: &Self) -> bool {
                 Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
             }
@@ -74,12 +78,14 @@ macro_rules! id {
         impl Eq for $name {}
 
         impl PartialOrd for $name {
+            #[inline]
             fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
                 Some(self.cmp(other))
             }
         }
 
         impl Ord for $name {
+            #[inline]
             fn cmp(&self, other: &Self) -> Ordering {
                 if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.cmp(&other.0) }
             }

@@ -4,6 +4,7 @@ mod agent_update;
 mod facts;
 mod reconcile;
 mod registration;
+mod report;
 mod reregistration;
 #[cfg(test)]
 mod tests;
@@ -12,4 +13,5 @@ pub use agent_update::agent_update;
 pub use facts::{facts_of_registration, facts_of_reregistration};
 pub use reconcile::{Awaited, reconcile_explicit, reconcile_implicit};
 pub use registration::{Registration, describes_itself_the_same, registration};
+pub use report::Report;
 pub use reregistration::{Reregistration, has_moved, reregistration};

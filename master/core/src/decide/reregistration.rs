@@ -63,6 +63,19 @@ pub fn reregistration(
     master_pid: &str,
     is_disconnected: bool,
 ) -> Reregistration {
+    decide(registry, (report, &[]), pid, master_pid, is_disconnected)
+}
+
+/// A message, and the tasks of the registry that were taken out of it because it confirms them.
+type Sifted<'a> = (&'a ReregisterSlaveMessage, &'a [Arc<Task>]);
+
+pub(super) fn decide(
+    registry: &Registry,
+    sifted @ (report, _): Sifted<'_>,
+    pid: &str,
+    master_pid: &str,
+    is_disconnected: bool,
+) -> Reregistration {
     let Some(agent_id) = report.slave.id.as_ref().map(AgentId::from) else {
         return Reregistration::default();
     };
@@ -88,7 +101,7 @@ pub fn reregistration(
     match known.filter(|agent| !agent.is_restored()) {
         Some(agent) => {
             let sender = Sender { pid, is_disconnected };
-            decide_admitted(registry, agent, report, sender, master_pid, &mut decision);
+            decide_admitted(registry, agent, sifted, sender, master_pid, &mut decision);
         }
         None => decide_returning(registry, &agent_id, report, pid, master_pid, &mut decision),
     }
@@ -179,7 +192,7 @@ impl Sender<'_> {
 fn decide_admitted(
     registry: &Registry,
     agent: &Agent,
-    report: &ReregisterSlaveMessage,
+    (report, unchanged): Sifted<'_>,
     sender: Sender<'_>,
     master_pid: &str,
     decision: &mut Reregistration,
@@ -190,6 +203,7 @@ fn decide_admitted(
     // Looked up once: a failover brings tens of thousands of reports at the same time.
     let known: Vec<&Task> = registry.tasks_of_agent(&agent.id).map(|task| &**task).collect();
     let reported: BTreeSet<(&str, &str)> = report.tasks.iter().map(names_in_report).collect();
+    let unchanged: BTreeSet<*const Task> = unchanged.iter().map(Arc::as_ptr).collect();
     let tasks: Vec<Encoded<v1::Task>> = report
         .tasks
         .iter()
@@ -205,7 +219,7 @@ fn decide_admitted(
         .iter()
         .copied()
         // Ended ones too: an agent that forgot one says so, and its framework can acknowledge that.
-        .filter(|task| !reported.contains(&names(task)))
+        .filter(|task| !unchanged.contains(&std::ptr::from_ref(*task)) && !reported.contains(&names(task)))
         .collect();
     let running: BTreeSet<ExecutorKey> = report.executor_infos.iter().filter_map(executor_key).collect();
     let resend = if registry.drain(&agent.id).is_some() {

@@ -2,6 +2,7 @@
 
 mod meanwhile;
 mod reconcile;
+mod report;
 
 use proto::internal::{RegisterSlaveMessage, ReregisterSlaveMessage, UpdateSlaveMessage};
 use proto::v1::TaskState::{TaskFinished, TaskLost, TaskRunning};

@@ -69,7 +69,20 @@ impl LiveTasks {
 
     pub(super) fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Arc<Task>> {
         let keys = self.by_agent.get(agent_id).into_iter().flatten();
-        keys.filter_map(|(framework_id, task_id)| self.get(framework_id, task_id))
+        // Those of one framework follow each other.
+        let mut last: Option<(&FrameworkId, &TasksById)> = None;
+        keys.filter_map(move |(framework_id, task_id)| {
+            let (_, tasks) = match last {
+                Some(same) if same.0 == framework_id => same,
+                _ => *last.insert((framework_id, self.by_framework.get(framework_id)?)),
+            };
+            tasks.get(task_id)
+        })
+    }
+
+    pub(super) fn has_any(&self, agent_id: &AgentId, framework_id: &FrameworkId) -> bool {
+        let mut keys = self.by_agent.get(agent_id).into_iter().flatten();
+        keys.any(|(of, _)| of == framework_id)
     }
 
     /// A task of the same framework whose id is next to this one's.

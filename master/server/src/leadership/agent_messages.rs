@@ -56,12 +56,22 @@ impl Leadership {
         message: &Message,
         then: impl FnOnce(&mut Self, &Upid, M),
     ) {
+        self.read_with(message, |_| proto::wire::decode(&message.body, &message.name), then);
+    }
+
+    /// The same for a message that has its own way to be read.
+    pub(super) fn read_with<M>(
+        &mut self,
+        message: &Message,
+        read: impl FnOnce(&Self) -> Result<M, proto::wire::DecodeError>,
+        then: impl FnOnce(&mut Self, &Upid, M),
+    ) {
         let Some(from) = &message.from else {
             tracing::debug!(message = message.name, "dropping a message without a sender");
             self.context.metrics.dropped_message();
             return;
         };
-        match proto::wire::decode::<M>(&message.body, &message.name) {
+        match read(self) {
             Ok(decoded) => then(self, from, decoded),
             Err(error) => {
                 tracing::info!(message = message.name, %from, %error, "dropping a message that cannot be read");

@@ -90,8 +90,13 @@ impl Circumstances {
         if self.framework.id.as_ref().is_none_or(|id| id.value.is_empty()) {
             return Err(format!("framework '{}' has no id", self.framework.name));
         }
-        let role = |resource: &Resource| resource.allocation_info.as_ref().and_then(|info| info.role.clone());
-        if let Some(unallocated) = used.iter().find(|resource| role(resource).is_none()) {
+        let has_role = |resource: &Resource| {
+            resource
+                .allocation_info
+                .as_ref()
+                .is_some_and(|info| info.role.is_some())
+        };
+        if let Some(unallocated) = used.iter().find(|resource| !has_role(resource)) {
             return Err(format!("its resource '{}' is allocated to no role", unallocated.name));
         }
         if used.iter().any(|resource| resource.provider_id.is_some()) {

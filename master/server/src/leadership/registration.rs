@@ -9,8 +9,8 @@ use master_core::command::AdmitAgent;
 use master_core::ids::AgentId;
 use master_core::{CommandKind, decide, validate};
 use proto::internal::{
-    MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, ShutdownFrameworkMessage,
-    SlaveRegisteredMessage, SlaveReregisteredMessage,
+    MasterSlaveConnection, RegisterSlaveMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage,
+    SlaveReregisteredMessage,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -106,12 +106,20 @@ impl Leadership {
         let digest = xxh3_64(&message.body);
         let is_repeated = |from| self.agents.is_registering(from) || self.agents.has_crossed_answer(from, digest);
         if !message.from.as_ref().is_some_and(is_repeated) {
-            self.decoded(message, |this, from, report| this.reregister(from, report, digest));
+            let read = |this: &Self| decide::Report::read(&this.registry, &message.body, |id| this.has_lost(id));
+            self.read_with(message, read, |this, from, report| {
+                this.reregister(from, report, digest)
+            });
         }
     }
 
-    fn reregister(&mut self, from: &Upid, mut message: ReregisterSlaveMessage, digest: u64) {
-        let pid = from.to_string();
+    /// Whether the agent was connected to this leadership, and is not any more.
+    fn has_lost(&self, agent_id: &AgentId) -> bool {
+        self.agents.get(agent_id).is_some_and(|agent| !agent.is_connected())
+    }
+
+    fn reregister(&mut self, from: &Upid, mut report: decide::Report, digest: u64) {
+        let (pid, message) = (from.to_string(), &mut report.message);
         let is_known = message
             .slave
             .id
@@ -120,7 +128,7 @@ impl Leadership {
         if !self.may_register(from, &message.slave, is_known) {
             return;
         }
-        if let Err(problem) = validate::reregister_agent(&message) {
+        if let Err(problem) = validate::reregister_agent(message) {
             tracing::warn!(%from, problem, "dropping the reregistration of an agent");
             return;
         }
@@ -135,10 +143,9 @@ impl Leadership {
         if !self.may_come_from(&agent_id, &message.slave.hostname, from) {
             return;
         }
-        self.forget_former(&mut message);
-        let is_disconnected = self.agents.get(&agent_id).is_some_and(|agent| !agent.is_connected());
+        self.forget_former(message);
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
-        let decision = decide::reregistration(&self.registry, &message, &pid, &master.to_string(), is_disconnected);
+        let decision = report.decide(&self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
         if let Some(refusal) = &decision.refuse {
             tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
             self.agents.begin_registration(from);

@@ -1,0 +1,168 @@
+//! Reading a ReregisterSlaveMessage. After a failover nearly all of its tasks are as the registry has them, and decoding those would be
+//! most of what an agent's return costs: they are recognised by their ids and their state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::internal::ReregisterSlaveMessage;
+use proto::v1;
+use proto::wire::{self, DecodeError, Value, fields};
+
+use super::reregistration::{Reregistration, decide};
+use crate::ids::AgentId;
+use crate::registry::{Registry, Task};
+
+/// Numbers of fields in `ReregisterSlaveMessage`, in `Task`, and in every id.
+const TASKS: u32 = 3;
+const TASK_ID: u32 = 2;
+const FRAMEWORK_ID: u32 = 3;
+const EXECUTOR_ID: u32 = 4;
+const AGENT_ID: u32 = 5;
+const STATE: u32 = 6;
+const VALUE: u32 = 1;
+
+/// What an agent says when it comes back.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Report {
+    /// Without the tasks that are `unchanged`.
+    pub message: ReregisterSlaveMessage,
+    /// Tasks of the registry that have not ended, and of which the agent says nothing new.
+    pub unchanged: Vec<Arc<Task>>,
+}
+
+impl Report {
+    /// Decodes what may be news. `is_disconnected` says of an agent what [`reregistration`](super::reregistration) is told.
+    ///
+    /// # Errors
+    /// That part is no valid message.
+    pub fn read(
+        registry: &Registry,
+        body: &[u8],
+        is_disconnected: impl FnOnce(&AgentId) -> bool,
+    ) -> Result<Report, DecodeError> {
+        let (rest, tasks) = without_tasks(body).unwrap_or_else(|| (body.to_vec(), Vec::new()));
+        let mut message: ReregisterSlaveMessage = wire::decode(&rest, "ReregisterSlaveMessage")?;
+        if tasks.is_empty() {
+            return Ok(message.into());
+        }
+        let agent = message.slave.id.as_ref().and_then(|id| registry.agent(&id.into()));
+        let known: Vec<&Arc<Task>> = agent
+            .filter(|agent| !agent.is_restored() && !is_disconnected(&agent.id))
+            .map_or_else(Vec::new, |agent| registry.tasks_of_agent(&agent.id).collect());
+        let mut launches = std::mem::take(&mut message.tasks_launched_at).into_iter();
+        let owners = Owners::of(&message.frameworks, &message.executor_infos);
+        let mut unchanged = Vec::with_capacity(known.len());
+        for task in tasks {
+            let launched_at = launches.next();
+            let outline = Outline::of(task).filter(|outline| owners.include(outline));
+            match outline.and_then(|outline| outline.confirms_one_of(&known)) {
+                Some(known) => unchanged.push(known.clone()),
+                None => {
+                    message.tasks.push(wire::decode(task, "Task")?);
+                    message.tasks_launched_at.extend(launched_at);
+                }
+            }
+        }
+        Ok(Report { message, unchanged })
+    }
+
+    /// As [`reregistration`](super::reregistration) of the whole message, for the registry with which it was read.
+    pub fn decide(&self, registry: &Registry, pid: &str, master_pid: &str, is_disconnected: bool) -> Reregistration {
+        decide(
+            registry,
+            (&self.message, &self.unchanged),
+            pid,
+            master_pid,
+            is_disconnected,
+        )
+    }
+}
+
+impl From<ReregisterSlaveMessage> for Report {
+    fn from(message: ReregisterSlaveMessage) -> Report {
+        Report {
+            message,
+            unchanged: Vec::new(),
+        }
+    }
+}
+
+/// The other fields as a message, and the tasks.
+fn without_tasks(body: &[u8]) -> Option<(Vec<u8>, Vec<&[u8]>)> {
+    let (mut rest, mut tasks) = (Vec::new(), Vec::new());
+    for field in fields(body) {
+        let field = field.ok()?;
+        match (field.number, field.value) {
+            (TASKS, Value::Delimited(task)) => tasks.push(task),
+            _ => rest.extend_from_slice(field.encoded),
+        }
+    }
+    Some((rest, tasks))
+}
+
+/// What tells whether a reported task is news.
+#[derive(Default)]
+struct Outline<'a> {
+    id: &'a [u8],
+    framework_id: &'a [u8],
+    executor_id: Option<&'a [u8]>,
+    agent_id: &'a [u8],
+    state: Option<u64>,
+}
+
+impl<'a> Outline<'a> {
+    fn of(task: &'a [u8]) -> Option<Self> {
+        let mut outline = Outline::default();
+        for field in fields(task) {
+            let field = field.ok()?;
+            match (field.number, field.value) {
+                (TASK_ID, Value::Delimited(id)) => outline.id = text_of(id)?,
+                (FRAMEWORK_ID, Value::Delimited(id)) => outline.framework_id = text_of(id)?,
+                (EXECUTOR_ID, Value::Delimited(id)) => outline.executor_id = Some(text_of(id)?),
+                (AGENT_ID, Value::Delimited(id)) => outline.agent_id = text_of(id)?,
+                (STATE, Value::Varint(state)) => outline.state = Some(state),
+                _ => {}
+            }
+        }
+        Some(outline)
+    }
+
+    /// `known` is in the order of frameworks and ids.
+    fn confirms_one_of<'k>(&self, known: &[&'k Arc<Task>]) -> Option<&'k Arc<Task>> {
+        let names = |task: &&'k Arc<Task>| (task.framework_id.as_str().as_bytes(), task.id.as_str().as_bytes());
+        let task = known[known.binary_search_by_key(&(self.framework_id, self.id), names).ok()?];
+        let is_unchanged = !task.is_terminal()
+            && task.launch.is_none()
+            && self.state == Some(task.state as u64)
+            && self.agent_id == task.agent_id.as_str().as_bytes();
+        is_unchanged.then_some(task)
+    }
+}
+
+/// The frameworks and executors of a report. A task of another one is left to validation.
+struct Owners<'a>(BTreeSet<(&'a [u8], Option<&'a [u8]>)>);
+
+impl<'a> Owners<'a> {
+    fn of(frameworks: &'a [v1::FrameworkInfo], executors: &'a [v1::ExecutorInfo]) -> Self {
+        let frameworks = frameworks.iter().map(|info| (&info.id, None));
+        let executors = executors
+            .iter()
+            .map(|info| (&info.framework_id, Some(info.executor_id.value.as_bytes())));
+        let named = frameworks
+            .chain(executors)
+            .filter_map(|(framework, executor)| Some((framework.as_ref()?.value.as_bytes(), executor)));
+        Owners(named.collect())
+    }
+
+    fn include(&self, task: &Outline<'_>) -> bool {
+        self.0.contains(&(task.framework_id, task.executor_id))
+    }
+}
+
+fn text_of(id: &[u8]) -> Option<&[u8]> {
+    let field = fields(id).last()?.ok()?;
+    match (field.number, field.value) {
+        (VALUE, Value::Delimited(text)) => Some(text),
+        _ => None,
+    }
+}
