@@ -23,6 +23,34 @@ impl Held {
     }
 }
 
+/// The resources that nearly every question is about.
+const USUAL: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
+
+/// Their sums in a list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct UsualSums([i64; USUAL.len()]);
+
+impl UsualSums {
+    fn of(resources: &Resources) -> Self {
+        UsualSums(USUAL.map(|name| resources.scalar(name)))
+    }
+
+    fn get(&self, name: &str) -> Option<i64> {
+        let place = USUAL.iter().position(|usual| *usual == name)?;
+        Some(self.0[place])
+    }
+}
+
+/// What follows from an agent's lists, kept beside them: a look at every agent would otherwise spend its time waiting for memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Outline {
+    total: UsualSums,
+    available: UsualSums,
+    has_reservations: bool,
+    /// Stays true when a launch uses up the last offer, until the next count.
+    may_have_offers: bool,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Agent {
     pub(super) id: AgentId,
@@ -38,6 +66,7 @@ pub(super) struct Agent {
     pub(super) filters: AgentFilters,
     /// Slots that cannot be offered what is available now; see [`Blocked`].
     pub(super) blocked: Blocked,
+    outline: Outline,
 }
 
 impl Agent {
@@ -53,6 +82,7 @@ impl Agent {
             has_gpus: false,
             filters: AgentFilters::default(),
             blocked: Blocked::default(),
+            outline: Outline::default(),
         };
         agent.recompute();
         agent
@@ -73,7 +103,8 @@ impl Agent {
     /// Brings what follows from `total` and `held` up to date, after either grew or shrank.
     pub(super) fn recompute(&mut self) {
         self.available = self.compute_available();
-        self.has_gpus = self.total.scalar("gpus") > 0;
+        self.outline = self.compute_outline();
+        self.has_gpus = self.in_total("gpus") > 0;
         self.note_available();
         self.blocked.clear();
     }
@@ -85,6 +116,46 @@ impl Agent {
         } else {
             self.available.take_available(&exclusively(offer));
             self.note_available();
+        }
+        self.outline.available = UsualSums::of(&self.available);
+        self.outline.may_have_offers = true;
+    }
+
+    /// Thousandths of a resource that it has.
+    pub(super) fn in_total(&self, name: &str) -> i64 {
+        self.outline.total.get(name).unwrap_or_else(|| self.total.scalar(name))
+    }
+
+    /// Thousandths of a resource that are available.
+    pub(super) fn free(&self, name: &str) -> i64 {
+        let usual = self.outline.available.get(name);
+        usual.unwrap_or_else(|| self.available.scalar(name))
+    }
+
+    pub(super) fn has_reservations(&self) -> bool {
+        self.outline.has_reservations
+    }
+
+    /// What is offered, by framework number.
+    pub(super) fn offers(&self) -> impl Iterator<Item = (u32, &Resources)> {
+        let held = self.outline.may_have_offers.then_some(&self.held).into_iter().flatten();
+        held.map(|(framework, held)| (*framework, &held.offered))
+            .filter(|(_, offered)| !offered.is_empty())
+    }
+
+    /// Whether the outline tells what the lists do.
+    pub(super) fn is_outlined(&self) -> bool {
+        let mut expected = self.compute_outline();
+        expected.may_have_offers |= self.outline.may_have_offers;
+        self.outline == expected
+    }
+
+    fn compute_outline(&self) -> Outline {
+        Outline {
+            total: UsualSums::of(&self.total),
+            available: UsualSums::of(&self.available),
+            has_reservations: self.total.iter().any(|entry| entry.kind().reservation_role().is_some()),
+            may_have_offers: self.held.values().any(|held| !held.offered.is_empty()),
         }
     }
 

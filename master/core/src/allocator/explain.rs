@@ -109,26 +109,17 @@ impl Allocator {
         // Step by step: each finds the addresses of the next.
         let agents = prefetched(self.agents.find_all(agents), |agent| {
             agent.map(|it| {
+                let facts = (it.active, it.facts.region.is_some(), it.blocked.covers(0));
                 (
-                    it.active,
-                    it.held.len(),
+                    facts,
+                    it.free("cpus"),
                     it.available.is_empty(),
-                    it.facts.region.is_some(),
-                )
-            })
-        });
-        let agents = prefetched(agents, |agent| {
-            agent.map(|it| {
-                (
-                    entries(&it.available),
                     it.filters.first_to_end(),
-                    it.blocked.contains(0),
-                    it.held.keys().next().copied(),
                 )
             })
         });
         let agents = prefetched(agents, |agent| {
-            agent.map(|it| it.held.values().map(|held| entries(&held.offered)).sum::<usize>())
+            agent.map(|it| it.offers().map(|(_, offered)| entries(offered)).sum::<usize>())
         });
         agents.map(|agent| inquiry.of_agent(agent)).collect()
     }
@@ -160,11 +151,12 @@ impl Allocator {
     ) -> Vec<(u64, Arc<str>, usize)> {
         let framework = self.frameworks.number(framework).and_then(|it| self.frameworks.get(it));
         let mut ends = Vec::new();
+        let slots = || framework.iter().flat_map(|framework| &framework.slots);
         let agents = prefetched(self.agents.find_all(agents), |agent| {
-            agent.map(|it| it.filters.first_to_end())
+            agent.map(|it| slots().map(|(_, slot)| it.filters.of(*slot).count()).sum::<usize>())
         });
         for (place, agent) in agents.enumerate() {
-            for (role, slot) in framework.iter().flat_map(|framework| &framework.slots) {
+            for (role, slot) in slots() {
                 let filters = agent.iter().flat_map(|agent| agent.filters.of(*slot));
                 let in_force = filters.filter(|(_, until)| *until > now);
                 ends.extend(in_force.map(|(_, until)| (until, role.clone(), place)));
@@ -240,15 +232,16 @@ impl Inquiry<'_> {
         }
         let is_free = agent.plain
             && !agent.available.is_empty()
-            && meets(&self.allocator.config.min_allocatable, &agent.available)
-            && self.shortage(|name| agent.available.scalar(name)).is_none();
+            && self.allocator.config.min_allocatable.is_met(|name| agent.free(name))
+            && self.shortage(|name| agent.free(name)).is_none();
         let lack = if is_free { None } else { self.lack_of_room(agent) };
         // Only of "any offer" may a framework have an idea of its own.
-        if let Some(lack) = lack.clone().filter(|_| !self.demand.amounts.is_empty()) {
-            return (lack, None);
-        }
+        let lack = match lack {
+            Some(lack) if !self.demand.amounts.is_empty() => return (lack, None),
+            lack => lack,
+        };
         // The usual states of an agent, in which the frameworks hardly differ, need no arithmetic for each of them.
-        let is_idle = is_free && agent.held.values().all(|held| held.offered.is_empty());
+        let is_idle = is_free && agent.offers().next().is_none();
         let findings = self.clients.iter().map(|client| {
             let plain = is_idle.then(|| self.of_idle(agent, client)).flatten();
             debug_assert!(plain.is_none() || plain == Some(self.of_client(agent, client).0));
@@ -290,8 +283,8 @@ impl Inquiry<'_> {
             offered.iter().any(|entry| is_own(&entry))
                 && self.demand.amounts.iter().all(|(name, wanted)| amount(name) >= *wanted)
         };
-        let holders = agent.held.iter().filter(|(_, held)| suffices(&held.offered));
-        let clients = holders.filter_map(|(holder, _)| self.clients.iter().find(|it| it.owner.framework == *holder));
+        let holders = agent.offers().filter(|(_, offered)| suffices(offered));
+        let clients = holders.filter_map(|(holder, _)| self.clients.iter().find(|it| it.owner.framework == holder));
         clients.map(|client| client.id).min()
     }
 
@@ -302,8 +295,8 @@ impl Inquiry<'_> {
             return Some(finding);
         }
         // A run has found that there is no offer, and nothing but a filter is left to be the cause.
-        let is_refused =
-            self.headroom.is_none() && client.facts.min_allocatable.is_empty() && agent.blocked.contains(client.slot);
+        let is_blocked = || agent.blocked.covers(self.allocator.listing) || agent.blocked.contains(client.slot);
+        let is_refused = self.headroom.is_none() && client.facts.min_allocatable.is_empty() && is_blocked();
         agent
             .filters
             .only_until(client.slot)
@@ -313,18 +306,24 @@ impl Inquiry<'_> {
 
     /// What would speak against it even if every offer of the agent came back.
     fn lack_of_room(&self, agent: &Agent) -> Option<Finding> {
-        if let Some(shortage) = self.shortage(|name| agent.total.scalar(name)) {
+        if let Some(shortage) = self.shortage(|name| agent.in_total(name)) {
             return Some(Finding::TooSmall(shortage));
         }
-        if let Some(shortage) = self.shortage(|name| self.for_role(&agent.total, name)) {
+        if agent.has_reservations()
+            && let Some(shortage) = self.shortage(|name| self.for_role(&agent.total, name))
+        {
             return self.reserved(&agent.total, &shortage);
         }
         let shortage = self.shortage(|name| {
-            let offered = agent.held.values().map(|held| self.for_role(&held.offered, name));
-            offered.fold(self.for_role(&agent.available, name), i64::saturating_add)
+            let free = match agent.has_reservations() {
+                true => self.for_role(&agent.available, name),
+                false => agent.free(name),
+            };
+            let offered = agent.offers().map(|(_, offered)| self.for_role(offered, name));
+            offered.fold(free, i64::saturating_add)
         })?;
-        let is_idle = self.shortage(|name| agent.available.scalar(name)).is_none();
-        let reserved = self.reserved(&agent.available, &shortage).filter(|_| is_idle);
+        let is_idle = agent.has_reservations() && self.shortage(|name| agent.free(name)).is_none();
+        let reserved = is_idle.then(|| self.reserved(&agent.available, &shortage)).flatten();
         reserved.or(Some(Finding::InUse(shortage)))
     }
 

@@ -35,51 +35,84 @@ struct Refusal {
     until: u64,
 }
 
-/// The refusals of one agent, sorted by slot.
+/// The refusal of an agent that ends first.
+#[derive(Clone, Copy, Debug)]
+struct FirstToEnd {
+    slot: u32,
+    until: u64,
+    /// Its slot has no other.
+    is_only: bool,
+}
+
+/// The refusals of one agent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AgentFilters(Vec<Refusal>);
+pub(super) struct AgentFilters {
+    /// Sorted by slot.
+    refusals: Vec<Refusal>,
+    /// Kept here, so that a look at every agent need not fetch the list.
+    first_to_end: Option<FirstToEnd>,
+}
 
 impl AgentFilters {
     fn places(&self, slot: u32) -> std::ops::Range<usize> {
-        let first = self.0.partition_point(|refusal| refusal.slot < slot);
+        let first = self.refusals.partition_point(|refusal| refusal.slot < slot);
         first
             ..first
-                + self.0[first..]
+                + self.refusals[first..]
                     .iter()
                     .take_while(|refusal| refusal.slot == slot)
                     .count()
     }
 
     fn forget(&mut self, slot: u32, is_over: impl Fn(&Refusal) -> bool) {
-        self.0
+        self.refusals
             .extract_if(self.places(slot), |refusal| is_over(refusal))
             .for_each(drop);
+        if self.first_to_end() == Some(slot) {
+            self.find_first_to_end();
+        }
+    }
+
+    fn find_first_to_end(&mut self) {
+        let first = self.refusals.iter().min_by_key(|refusal| refusal.until);
+        self.first_to_end = first.map(|first| FirstToEnd {
+            slot: first.slot,
+            until: first.until,
+            is_only: self.places(first.slot).len() == 1,
+        });
     }
 
     pub(super) fn add(&mut self, slot: u32, refused: Resources, until: u64) {
         // A bundle inside a newer, longer lasting one says nothing more.
         self.forget(slot, |old| old.until <= until && refused.contains(&old.refused));
-        self.0.insert(self.places(slot).end, Refusal { slot, refused, until });
+        self.refusals
+            .insert(self.places(slot).end, Refusal { slot, refused, until });
+        if self
+            .first_to_end
+            .is_none_or(|first| first.slot == slot || (until, slot) < (first.until, first.slot))
+        {
+            self.find_first_to_end();
+        }
     }
 
     /// What the slot refuses, and until when.
     pub(super) fn of(&self, slot: u32) -> impl Iterator<Item = (&Resources, u64)> {
-        self.0[self.places(slot)]
+        self.refusals[self.places(slot)]
             .iter()
             .map(|refusal| (&refusal.refused, refusal.until))
     }
 
     /// The slot of that refusal.
     pub(super) fn first_to_end(&self) -> Option<u32> {
-        self.0
-            .iter()
-            .min_by_key(|refusal| refusal.until)
-            .map(|refusal| refusal.slot)
+        self.first_to_end.map(|first| first.slot)
     }
 
     /// When the slot's refusal ends, if it has exactly one.
     pub(super) fn only_until(&self, slot: u32) -> Option<u64> {
-        match &self.0[self.places(slot)] {
+        if let Some(first) = self.first_to_end.filter(|first| first.slot == slot) {
+            return first.is_only.then_some(first.until);
+        }
+        match &self.refusals[self.places(slot)] {
             [only] => Some(only.until),
             _ => None,
         }
@@ -100,7 +133,8 @@ impl AgentFilters {
     }
 
     pub(super) fn clear(&mut self) {
-        self.0.clear();
+        self.refusals.clear();
+        self.first_to_end = None;
     }
 
     pub(super) fn expire(&mut self, slot: u32, now: u64) {
@@ -134,6 +168,29 @@ impl Expiries {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_refusal_to_end_is_known_after_every_change() {
+        let mut filters = AgentFilters::default();
+        for step in 0..2_000_u64 {
+            let (slot, until) = ((step * step / 7 % 5) as u32, step / 4 + step * 7_919 % 23);
+            match step % 11 {
+                0 => filters.remove(slot),
+                1..4 => filters.expire(slot, step / 4),
+                _ if step % 500 == 4 => filters.clear(),
+                _ => filters.add(slot, Resources::from_scalars(&[("cpus", 1 + step as i64 % 3)]), until),
+            }
+            let first = filters.refusals.iter().min_by_key(|refusal| refusal.until);
+            assert_eq!(filters.first_to_end(), first.map(|first| first.slot), "step {step}");
+            for slot in 0..5 {
+                let ends: Vec<u64> = filters.of(slot).map(|(_, until)| until).collect();
+                assert_eq!(
+                    filters.only_until(slot),
+                    ends.first().copied().filter(|_| ends.len() == 1)
+                );
+            }
+        }
+    }
 
     #[test]
     fn refusals_last_as_long_as_in_mesos() {

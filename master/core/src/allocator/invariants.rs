@@ -28,6 +28,9 @@ impl Allocator {
                     agent.available
                 ));
             }
+            if !agent.is_outlined() {
+                return Err(format!("agent {id}: its outline is out of date"));
+            }
             for (framework, held) in &agent.held {
                 let listed = self
                     .frameworks
