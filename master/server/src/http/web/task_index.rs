@@ -1,10 +1,10 @@
 //! All tasks, ended ones included, laid out for searching and sorting.
 //!
-//! A walk over the registry's tasks follows several pointers for each. Here what a query asks about lies side by side in two arrays,
-//! so any combination of filter and order is one pass that touches no task but those it returns.
+//! A walk over the registry's tasks follows several pointers for each. Here what a query asks about lies side by side in arrays. A page
+//! is read off the front of an order, and its total from counts; only a search, or the tasks of one agent, take a pass over all rows.
 
-use std::collections::HashMap;
-use std::ops::Range;
+use std::cell::{Ref, RefCell};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use master_core::Registry;
@@ -20,6 +20,9 @@ use super::query::{Search, Window};
 /// Rows of removed tasks that are put up with, beyond as many as there are tasks.
 const SLACK: usize = 256;
 
+/// An order is brought up to date when it lacks one row in so many. Until then every page looks at those.
+const UNSORTED_SHARE: usize = 16;
+
 /// Which states are meant.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum States {
@@ -28,6 +31,17 @@ pub(super) enum States {
     Active,
     Ended,
     Only(TaskState),
+}
+
+impl States {
+    fn include(self, state: TaskState) -> bool {
+        match self {
+            States::All => true,
+            States::Active => !state.is_terminal(),
+            States::Ended => state.is_terminal(),
+            States::Only(only) => only == state,
+        }
+    }
 }
 
 /// Which tasks are meant.
@@ -39,26 +53,37 @@ pub(super) struct Filter<'a> {
     pub(super) states: States,
 }
 
+/// A task as it was at one time; a change removes it and adds another.
 #[derive(Debug)]
 struct Row {
     /// `None` once it is removed.
     task: Option<Arc<Task>>,
-    text: Range<usize>,
     launched_at: u64,
     state: TaskState,
     owner: u32,
     agent: u32,
 }
 
+/// What rows are ordered by; the last part is the row's number.
+type Key<'a> = (u64, &'a [u8], usize);
+
 #[derive(Debug, Default)]
 pub(super) struct TaskIndex {
     rows: Vec<Row>,
     /// Name and id of each row, in lower case.
     text: Vec<u8>,
+    /// Where that of each row ends.
+    text_ends: Vec<usize>,
     places: HashMap<(FrameworkId, TaskId, TaskPlace), usize>,
     /// Numbers for framework and user, which decide who may see a task.
     owners: HashMap<(FrameworkId, Option<String>), u32>,
+    /// A task that each of them has had.
+    examples: Vec<Arc<Task>>,
     agents: HashMap<AgentId, u32>,
+    /// Tasks by owner and state.
+    counts: BTreeMap<(u32, TaskState), usize>,
+    /// The numbers of the first so many rows, in each order that was asked for.
+    orders: RefCell<BTreeMap<TaskOrder, Vec<u32>>>,
 }
 
 fn number_of<K: Eq + std::hash::Hash>(numbers: &mut HashMap<K, u32>, key: K) -> u32 {
@@ -69,12 +94,15 @@ fn number_of<K: Eq + std::hash::Hash>(numbers: &mut HashMap<K, u32>, key: K) -> 
 impl TaskIndex {
     fn remove(&mut self, place: TaskPlace, task: &Task) {
         if let Some(at) = self.places.remove(&(task.framework_id.clone(), task.id.clone(), place)) {
-            self.rows[at].task = None;
+            let row = &mut self.rows[at];
+            row.task = None;
+            self.counts
+                .entry((row.owner, row.state))
+                .and_modify(|count| *count -= 1);
         }
     }
 
     fn insert(&mut self, place: TaskPlace, task: &Arc<Task>) {
-        let start = self.text.len();
         for part in [&*task.name, task.id.as_str()]
             .into_iter()
             .filter(|part| !part.is_empty())
@@ -82,28 +110,62 @@ impl TaskIndex {
             self.text.extend_from_slice(part.to_lowercase().as_bytes());
             self.text.push(0);
         }
-        let user = task.user().name();
+        self.text_ends.push(self.text.len());
+        let owner = number_of(&mut self.owners, (task.framework_id.clone(), task.user().name()));
+        if owner as usize == self.examples.len() {
+            self.examples.push(task.clone());
+        }
+        *self.counts.entry((owner, task.state)).or_default() += 1;
         self.places
             .insert((task.framework_id.clone(), task.id.clone(), place), self.rows.len());
         self.rows.push(Row {
             task: Some(task.clone()),
-            text: start..self.text.len(),
             launched_at: task.launched_at.0,
             state: task.state,
-            owner: number_of(&mut self.owners, (task.framework_id.clone(), user)),
+            owner,
             agent: number_of(&mut self.agents, task.agent_id.clone()),
         });
     }
 
+    fn key(&self, order: TaskOrder, at: usize) -> Key<'_> {
+        let row = &self.rows[at];
+        let rank = match order {
+            TaskOrder::Newest => u64::MAX - row.launched_at,
+            TaskOrder::Oldest => row.launched_at,
+            TaskOrder::Name => 0,
+            TaskOrder::State => u64::from(row.state.is_terminal()) << 32 | row.state as u64,
+        };
+        let start = at.checked_sub(1).map_or(0, |before| self.text_ends[before]);
+        (rank, &self.text[start..self.text_ends[at]], at)
+    }
+
+    /// All rows but perhaps some of the last.
+    fn sorted(&self, order: TaskOrder) -> Ref<'_, [u32]> {
+        let mut orders = self.orders.borrow_mut();
+        let sorted = orders.entry(order).or_default();
+        if (self.rows.len() - sorted.len()) * UNSORTED_SHARE > self.rows.len() {
+            let all = sorted
+                .iter()
+                .map(|at| *at as usize)
+                .chain(sorted.len()..self.rows.len());
+            let mut keys: Vec<Key<'_>> = all.map(|at| self.key(order, at)).collect();
+            // The stable sort merges what is new into what is sorted already.
+            keys.sort();
+            *sorted = keys.iter().map(|(.., at)| *at as u32).collect();
+        }
+        drop(orders);
+        Ref::map(self.orders.borrow(), |orders| &orders[&order][..])
+    }
+
     /// One search through all the text is several times faster than one for each row.
-    fn containing(&self, search: &Search) -> Vec<(usize, &Row)> {
+    fn containing(&self, search: &Search) -> Vec<usize> {
         let finder = Finder::new(&search.0);
-        let (mut rows, mut from, mut found) = (self.rows.iter().enumerate(), 0, Vec::new());
+        let (mut ends, mut from, mut found) = (self.text_ends.iter().enumerate(), 0, Vec::new());
         while let Some(hit) = finder.find(&self.text[from..]).map(|offset| from + offset)
-            && let Some((at, row)) = rows.find(|(_, row)| hit < row.text.end)
+            && let Some((at, end)) = ends.find(|(_, end)| hit < **end)
         {
-            from = row.text.end;
-            found.extend((hit + finder.needle().len() <= from).then_some((at, row)));
+            from = *end;
+            found.extend((hit + finder.needle().len() <= from).then_some(at));
         }
         found
     }
@@ -116,48 +178,39 @@ impl TaskIndex {
         window: Window,
         is_visible: impl Fn(&Task) -> bool,
     ) -> (usize, Vec<&Arc<Task>>) {
+        let is_meant =
+            |task: &Arc<Task>| filter.framework.is_none_or(|id| id == task.framework_id.as_str()) && is_visible(task);
+        let owners: Vec<bool> = self.examples.iter().map(is_meant).collect();
+        let is_counted = |owner: u32, state| owners[owner as usize] && filter.states.include(state);
         let agent = filter.agent.map(|id| self.agents.get(id).copied());
-        let mut owners = vec![None; self.owners.len()];
-        let key = |(at, row): (usize, &Row)| {
-            let task = row.task.as_ref()?;
-            let text = &self.text[row.text.clone()];
-            let is_owner_meant =
-                || filter.framework.is_none_or(|id| id == task.framework_id.as_str()) && is_visible(task);
-            let is_in_state = match filter.states {
-                States::All => true,
-                States::Active => !row.state.is_terminal(),
-                States::Ended => row.state.is_terminal(),
-                States::Only(state) => row.state == state,
-            };
-            let matches = is_in_state
-                && agent.is_none_or(|agent| agent == Some(row.agent))
-                && *owners[row.owner as usize].get_or_insert_with(is_owner_meant);
-            let rank = match order {
-                TaskOrder::Newest => u64::MAX - row.launched_at,
-                TaskOrder::Oldest => row.launched_at,
-                TaskOrder::Name => 0,
-                TaskOrder::State => u64::from(row.state.is_terminal()) << 32 | row.state as u64,
-            };
-            matches.then_some((rank, text, at))
+        let matches = |at: &usize| {
+            let row = &self.rows[*at];
+            agent.is_none_or(|agent| agent == Some(row.agent)) && row.task.is_some() && is_counted(row.owner, row.state)
         };
-        // Rows are roughly in the order of their launches, and selecting is fastest when the best come first.
-        let (total, keys) = match order {
-            _ if !filter.search.0.is_empty() => {
-                let mut found = self.containing(&filter.search);
-                if matches!(order, TaskOrder::Newest) {
-                    found.reverse();
-                }
-                window.select(found.into_iter().filter_map(key))
+        let key = |at| self.key(order, at);
+        let (total, keys) = if !filter.search.0.is_empty() {
+            let mut found = self.containing(&filter.search);
+            // Rows are roughly in the order of their launches, and selecting is fastest when the best come first.
+            if order == TaskOrder::Newest {
+                found.reverse();
             }
-            TaskOrder::Newest => window.select(self.rows.iter().enumerate().rev().filter_map(key)),
-            _ => window.select(self.rows.iter().enumerate().filter_map(key)),
+            window.select(found.into_iter().filter(matches).map(key))
+        } else if agent.is_some() {
+            window.select((0..self.rows.len()).filter(matches).map(key))
+        } else {
+            let counted = self
+                .counts
+                .iter()
+                .filter(|((owner, state), _)| is_counted(*owner, *state));
+            let total: usize = counted.map(|(_, count)| count).sum();
+            let sorted = self.sorted(order);
+            let unsorted: Vec<usize> = (sorted.len()..self.rows.len()).filter(matches).collect();
+            let needed = window.offset.saturating_add(window.limit).min(total - unsorted.len());
+            let first = sorted.iter().map(|at| *at as usize).filter(matches).take(needed);
+            (total, window.select(first.chain(unsorted).map(key)).1)
         };
-        (
-            total,
-            keys.into_iter()
-                .filter_map(|(_, _, at)| self.rows[at].task.as_ref())
-                .collect(),
-        )
+        let tasks = keys.into_iter().filter_map(|(.., at)| self.rows[at].task.as_ref());
+        (total, tasks.collect())
     }
 }
 

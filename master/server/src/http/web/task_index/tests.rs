@@ -28,6 +28,29 @@ fn walked<'a>(registry: &'a Registry, frameworks: &[FrameworkId]) -> Vec<&'a Arc
     tasks
 }
 
+/// A search that finds every task takes the way that knows neither orders nor counts.
+fn pages_are_those_of_a_pass_over_all(index: &TaskIndex, framework: &FrameworkId) {
+    let filters = [
+        (None, States::All),
+        (Some(framework.as_str()), States::Active),
+        (None, States::Only(TaskState::TaskFinished)),
+    ];
+    for order in [TaskOrder::Newest, TaskOrder::Oldest, TaskOrder::Name, TaskOrder::State] {
+        for ((framework, states), offset) in filters.into_iter().zip([0, 3, 20]) {
+            let page = |search: &str| {
+                let filter = Filter {
+                    search: Search(search.into()),
+                    framework,
+                    agent: None,
+                    states,
+                };
+                index.find(&filter, order, Window { offset, limit: 10 }, |_| true)
+            };
+            assert_eq!(page(""), page("t"), "{order:?} {states:?}");
+        }
+    }
+}
+
 #[test]
 fn following_the_changes_gives_what_a_walk_gives() {
     let mut fixture = Fixture::new();
@@ -68,6 +91,7 @@ fn following_the_changes_gives_what_a_walk_gives() {
                 .1,
             walked(present, &frameworks)
         );
+        pages_are_those_of_a_pass_over_all(&index, &frameworks[0]);
         assert_eq!((&of_tasks, &of_agents), (&afresh(present), &afresh(present)));
         former = present.clone();
     }
