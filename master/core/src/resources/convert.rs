@@ -36,10 +36,12 @@ impl Resources {
 
     /// The format after reservation refinement (`reservations[]`, no `role`).
     pub fn to_proto(&self) -> Vec<v1::Resource> {
-        self.entries
-            .iter()
-            .flat_map(|entry| copies(entry, entry_to_proto(entry)))
-            .collect()
+        // A wire resource takes most of a kilobyte: no room to spare, and no move that can be avoided.
+        let mut resources = Vec::with_capacity(self.entries.len());
+        for entry in &self.entries {
+            resources.extend((0..copies(entry)).map(|_| entry_to_proto(entry)));
+        }
+        resources
     }
 
     /// The format before reservation refinement (`role`, `reservation`), for peers without the capability. Refined
@@ -88,14 +90,13 @@ pub fn downgrade_resource(resource: &mut v1::Resource) -> Result<(), ResourceErr
 }
 
 /// A shared volume is written once for each of its holders, as Mesos does.
-fn copies(entry: &Entry, resource: v1::Resource) -> impl Iterator<Item = v1::Resource> {
+fn copies(entry: &Entry) -> usize {
     /// More copies than this say nothing more; it keeps a corrupt count from filling the memory.
     const MAX_COPIES: u64 = 1_024;
-    let count = match &entry.value {
+    match &entry.value {
         Value::Shared(shared) => shared.1.clamp(1, MAX_COPIES) as usize,
         _ => 1,
-    };
-    std::iter::repeat_n(resource, count)
+    }
 }
 
 fn entry_from_checked(resource: &v1::Resource) -> Entry {

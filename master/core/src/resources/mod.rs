@@ -137,8 +137,12 @@ impl Resources {
             self.entries.clone_from(&other.entries);
             return;
         }
-        for entry in &other.entries {
-            self.add_entry(entry);
+        for (place, entry) in other.entries.iter().enumerate() {
+            // Lists that are added up mostly begin with the same kinds, which then need no search.
+            match self.entries.get_mut(place).filter(|own| own.key() == entry.key()) {
+                Some(own) => own.value.add(&entry.value),
+                None => self.add_entry(entry),
+            }
         }
     }
 

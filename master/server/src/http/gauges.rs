@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use master_core::prefetch::prefetched;
 use master_core::resources::{Resources, thousandths_to_f64, top_level_role};
 use proto::v1::TaskState;
 
@@ -76,7 +77,7 @@ fn tasks(state: Option<&SoftState>, gauges: &mut Gauges) {
     let mut counts = [0_u64; STATES.len()];
     let mut unreachable = 0;
     if let Some(state) = state {
-        for task in state.registry.tasks() {
+        for task in prefetched(state.registry.tasks(), |task| task.state) {
             if let Some(at) = STATES.iter().position(|(counted, _)| *counted == task.state) {
                 counts[at] += 1;
             }

@@ -59,7 +59,8 @@ impl<'a> Roles<'a> {
             let framework = view.framework(framework);
             let id = &framework.framework.id;
             let subscribed = framework.framework.roles();
-            let used = framework.used.allocation_roles();
+            let in_use = view.used_by(&framework);
+            let used = in_use.allocation_roles();
             let offered = framework.offered.allocation_roles();
             let names = subscribed
                 .into_iter()
@@ -69,7 +70,7 @@ impl<'a> Roles<'a> {
             for name in names.filter(|name| seen.insert((*name).to_owned())) {
                 let role = roles.entry(name.to_owned()).or_default();
                 role.frameworks.push(id);
-                role.allocated.add(&part_of(&framework.used, name));
+                role.allocated.add(&part_of(&in_use, name));
                 role.offered.add(&part_of(&framework.offered, name));
             }
         }

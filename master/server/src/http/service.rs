@@ -286,7 +286,7 @@ impl Edge {
             }
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
             Route::Weights => weights::endpoint(&self.context, caller, request).await,
-            Route::Page | Route::PageAction => Box::pin(self.web.answer(&request, caller)).await,
+            Route::Page | Route::PageAction => self.web.answer(&request, caller).await,
             _ => legacy::read(&self.context, caller, route, request).await,
         }
     }

@@ -39,8 +39,6 @@ pub(super) struct FrameworkView<'a> {
     pub(super) recovered: bool,
     /// When it was removed, for completed ones.
     pub(super) removed_at: Option<Timestamp>,
-    /// What its executors and the tasks that have not ended use.
-    pub(super) used: Resources,
     /// What is offered to it.
     pub(super) offered: Resources,
     /// Its executors on all agents, hidden ones included: see [`View::shows`].
@@ -188,15 +186,6 @@ impl<'a> View<'a> {
         let soft = self.state.frameworks.get(&framework.id);
         let executors = self.executors.get(&framework.id).map_or(&[][..], Vec::as_slice);
         let offers = self.offers.get(&framework.id).map_or(&[][..], Vec::as_slice);
-        let mut used = Resources::new();
-        let tasks = self.state.registry.tasks_of_framework(&framework.id);
-        for task in prefetched(tasks, |task| (task.state, task.resources.is_empty())).filter(|task| !task.is_terminal())
-        {
-            used.add(&task.resources);
-        }
-        for executor in executors {
-            used.add(&executor.resources);
-        }
         FrameworkView {
             framework,
             connected: soft.is_some_and(|soft| soft.connected),
@@ -204,10 +193,32 @@ impl<'a> View<'a> {
             pid: soft.and_then(|soft| soft.pid.as_deref()),
             recovered: framework.recovered || soft.is_none_or(|soft| soft.subscribed_at.is_none()),
             removed_at: None,
-            used,
             offered: offers.iter().map(|(_, offer)| &offer.resources).sum(),
             executors,
             offers,
+        }
+    }
+
+    /// What the framework's executors and the tasks that have not ended use. Costs a walk over the tasks.
+    pub(super) fn used_by(&self, framework: &FrameworkView<'_>) -> Resources {
+        let mut used = Usage::of_executors(framework);
+        let tasks = self.state.registry.tasks_of_framework(&framework.framework.id);
+        prefetched(tasks, |task| (task.state, task.resources.is_empty())).for_each(|task| used.count(task));
+        used.0
+    }
+}
+
+/// What a framework uses, while its tasks are being walked.
+pub(super) struct Usage(pub(super) Resources);
+
+impl Usage {
+    pub(super) fn of_executors(framework: &FrameworkView<'_>) -> Usage {
+        Usage(framework.executors.iter().map(|executor| &executor.resources).sum())
+    }
+
+    pub(super) fn count(&mut self, task: &Task) {
+        if !task.is_terminal() {
+            self.0.add(&task.resources);
         }
     }
 }
@@ -220,19 +231,9 @@ fn completed_framework(completed: &CompletedFramework) -> FrameworkView<'_> {
         pid: None,
         recovered: false,
         removed_at: Some(completed.removed_at),
-        used: Resources::new(),
         offered: Resources::new(),
         executors: &[],
         offers: &[],
-    }
-}
-
-impl FrameworkView<'_> {
-    /// Used and offered together.
-    pub(super) fn resources(&self) -> Resources {
-        let mut all = self.used.clone();
-        all.add(&self.offered);
-        all
     }
 }
 
@@ -254,7 +255,8 @@ impl<'a> TasksOf<'a> {
         }
     }
 
-    fn shows(self, task: &Task) -> bool {
+    /// Whether the reader may see it.
+    pub(super) fn shows(self, task: &Task) -> bool {
         self.seen
             .is_none_or(|(framework, rights)| rights.sees_task(framework, task))
     }
@@ -318,6 +320,6 @@ mod tests {
         let view = View::new(&state);
         let framework = view.frameworks().next().unwrap();
         assert!(framework.recovered && !framework.connected && !framework.active);
-        assert_eq!(framework.used.scalar("cpus"), 1_100);
+        assert_eq!(view.used_by(&framework).scalar("cpus"), 1_100);
     }
 }

@@ -6,10 +6,10 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::{Labels, List, NOTHING, NoMembers};
 use super::resources::Totals;
-use super::task::{ExecutorJson, write_tasks};
+use super::task::{ExecutorJson, fetched, write_tasks};
 use super::writer::Writer;
 use crate::http::answer::Parameters;
-use crate::http::view::{FrameworkView, View};
+use crate::http::view::{FrameworkView, Usage, View};
 use crate::leadership::soft_state::OfferSoftState;
 
 /// The body of `/frameworks`; `?framework_id=` picks one.
@@ -57,14 +57,19 @@ impl FrameworkJson<'_> {
         let mut map = out.object();
         write_summary(&mut map, view)?;
         write_settings(&mut map, view)?;
-        map.serialize_entry("resources", &Totals(&view.resources()))?;
         if let Some(at) = framework.reregistered_at.filter(|at| *at != framework.registered_at) {
             map.serialize_entry("reregistered_time", &at.as_seconds_f64())?;
         }
         write_roles(&mut map, view)?;
-        write_tasks(map.member("tasks")?, tasks.live())?;
-        write_tasks(map.member("unreachable_tasks")?, tasks.unreachable())?;
-        write_tasks(map.member("completed_tasks")?, tasks.completed())?;
+        // The sums come behind the tasks: fetching each task a second time would take a fifth of the whole answer's time.
+        let mut used = Usage::of_executors(view);
+        let live = self.view.state.registry.tasks_of_framework(&framework.id);
+        let live = fetched(live.map(|task| &**task)).inspect(|task| used.count(task));
+        write_tasks(map.member("tasks")?, live.filter(|task| tasks.shows(task)))?;
+        map.serialize_entry("used_resources", &Totals(&used.0))?;
+        map.serialize_entry("resources", &Totals(&[&used.0, &view.offered].into_iter().sum()))?;
+        write_tasks(map.member("unreachable_tasks")?, fetched(tasks.unreachable()))?;
+        write_tasks(map.member("completed_tasks")?, fetched(tasks.completed()))?;
         map.serialize_entry(
             "offers",
             &List(|| view.offers.iter().map(|(id, offer)| OfferJson(id, offer))),
@@ -82,7 +87,7 @@ impl FrameworkJson<'_> {
     }
 }
 
-/// The keys that `/state-summary` shows too.
+/// The keys that `/state-summary` shows too, but for `used_resources`.
 pub(super) fn write_summary<M: SerializeMap>(map: &mut M, view: &FrameworkView<'_>) -> Result<(), M::Error> {
     let info = &view.framework.info;
     map.serialize_entry("id", view.framework.id.as_str())?;
@@ -90,7 +95,6 @@ pub(super) fn write_summary<M: SerializeMap>(map: &mut M, view: &FrameworkView<'
     if let Some(pid) = view.pid {
         map.serialize_entry("pid", pid)?;
     }
-    map.serialize_entry("used_resources", &Totals(&view.used))?;
     map.serialize_entry("offered_resources", &Totals(&view.offered))?;
     let names = || {
         info.capabilities

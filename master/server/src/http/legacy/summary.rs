@@ -8,6 +8,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::frameworks::write_summary;
 use super::list::List;
+use super::resources::Totals;
 use super::slaves::write_slave;
 use crate::http::view::{AgentView, FrameworkView, TasksOf, View};
 
@@ -123,6 +124,7 @@ impl Serialize for FrameworkSummary<'_> {
             .unwrap_or(&none);
         let mut map = serializer.serialize_map(None)?;
         write_summary(&mut map, &self.framework)?;
+        map.serialize_entry("used_resources", &Totals(&self.summary.view.used_by(&self.framework)))?;
         counts.write(&mut map)?;
         map.serialize_entry("slave_ids", &List(|| ids.iter().map(|id| id.as_str())))?;
         map.end()

@@ -2,7 +2,6 @@
 
 use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{Executor, Task};
-use master_core::resources::Resources;
 use prost::Message;
 use proto::v1;
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -11,8 +10,8 @@ use super::list::{Labels, List};
 use super::resources::Totals;
 use super::writer::Writer;
 
-/// A list of tasks.
-pub(super) fn write_tasks<'a>(out: &mut Writer<'_>, tasks: impl Iterator<Item = &'a Task>) -> serde_json::Result<()> {
+/// The same tasks, with what [`write_tasks`] needs of them fetched from memory ahead of time.
+pub(super) fn fetched<'a>(tasks: impl Iterator<Item = &'a Task>) -> impl Iterator<Item = &'a Task> {
     let tasks = prefetched(tasks, |task| {
         (
             task.state,
@@ -21,7 +20,7 @@ pub(super) fn write_tasks<'a>(out: &mut Writer<'_>, tasks: impl Iterator<Item = 
             task.encoded_statuses().len(),
         )
     });
-    let tasks = prefetched(tasks, |task| {
+    prefetched(tasks, |task| {
         let status = task.encoded_statuses().last().map(|status| ends(status.as_bytes()));
         (
             ends(task.id.as_str()),
@@ -29,42 +28,60 @@ pub(super) fn write_tasks<'a>(out: &mut Writer<'_>, tasks: impl Iterator<Item = 
             ends(task.agent_id.as_str()),
             status,
         )
-    });
-    // Neighbours mostly share their resources.
-    let mut last: Option<(&Resources, String)> = None;
-    out.list(tasks, |out, task| {
-        let (_, totals) = match &mut last {
-            Some(same) if std::ptr::eq(same.0, &*task.resources) => same,
-            other => other.insert((&task.resources, serde_json::to_string(&Totals(&task.resources))?)),
-        };
-        write_task(out, task, totals)
     })
 }
 
-fn write_task(out: &mut Writer<'_>, task: &Task, totals: &str) -> serde_json::Result<()> {
-    for (key, text) in [
-        (r#"{"id":"#, task.id.as_str()),
-        (r#","name":"#, &task.name),
-        (r#","framework_id":"#, task.framework_id.as_str()),
-        (
-            r#","executor_id":"#,
-            task.executor_id.as_ref().map_or("", |id| id.as_str()),
-        ),
-        (r#","slave_id":"#, task.agent_id.as_str()),
-        (r#","state":"#, task.state.as_str_name()),
-    ] {
-        out.raw(key);
-        out.string(text)?;
+/// A list of tasks.
+pub(super) fn write_tasks<'a>(out: &mut Writer<'_>, tasks: impl Iterator<Item = &'a Task>) -> serde_json::Result<()> {
+    let mut last: Option<Shared<'a>> = None;
+    out.list(tasks, |out, task| {
+        let shared = match &mut last {
+            Some(shared) if shared.fits(task) => shared,
+            other => other.insert(Shared::of(task)?),
+        };
+        write_task(out, task, shared)
+    })
+}
+
+/// The members that neighbours mostly have in common, as text.
+struct Shared<'a> {
+    of: &'a Task,
+    text: String,
+}
+
+impl<'a> Shared<'a> {
+    fn of(task: &'a Task) -> serde_json::Result<Self> {
+        let role = task.resources.iter().find_map(|entry| entry.kind().allocation_role());
+        let text = format!(
+            r#","framework_id":{},"state":"{}","resources":{},"role":{}"#,
+            serde_json::to_string(&task.framework_id)?,
+            task.state.as_str_name(),
+            serde_json::to_string(&Totals(&task.resources))?,
+            serde_json::to_string(role.unwrap_or("*"))?,
+        );
+        Ok(Shared { of: task, text })
     }
-    out.raw(r#","resources":"#);
-    out.raw(totals);
+
+    fn fits(&self, task: &Task) -> bool {
+        let of = self.of;
+        of.state == task.state && of.framework_id == task.framework_id && of.resources == task.resources
+    }
+}
+
+fn write_task(out: &mut Writer<'_>, task: &Task, shared: &Shared<'_>) -> serde_json::Result<()> {
+    out.raw(r#"{"id":"#);
+    out.string(task.id.as_str())?;
+    out.raw(r#","name":"#);
+    out.string(&task.name)?;
+    out.raw(r#","executor_id":"#);
+    out.string(task.executor_id.as_ref().map_or("", |id| id.as_str()))?;
+    out.raw(r#","slave_id":"#);
+    out.string(task.agent_id.as_str())?;
+    out.raw(&shared.text);
     let details = task.details();
     if let Some(details) = details.as_ref().filter(|details| !details.limits.is_empty()) {
         out.rest_of_object().serialize_entry("limits", &Limits(details))?;
     }
-    let role = task.resources.iter().find_map(|entry| entry.kind().allocation_role());
-    out.raw(r#","role":"#);
-    out.string(role.unwrap_or("*"))?;
     out.raw(r#","statuses":"#);
     out.list(statuses(task), write_status)?;
     let mut rest = out.rest_of_object();

@@ -3,7 +3,7 @@
 use master_core::registry::Task;
 use serde::ser::SerializeMap;
 
-use super::task::{statuses, write_tasks};
+use super::task::{fetched, statuses, write_tasks};
 use super::writer::Writer;
 use crate::http::answer::Parameters;
 use crate::http::view::{TasksOf, View};
@@ -42,7 +42,7 @@ impl<'a> Tasks<'a> {
 
     pub(super) fn write(&self, out: &mut Writer<'_>) -> serde_json::Result<()> {
         let mut map = out.object();
-        write_tasks(map.member("tasks")?, self.0.iter().copied())?;
+        write_tasks(map.member("tasks")?, fetched(self.0.iter().copied()))?;
         map.end()
     }
 }

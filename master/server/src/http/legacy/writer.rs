@@ -21,6 +21,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Text that is JSON already.
+    #[inline]
     pub(super) fn raw(&mut self, text: &str) {
         self.text.extend_from_slice(text.as_bytes());
     }

@@ -115,7 +115,7 @@ fn framework_message(view: &View<'_>, shown: &FrameworkView<'_>) -> get_framewor
         reregistered_time: Some(framework.reregistered_at.unwrap_or(framework.registered_at).to_proto()),
         unregistered_time: shown.removed_at.map(|at| at.to_proto()),
         offers: offers(view, shown),
-        allocated_resources: endpoint_format(&shown.used),
+        allocated_resources: endpoint_format(&view.used_by(shown)),
         offered_resources: endpoint_format(&shown.offered),
         offer_constraints: Some(OfferConstraints::default()),
         ..get_frameworks::Framework::default()
