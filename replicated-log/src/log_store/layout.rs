@@ -118,26 +118,23 @@ impl<T: Trees> Layout<T> {
         self.remove_replaced()?;
         let mut values = 0;
         while !entries.is_empty() {
-            let count = self.put_record(&entries[..record_length(entries)])?;
+            let (count, parts) = self.put_record(&entries[..record_length(entries)])?;
             entries = &entries[count..];
-            values += self
-                .records
-                .values()
-                .next_back()
-                .map_or(0, |record| usize::from(record.parts));
+            values += usize::from(parts);
         }
         Ok(values)
     }
 
-    /// Writes a record of the first of these entries, as many as fit into one value and at least one. Says how many.
-    fn put_record(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
+    /// Writes a record of the first of these entries, as many as fit into one value and at least one. Says how many, and in how
+    /// many values.
+    fn put_record(&mut self, mut entries: &[Entry]) -> io::Result<(usize, u16)> {
         let mut bytes = encode_record(entries).map_err(codec_error)?;
         while bytes.len() > value_bytes_max() && entries.len() > 1 {
             entries = &entries[..entries.len() / 2];
             bytes = encode_record(entries).map_err(codec_error)?;
         }
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-            return Ok(0);
+            return Ok((0, 0));
         };
         let first_index = first.log_id.index;
         let values = split_record(&bytes, value_bytes_max());
@@ -147,7 +144,7 @@ impl<T: Trees> Layout<T> {
         }
         let last_index = last.log_id.index;
         self.records.insert(first_index, Record { last_index, parts });
-        Ok(entries.len())
+        Ok((entries.len(), parts))
     }
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
