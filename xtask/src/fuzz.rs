@@ -4,7 +4,7 @@
 //! sanitizers cannot. They would find little here: the product has no unsafe code.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -36,9 +36,13 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
 /// Where the tests of every change begin, so that they do the same each time; 0 begins anywhere.
 const SEED: u32 = 1;
 
+/// The profile of the tests of every change, and that of longer runs.
+const BOUNDED_PROFILE: &str = "bounded";
+const PROFILE: &str = "release";
+
 /// The run of every change: how many targets passed and failed.
 pub(crate) fn bounded() -> Result<(u64, u64)> {
-    run(&TARGETS, SECONDS, SEED)
+    run(BOUNDED_PROFILE, &TARGETS, SECONDS, SEED)
 }
 
 /// `fuzz [--seconds N] [TARGET…]`. Returns whether nothing was found.
@@ -65,25 +69,29 @@ pub(crate) fn fuzz(arguments: &[String]) -> Result<bool> {
         }
     }
     let targets = if targets.is_empty() { &TARGETS[..] } else { &targets };
-    Ok(run(targets, seconds, 0)?.1 == 0)
+    Ok(run(PROFILE, targets, seconds, 0)?.1 == 0)
 }
 
-fn run(targets: &[&str], seconds: u64, seed: u32) -> Result<(u64, u64)> {
-    let host = host()?;
-    shell::must(&mut compilation()?)?;
+fn run(profile: &str, targets: &[&str], seconds: u64, seed: u32) -> Result<(u64, u64)> {
+    let programs = target().join(host()?).join(profile);
+    shell::must(&mut compilation_in(profile)?)?;
     let mut failed = 0;
     for name in targets {
-        if !look(name, &host, (seconds / targets.len() as u64).max(1), seed)? {
+        if !look(name, &programs, (seconds / targets.len() as u64).max(1), seed)? {
             failed += 1;
         }
     }
     Ok((targets.len() as u64 - failed, failed))
 }
 
-/// Compiles the targets.
+/// Compiles all that [`bounded`] runs.
 pub(crate) fn compilation() -> Result<Command> {
+    compilation_in(BOUNDED_PROFILE)
+}
+
+fn compilation_in(profile: &str) -> Result<Command> {
     packages::ensure(packages::CPP)?;
-    Ok(cargo(&["build", "--release", "--quiet", "--target", &host()?]))
+    Ok(cargo(&["build", "--profile", profile, "--quiet", "--target", &host()?]))
 }
 
 /// Cargo in the workspace of the fuzzer, with its flags.
@@ -97,28 +105,20 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 }
 
 /// Clippy in that workspace.
-pub(crate) fn clippy() -> Result<Command> {
+pub(crate) fn clippy() -> Result<[Command; TARGETS.len()]> {
     let host = host()?;
-    Ok(cargo(&[
-        "clippy",
-        "--release",
-        "--all-targets",
-        "--target",
-        &host,
-        "--",
-        "-D",
-        "warnings",
-    ]))
+    let rustc = |name| cargo(&["rustc", "--profile", BOUNDED_PROFILE, "--target", &host, "--bin", name]);
+    Ok(TARGETS.map(rustc).map(shell::linting))
 }
 
 /// Fuzzes one target. What it learns stays below `target/`; what breaks it is left there, to be added to `fuzz/regressions/`.
-fn look(name: &str, host: &str, seconds: u64, seed: u32) -> Result<bool> {
+fn look(name: &str, programs: &Path, seconds: u64, seed: u32) -> Result<bool> {
     let learned = target().join("corpus").join(name);
     let broken = target().join("found").join(name);
     for folder in [&learned, &broken] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
-    let mut command = Command::new(target().join(host).join("release").join(name));
+    let mut command = Command::new(programs.join(name));
     command.arg(&learned);
     let kept = ["corpus", "regressions"].map(|kind| folder().join(kind).join(name));
     command.args(kept.iter().filter(|folder| folder.exists()));

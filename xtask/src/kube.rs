@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{packages, shell};
+use crate::{packages, planted, shell};
 
 /// The page with what came of the specifications.
 const PAGE: &str = "docs/kubernetes/conformance.md";
@@ -60,6 +60,7 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
     let targets = [
         "build",
         "--workspace",
+        planted::FEATURE,
         "--bin=mesoraft",
         "--bin=kubernetes_conformance",
         "--test=kubernetes_nodes",

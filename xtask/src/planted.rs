@@ -1,12 +1,11 @@
 //! Planted bugs that a single unit test finds, where whole clusters would need luck: the tests are built with the defects, and
 //! each has to pass without its defect and to fail with it.
 
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::{programs, shell};
+use crate::programs;
 
 /// Chooses the defect; see `chaos/planted`.
 const VARIABLE: &str = "MESORAFT_PLANTED_BUG";
@@ -87,24 +86,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The unit tests of the packages that have them, with the defects.
-const SELECTION: &[&str] = &[
-    "--lib",
-    "--features=planted/planted-bugs",
-    "--package=planted",
-    "--package=master-core",
-    "--package=master-server",
-    "--package=replicated-log",
-];
-
-/// Compiles all that [`by_unit_tests`] runs.
-pub(crate) fn compilation() -> Command {
-    shell::cargo(["test", "--no-run", "--quiet"].iter().chain(SELECTION))
-}
+/// Compiles the defects in. Each sleeps until it is chosen, so the tests have them everywhere, and are compiled only once.
+pub(crate) const FEATURE: &str = "--features=planted/planted-bugs";
 
 /// Looks for all of them. Returns how many were found and how many not.
 pub(crate) fn by_unit_tests() -> Result<(u64, u64)> {
-    let programs = programs::build(SELECTION)?;
+    let programs = programs::build(&["--workspace", FEATURE, "--lib"])?;
     let (mut found, mut missed) = (0, 0);
     for (bug, folder, test) in BUGS {
         let program = programs.iter().find(|program| program.is_in(folder));

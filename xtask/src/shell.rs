@@ -40,6 +40,14 @@ where
     command
 }
 
+/// Turns a `cargo rustc` into clippy for its target. Unlike `cargo clippy` it takes the dependencies that a build has compiled.
+pub(crate) fn linting(mut rustc: Command) -> Command {
+    rustc
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .args(["--", "-Copt-level=0", "-Dwarnings"]);
+    rustc
+}
+
 /// The same command, run with what others leave of the processors.
 pub(crate) fn nice(command: &Command) -> Command {
     let mut nice = Command::new("nice");

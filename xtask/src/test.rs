@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 
 use crate::programs::{self, Conditions, Program};
 use crate::tidy::Untidy;
@@ -68,7 +68,7 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Runs all tests, or with a name only the cluster test file of that name. With `--tidy` it looks first whether the sources are tidy; what
+/// Runs all tests, or with a name only the cluster test file of that name. With `--tidy` it also looks whether the sources are tidy; what
 /// is not counts as failed, and is shown at the end. Returns whether everything passed.
 pub(crate) fn test(arguments: &[String]) -> Result<bool> {
     let start = Instant::now();
@@ -77,18 +77,21 @@ pub(crate) fn test(arguments: &[String]) -> Result<bool> {
         .iter()
         .map(String::as_str)
         .partition(|argument| argument.starts_with("--"));
-    let untidy = match options[..] {
-        [] => Vec::new(),
-        [TIDY] => {
-            let (passed, untidy) = tidy::check();
-            println!("tidy after {} s", start.elapsed().as_secs());
-            tally.passed += passed;
-            tally.failed += untidy.len() as u64;
-            untidy
-        }
-        _ => bail!("expected [{TIDY}] [NAME], not '{}'", arguments.join(" ")),
-    };
-    let passed = everything(names.first().copied(), &mut tally).map(|passed| passed && untidy.is_empty());
+    ensure!(
+        matches!(options[..], [] | [TIDY]),
+        "expected [{TIDY}] [NAME], not '{}'",
+        arguments.join(" ")
+    );
+    let passed = everything(names.first().copied(), &mut tally);
+    let mut untidy = Vec::new();
+    if options.contains(&TIDY) {
+        println!("the tests took {} s", start.elapsed().as_secs());
+        let tidy;
+        (tidy, untidy) = tidy::check();
+        tally.passed += tidy;
+        tally.failed += untidy.len() as u64;
+    }
+    let passed = passed.map(|passed| passed && untidy.is_empty());
     untidy.iter().for_each(Untidy::show);
     match &passed {
         Ok(true) => {}
@@ -137,7 +140,7 @@ fn while_compiling<T>(compilations: &[Command], work: impl FnOnce() -> Result<T>
 fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     // Everything in one go, so that each dependency is compiled once, with the features of the whole workspace. It also
     // makes the binary that the clusters run.
-    let workspace = shell::cargo(["build", "--workspace", "--all-targets"]);
+    let workspace = shell::cargo(["build", "--workspace", planted::FEATURE, "--tests", "--bin=mesoraft"]);
     let mut environment = while_compiling(&[workspace], other_programs)?;
     environment.push(("MESORAFT_BIN", shell::target().join("debug/mesoraft")));
     let clusters = Conditions {
@@ -147,20 +150,21 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
         environment,
     };
     if let Some(name) = only {
-        let mut named = programs::build(&["--workspace", "--test", name])?;
+        let mut named = programs::build(&["--workspace", planted::FEATURE, "--test", name])?;
         named.retain(|program| program.is_in(CLUSTER_FOLDER));
         ensure!(!named.is_empty(), "there is no file of cluster tests called {name}");
         return programs::run(named, &clusters, tally);
     }
-    let (of_clusters, others) = programs::build(&["--workspace"])?
+    let (of_clusters, others) = programs::build(&["--workspace", planted::FEATURE, "--tests"])?
         .into_iter()
         .partition(|program| program.is_in(CLUSTER_FOLDER));
-    let mut passed = without_clusters(others, tally)?;
     // What takes longest begins first: nobody waits for it at the end.
     let mut of_clusters: Vec<Program> = of_clusters;
     of_clusters.sort_by_key(|program| !program.is_named(LONGEST));
-    let compilations = [simulate::compilation(), fuzz::compilation()?, planted::compilation()];
-    passed &= while_compiling(&compilations, || programs::run(of_clusters, &clusters, tally))?;
+    let compilations = [simulate::compilation(), fuzz::compilation()?];
+    let mut passed = while_compiling(&compilations, || {
+        Ok(without_clusters(others, tally)? & programs::run(of_clusters, &clusters, tally)?)
+    })?;
     for (held, broken) in [planted::by_unit_tests()?, simulate::bounded()?, fuzz::bounded()?] {
         tally.passed += held;
         tally.failed += broken;
@@ -171,7 +175,8 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
 
 /// The tests of every crate that need no cluster.
 pub(crate) fn unit(tally: &mut Tally) -> Result<bool> {
-    without_clusters(programs::build(&["--workspace", "--exclude", CLUSTER_PACKAGE])?, tally)
+    let selection = ["--workspace", planted::FEATURE, "--tests", "--exclude", CLUSTER_PACKAGE];
+    without_clusters(programs::build(&selection)?, tally)
 }
 
 fn without_clusters(programs: Vec<Program>, tally: &mut Tally) -> Result<bool> {
@@ -182,7 +187,7 @@ fn without_clusters(programs: Vec<Program>, tally: &mut Tally) -> Result<bool> {
         environment: Vec::new(),
     };
     let passed = programs::run(programs, &conditions, tally)?;
-    let mut examples = shell::cargo(["test", "--workspace", "--doc", "--quiet"]);
+    let mut examples = shell::cargo(["test", "--workspace", planted::FEATURE, "--doc", "--quiet"]);
     Ok(shell::watched(&mut examples, |line| tally.see(line))? && passed)
 }
 

@@ -46,11 +46,13 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         ("format", shell::cargo(["fmt", "--all", "--check"])),
         ("clippy", shell::cargo(lints)),
         ("format of the simulation", simulate::cargo(&["fmt", "--check"])),
-        ("clippy of the simulation", simulate::clippy()),
         ("format of the fuzzer", fuzz::cargo(&["fmt", "--check"])),
-        ("clippy of the fuzzer", fuzz::clippy()?),
         ("format of the Go programs", go_format()),
     ];
+    let checks = checks
+        .into_iter()
+        .chain(simulate::clippy().map(|command| ("clippy of the simulation", command)))
+        .chain(fuzz::clippy()?.map(|command| ("clippy of the fuzzer", command)));
     let (mut passed, mut failed) = (0, Vec::new());
     for (name, command) in checks {
         match output_of_failure(command)? {
