@@ -16,11 +16,7 @@ const USER_AGENT_PREFIX: &str = "libprocess/";
 
 /// Writes the request that carries a message, byte for byte as Mesos does. `from` is the text of the sender's UPID.
 pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut BytesMut) {
-    encode_for_host(from, (to, &to.address.to_string()), name, body, out);
-}
-
-/// The same for a sender that has the text of the receiver's address at hand.
-pub(crate) fn encode_for_host(from: &str, (to, host): (&Upid, &str), name: &str, body: &[u8], out: &mut BytesMut) {
+    let host = to.address.to_string();
     let fixed = 128;
     out.reserve(fixed + to.id.len() + name.len() + 2 * from.len() + host.len() + body.len());
     for part in [
@@ -35,7 +31,7 @@ pub(crate) fn encode_for_host(from: &str, (to, host): (&Upid, &str), name: &str,
     for part in ["User-Agent: libprocess/", from, "\r\nLibprocess-From: ", from] {
         out.put_slice(part.as_bytes());
     }
-    for part in ["\r\nConnection: Keep-Alive\r\nHost: ", host, "\r\n"] {
+    for part in ["\r\nConnection: Keep-Alive\r\nHost: ", &host, "\r\n"] {
         out.put_slice(part.as_bytes());
     }
     if body.is_empty() {

@@ -163,12 +163,9 @@ pub(crate) fn write_field(name: &str, value: &str, out: &mut BytesMut) {
     out.put_slice(b": ");
     out.put_slice(value.as_bytes());
     for byte in &mut out[start..] {
-        // Every byte is written, so that the compiler takes many at once.
-        *byte = if byte.is_ascii_control() && *byte != b'\t' {
-            b' '
-        } else {
-            *byte
-        };
+        if byte.is_ascii_control() && *byte != b'\t' {
+            *byte = b' ';
+        }
     }
     out.put_slice(b"\r\n");
 }

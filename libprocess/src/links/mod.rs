@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use self::queue::Queue;
-use crate::message::{encode_for_host, encode_message};
+use crate::message::encode_message;
 use crate::upid::Upid;
 
 /// Most bytes that wait for one peer. A peer that takes nothing (stopped, or cut off) is pinged and told very little; more
@@ -84,8 +84,6 @@ struct Table {
 #[derive(Debug)]
 struct Link {
     generation: u64,
-    /// `ip:port` of the peer, formatted once.
-    host: Arc<str>,
     queue: Arc<Queue>,
 }
 
@@ -126,7 +124,6 @@ impl Links {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
                 entry.insert(Link {
                     generation,
-                    host: address.to_string().into(),
                     queue: queue.clone(),
                 });
                 tokio::spawn(link::run(shared.clone(), address, generation, queue));
@@ -155,9 +152,9 @@ impl Links {
         let from = [from_id, &shared.at_self].concat();
         let mut table = shared.table();
         if let Some(link) = table.links.get(&to.address) {
-            let (queue, host) = (link.queue.clone(), link.host.clone());
+            let queue = link.queue.clone();
             drop(table);
-            if !queue.push(|out| encode_for_host(&from, (to, &host), name, &body, out)) {
+            if !queue.push(|out| encode_message(&from, to, name, &body, out)) {
                 warn!(%to, name, limit = QUEUE_BYTES_MAX, "breaking a link: its peer takes too little");
             }
             return;
