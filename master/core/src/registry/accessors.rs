@@ -127,11 +127,6 @@ impl Registry {
         })
     }
 
-    /// Whether the framework has live tasks on an agent.
-    pub fn has_tasks(&self, agent_id: &AgentId, framework_id: &FrameworkId) -> bool {
-        self.tasks.has_any(agent_id, framework_id)
-    }
-
     /// A live task: on an admitted agent; ended ones until they are acknowledged.
     pub fn task(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(framework_id, task_id)

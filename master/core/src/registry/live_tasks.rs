@@ -80,11 +80,6 @@ impl LiveTasks {
         })
     }
 
-    pub(super) fn has_any(&self, agent_id: &AgentId, framework_id: &FrameworkId) -> bool {
-        let mut keys = self.by_agent.get(agent_id).into_iter().flatten();
-        keys.any(|(of, _)| of == framework_id)
-    }
-
     /// A task of the same framework whose id is next to this one's.
     pub(super) fn neighbour(&self, task: &Task) -> Option<&Arc<Task>> {
         let tasks = self.by_framework.get(&task.framework_id)?;

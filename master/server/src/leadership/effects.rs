@@ -1,9 +1,11 @@
 //! What a committed command makes this leadership do. The only place that talks to agents and frameworks on behalf of
 //! the registry; everything here is idempotent at its receiver.
 
+use std::collections::BTreeSet;
+
 use libprocess::HttpResponse;
 use master_core::effect::{SendKill, SendTasks};
-use master_core::ids::FrameworkId;
+use master_core::ids::{AgentId, FrameworkId};
 use master_core::{Applied, Effect, Outcome, Rejection};
 use planted::{Bug, is_planted};
 use proto::internal::{
@@ -315,8 +317,10 @@ impl Leadership {
         let Some(message) = self.framework_update(framework_id) else {
             return;
         };
+        let tasks = self.registry.tasks_of_framework(framework_id);
+        let with_tasks: BTreeSet<&AgentId> = tasks.map(|task| &task.agent_id).collect();
         for (agent_id, agent) in self.agents.iter() {
-            if self.registry.has_tasks(agent_id, framework_id) || self.registry.has_executors(agent_id, framework_id) {
+            if with_tasks.contains(agent_id) || self.registry.has_executors(agent_id, framework_id) {
                 self.send_to_pid(agent.pid(), &message);
             }
         }
