@@ -10,7 +10,7 @@
 // event `helped`. Where the old leader lives and ends the stream in order, the library finds the next one by itself.
 //
 // Events are lines of JSON as in durable.py: `subscribed`, `disconnected`, `launch`, `launched`, `update`, `ack`, `error`,
-// `call_failed`; besides them `request` (one to a master) and `helped`. Task ids are written without the framework's name.
+// `call_failed`, `shorts`; besides them `request` (one to a master) and `helped`. Task ids are written without the framework's name.
 // Each task, when it starts, creates the file DIR/<task id>.<pid>.
 //
 // Commands on standard input, one per line: `launch N` (long tasks), `shorts on|off`, `stop` (tears the framework down).
@@ -176,8 +176,16 @@ scheduler.on("update", ({ status }) => {
     if (state === "TASK_FINISHED" && uuid !== null && shorts) {
       want("short", SHORTS_AT_ONCE - underWay());
     }
+    forgetUnwanted();
   }
 });
+
+// The library keeps tasks for the next offer, and adds those that were lost.
+function forgetUnwanted() {
+  if (!shorts) {
+    scheduler.pendingTasks = scheduler.pendingTasks.filter((task) => !task.name.startsWith("short-"));
+  }
+}
 
 function underWay() {
   return [...scheduler.pendingTasks, ...scheduler.launchedTasks].filter((task) => task.name.startsWith("short-")).length;
@@ -267,6 +275,8 @@ readline.createInterface({ input: process.stdin }).on("line", (line) => {
   } else if (verb === "shorts") {
     shorts = word === "on";
     want("short", shorts ? SHORTS_AT_ONCE - underWay() : 0);
+    forgetUnwanted();
+    journal("shorts", { on: shorts });
   } else if (verb === "stop") {
     scheduler.once("sent_teardown", () => process.exit(0));
     scheduler.teardown();

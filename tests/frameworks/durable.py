@@ -5,7 +5,7 @@ Usage: durable.py --masters H:P,H:P|zk://H:P,H:P/PATH --events FILE --pids DIR [
 
 Every event is one JSON line in FILE, in the order in which it happened: `subscribed`, `disconnected`, `offers`,
 `rescind`, `launch`, `update`, `ack`, `reconcile`, `kill`, `message`, `failure`, `error`, `call_failed`, `stopped`,
-and `request`, one for each request to a master.
+`shorts` (that command is carried out), and `request`, one for each request to a master.
 If FILE exists already, the framework takes up where the earlier process stopped: same framework id, same tasks.
 
 Each task, when it starts, creates the file DIR/<task id>.<pid>: a task that started twice leaves two of them.
@@ -301,6 +301,7 @@ class Durable(Scheduler):
                 self.call(driver, "revive", driver.reviveOffers)
             elif verb == "shorts":
                 self.shorts = rest[0] == "on"
+                self.journal.write("shorts", on=self.shorts)
             elif verb == "reconcile":
                 self.reconcile(driver, [task for task in self.tasks.values() if not task.over])
             elif verb == "kill":

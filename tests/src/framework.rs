@@ -188,7 +188,12 @@ impl Framework {
 
     /// Stops the stream of short tasks and waits until each has ended.
     pub fn wind_down(&mut self) -> Result<()> {
+        let position = self.journal()?.len();
         self.command("shorts off")?;
+        // Between two launches no task is open either.
+        self.wait_until("the framework launches no more short tasks", |journal| {
+            Ok(journal.events("shorts", position).any(|(_, event)| event["on"] == false))
+        })?;
         wait_until("every short task has ended", 2 * PATIENCE, || {
             let open = self.journal()?.open_short();
             ensure!(open.is_empty(), "still open: {open:?}");

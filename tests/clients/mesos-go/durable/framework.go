@@ -254,6 +254,7 @@ func (f *framework) command(words []string) bool {
 		f.master.revive()
 	case "shorts":
 		f.options.shorts = argument == "on"
+		f.journal.write("shorts", fields{"on": f.options.shorts})
 	case "kill":
 		f.options.long--
 		f.journal.write("kill", fields{"task_id": argument, "accepted": f.master.kill(argument)})
