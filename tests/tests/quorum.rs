@@ -85,6 +85,8 @@ fn without_a_majority_nothing_is_acknowledged_and_all_goes_on_when_one_returns()
         "/health is not answered"
     );
 
+    // It answers no offer. Unless one of those teardowns is committed after all, it would keep the whole agent to itself.
+    drop(witness);
     cluster.masters[followers[0]].start()?;
     cluster.wait_for_leader()?;
     framework.wait_for_progress(3)?;
