@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use crate::NodeId;
 use crate::counters::{Counters, Event};
 use crate::error::{ProposeError, QueueFull};
-use crate::state_machine::{Machine, StateMachine};
+use crate::log::Raft;
 use crate::status::Status;
-use crate::type_config::{CommandGroup, TypeConfig};
+use crate::type_config::CommandGroup;
 use crate::waiting::{Reply, Waiting};
 
 /// Commands of one entry at most: some milliseconds of apply.
@@ -57,21 +57,21 @@ impl Pause {
     }
 }
 
-struct Proposal<O> {
+struct Proposal {
     command: Bytes,
-    reply: Reply<O>,
+    reply: Reply,
 }
 
 /// The accepting side of the queue.
-pub(crate) struct Proposer<O> {
-    queue: mpsc::Sender<Proposal<O>>,
+pub(crate) struct Proposer {
+    queue: mpsc::Sender<Proposal>,
     bytes: Arc<AtomicUsize>,
     status: watch::Receiver<Status>,
 }
 
-impl<O> Proposer<O> {
+impl Proposer {
     /// Queues a command. When this returns `Ok`, `reply` is called exactly once.
-    pub(crate) fn propose(&self, command: Bytes, reply: Reply<O>) -> Result<(), QueueFull> {
+    pub(crate) fn propose(&self, command: Bytes, reply: Reply) -> Result<(), QueueFull> {
         let bytes = command.len();
         if bytes > COMMAND_BYTES_MAX {
             reply(Err(ProposeError::TooLarge {
@@ -112,33 +112,33 @@ fn stopped(status: &Status) -> ProposeError {
 }
 
 /// The working side of the queue.
-pub(crate) struct Batcher<S: StateMachine> {
-    queue: mpsc::Receiver<Proposal<S::Outcome>>,
+pub(crate) struct Batcher {
+    queue: mpsc::Receiver<Proposal>,
     bytes: Arc<AtomicUsize>,
-    taken: VecDeque<Proposal<S::Outcome>>,
-    waiting: Arc<Waiting<S::Outcome>>,
+    taken: VecDeque<Proposal>,
+    waiting: Arc<Waiting>,
     next_group: u64,
-    committer: Committer<S>,
+    committer: Committer,
     pause: Pause,
 }
 
 /// Sees one group through.
-struct Committer<S: StateMachine> {
-    raft: openraft::Raft<TypeConfig, Machine<S>>,
+struct Committer {
+    raft: Raft,
     status: watch::Receiver<Status>,
     timeout: Duration,
     counters: Counters,
 }
 
 /// A queue and the batcher that works on it.
-pub(crate) fn batcher<S: StateMachine>(
-    raft: openraft::Raft<TypeConfig, Machine<S>>,
-    waiting: Arc<Waiting<S::Outcome>>,
+pub(crate) fn batcher(
+    raft: Raft,
+    waiting: Arc<Waiting>,
     status: watch::Receiver<Status>,
     timeout: Duration,
     pause: Pause,
     counters: Counters,
-) -> (Proposer<S::Outcome>, Batcher<S>) {
+) -> (Proposer, Batcher) {
     let (sender, queue) = mpsc::channel(QUEUE_PROPOSALS_MAX);
     let bytes = Arc::new(AtomicUsize::new(0));
     let proposer = Proposer {
@@ -163,7 +163,7 @@ pub(crate) fn batcher<S: StateMachine>(
     (proposer, batcher)
 }
 
-impl<S: StateMachine> Batcher<S> {
+impl Batcher {
     /// Works until `stop`, then fails what is queued.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         while let Some(Some(())) = stop.run_until_cancelled(self.receive()).await {
@@ -202,7 +202,7 @@ impl<S: StateMachine> Batcher<S> {
     }
 
     /// Takes as many queued proposals as fit into one entry, at least one.
-    fn next_group(&mut self) -> (Vec<Bytes>, Vec<Reply<S::Outcome>>) {
+    fn next_group(&mut self) -> (Vec<Bytes>, Vec<Reply>) {
         let mut commands = Vec::new();
         let mut replies = Vec::new();
         let mut bytes = 0;
@@ -223,7 +223,7 @@ impl<S: StateMachine> Batcher<S> {
     }
 }
 
-impl<S: StateMachine> Committer<S> {
+impl Committer {
     /// Offers the group until it is applied or its fate is decided.
     async fn commit(&self, group: CommandGroup) -> Result<(), ProposeError> {
         let start = Instant::now();

@@ -8,7 +8,6 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::log::Raft;
 use crate::log_store::LogStore;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// Pause between two looks: a quarter second of full load is some ten MiB.
@@ -21,12 +20,7 @@ const CALM_LOOKS: u32 = 8;
 const CALM_PART: u64 = 8;
 
 /// Asks for snapshots and purges for as long as this replica runs.
-pub(crate) async fn run<S: StateMachine>(
-    config: Config,
-    raft: Raft<S>,
-    store: LogStore,
-    status: watch::Receiver<Status>,
-) {
+pub(crate) async fn run(config: Config, raft: Raft, store: LogStore, status: watch::Receiver<Status>) {
     let mut asked_at = None;
     let mut purged_upto = 0;
     let (mut applied_before, mut calm_looks) = (None, 0);

@@ -19,7 +19,7 @@ use crate::type_config::{Entry, LogId, Membership, Node, Snapshot, TypeConfig, V
 use crate::waiting::Waiting;
 
 /// Holds nothing.
-pub(crate) struct Nothing;
+struct Nothing;
 
 impl StateMachine for Nothing {
     type Outcome = ();
@@ -58,7 +58,7 @@ impl ObligingPeer {
 }
 
 impl RaftNetworkV2<TypeConfig> for ObligingPeer {
-    type SnapshotData = SnapshotData<()>;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
@@ -115,7 +115,7 @@ pub(crate) fn members() -> Entry {
 }
 
 /// Member 2, which never campaigns by itself, and where its snapshots are. `delay` can hold back what its disk reports.
-pub(crate) async fn replica(delay: &Delay) -> (Raft<Nothing>, Arc<SnapshotStore>) {
+pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
     let mount = MemoryStore::new().mount();
     let node = NodeRecord {
         node_id: 2,
@@ -126,7 +126,7 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft<Nothing>, Arc<SnapshotStore>
     let snapshots = Arc::new(SnapshotStore::in_memory(mount).unwrap());
     let waiting = Arc::new(Waiting::new(0));
     let machine = Machine::new(
-        Nothing,
+        crate::erased::erase(Nothing),
         waiting,
         Arc::clone(&snapshots),
         crate::Counters::default(),

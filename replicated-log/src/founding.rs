@@ -37,7 +37,6 @@ use crate::log_store::{ClusterId, ClusterRecord};
 use crate::network::proto::IdentifyReply;
 use crate::network::server::Context;
 use crate::notices::Matter;
-use crate::state_machine::StateMachine;
 use crate::type_config::Node;
 
 /// For how long one question may take.
@@ -52,8 +51,8 @@ const ROUNDS_OF_PATIENCE: u32 = 50;
 const ROUNDS_PER_LINE: u32 = 50;
 
 /// Finds out which cluster this replica belongs to; goes on in the background where that takes others.
-pub(crate) async fn settle<S: StateMachine>(
-    context: &Context<S>,
+pub(crate) async fn settle(
+    context: &Context,
     running: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<(), StartError> {
@@ -91,7 +90,7 @@ pub(crate) async fn settle<S: StateMachine>(
     Ok(())
 }
 
-fn directory<S: StateMachine>(context: &Context<S>) -> String {
+fn directory(context: &Context) -> String {
     context
         .config
         .data_dir
@@ -99,15 +98,15 @@ fn directory<S: StateMachine>(context: &Context<S>) -> String {
         .map_or("(memory)".into(), |directory| directory.display().to_string())
 }
 
-fn storage_error<S: StateMachine>(context: &Context<S>, source: std::io::Error) -> StartError {
+fn storage_error(context: &Context, source: std::io::Error) -> StartError {
     StartError::Storage {
         directory: directory(context),
         source,
     }
 }
 
-struct Founding<S: StateMachine> {
-    context: Context<S>,
+struct Founding {
+    context: Context,
 }
 
 /// What one member says: a new replica, perhaps with a cluster id already.
@@ -140,7 +139,7 @@ fn terms(terms: &str) -> &str {
     if terms.is_empty() { "nothing" } else { terms }
 }
 
-impl<S: StateMachine> Founding<S> {
+impl Founding {
     fn in_background(self, running: &TaskTracker, stop: &CancellationToken) {
         running.spawn(stop.clone().run_until_cancelled_owned(async move {
             if let Err(error) = self.run().await {

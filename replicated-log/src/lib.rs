@@ -3,10 +3,10 @@
 //! This crate knows how to make a command durable on a quorum, in one order, and to apply it on every replica. It
 //! must never know what a command means. Start reading at [`ReplicatedLog`] (the handle), then `batcher` (proposals
 //! become entries), `log_store` (what is on disk and when it counts as durable), `state_machine` (committed entries
-//! become calls of [`StateMachine`]), `read_index` (why reads are linearizable), `snapshot`, `network` (peers), `founding`
-//! (how a cluster comes to be), `whereabouts` (how members with new addresses find each other), `takeover` (how a dead leader
-//! is replaced within milliseconds), `versions` (members that run different programs) and `admin` (what
-//! operators' tools call); `stopped` reads the data of a replica that does not run.
+//! become calls of [`StateMachine`], through `erased`), `read_index` (why reads are linearizable), `snapshot`,
+//! `network` (peers), `founding` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
+//! other), `takeover` (how a dead leader is replaced within milliseconds), `versions` (members that run different
+//! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run.
 //!
 //! Promises:
 //! * A command acknowledged by [`ReplicatedLog::propose`] is durable on a quorum and applied on this replica.
@@ -25,6 +25,7 @@ mod config;
 mod contact;
 mod counters;
 mod durable;
+mod erased;
 mod error;
 #[cfg(test)]
 mod fixture;

@@ -3,69 +3,43 @@
 pub(crate) mod membership;
 pub(crate) mod opening;
 mod reading;
+mod replica;
 pub(crate) mod roll_call;
 mod status_loop;
 mod unfinished;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use seams::Seams;
 use tokio::sync::{oneshot, watch};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::batcher::{Pause, Proposer, batcher};
+use self::replica::Replica;
 use crate::config::Config;
 use crate::counters::Counters;
 use crate::error::{ProposeError, QueueFull, StartError};
-use crate::founding;
-use crate::log_store::LogStore;
-use crate::network::{Peers, server};
-use crate::options::raft_options;
-use crate::read_index::{ReadIndex, read_index};
-use crate::snapshot::SnapshotStore;
 use crate::state_machine::{Machine, StateMachine};
 use crate::status::Status;
 use crate::type_config::TypeConfig;
 use crate::versions::Survey;
-use crate::waiting::Waiting;
-use crate::{Applied, compaction, runtime, takeover, versions, whereabouts};
+use crate::{Applied, erased};
 
 /// For how long a planned stop waits for the other replica to lead.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
-/// For how long a stop waits for what still runs.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-pub(crate) type Raft<S> = openraft::Raft<TypeConfig, Machine<S>>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// One replica of a replicated log. Cheap to clone; all clones are the same replica.
 ///
 /// The replica lives until [`ReplicatedLog::shutdown`]; dropping handles does not stop it.
-pub struct ReplicatedLog<S: StateMachine>(Arc<Inner<S>>);
+pub struct ReplicatedLog<S: StateMachine>(Arc<Replica>, PhantomData<fn() -> S>);
 
 impl<S: StateMachine> Clone for ReplicatedLog<S> {
     fn clone(&self) -> Self {
-        ReplicatedLog(Arc::clone(&self.0))
+        ReplicatedLog(Arc::clone(&self.0), PhantomData)
     }
-}
-
-struct Inner<S: StateMachine> {
-    config: Config,
-    raft: Raft<S>,
-    store: LogStore,
-    snapshots: Arc<SnapshotStore>,
-    peers: Peers,
-    proposer: Proposer<S::Outcome>,
-    pause: Pause,
-    read_index: ReadIndex,
-    status: watch::Receiver<Status>,
-    status_sender: Arc<watch::Sender<Status>>,
-    raft_address: std::net::SocketAddr,
-    /// Ends everything this replica runs and every connection it holds.
-    stop: CancellationToken,
-    running: TaskTracker,
 }
 
 impl<S: StateMachine> ReplicatedLog<S> {
@@ -77,113 +51,8 @@ impl<S: StateMachine> ReplicatedLog<S> {
     ///
     /// Errors: everything that an operator must decide about, see [`StartError`].
     pub async fn start(config: Config, seams: Seams, state_machine: S) -> Result<Self, StartError> {
-        config.validate()?;
-        let options = raft_options(&config)?;
-        runtime::seed(seams.random_u64());
-        let opened = opening::open(&config).await?;
-        let listener = seams.network.listen(config.listen).await;
-        let listener = listener.map_err(|source| StartError::Listen {
-            address: config.listen,
-            source,
-        })?;
-        let raft_address = listener.local_addr().map_err(|source| StartError::Listen {
-            address: config.listen,
-            source,
-        })?;
-
-        let stop = CancellationToken::new();
-        let running = TaskTracker::new();
-        let peers = Peers::new(&config, seams.clone(), opened.store.clone(), stop.clone());
-        let waiting = Arc::new(Waiting::new(seams.random_u64()));
-        let counters = opened.store.counters().clone();
-        counters.begin(config.node_id, opened.store.vote());
-        let machine = Machine::new(
-            state_machine,
-            Arc::clone(&waiting),
-            Arc::clone(&opened.snapshots),
-            counters,
-            peers.versions().clone(),
-        );
-        let raft = Raft::<S>::new(config.node_id, options, peers.factory(), opened.store.clone(), machine)
-            .await
-            .map_err(|error| opening::core_error(&config, &error))?;
-        // Its first report, before which it would seem to have forgotten its term.
-        let stored = opened.store.vote();
-        let core = raft.wait(None);
-        let reported = core.metrics(
-            |metrics| stored.is_none_or(|stored| metrics.vote >= stored),
-            "the core has begun",
-        );
-        reported.await.map_err(|error| StartError::Core(error.to_string()))?;
-
-        let (status_sender, status_loop) =
-            status_loop::status_loop(&config, raft.clone(), opened.store.clone(), &peers, stop.clone());
-        let status = status_sender.subscribe();
-        peers.watch_status(status.clone());
-        running.spawn(stop.clone().run_until_cancelled_owned(status_loop));
-        let pause = Pause::default();
-        let timeout = config.propose_timeout;
-        let counters = opened.store.counters().clone();
-        let (proposer, batcher) = batcher(raft.clone(), waiting, status.clone(), timeout, pause.clone(), counters);
-        running.spawn(batcher.run(stop.clone()));
-        let (read_index, rounds) = read_index(&config, raft.clone(), peers.clone(), status.clone());
-        running.spawn(stop.clone().run_until_cancelled_owned(rounds));
-        let context = server::Context {
-            config: config.clone(),
-            raft: raft.clone(),
-            store: opened.store.clone(),
-            peers: peers.clone(),
-            snapshots: opened.snapshots,
-            pause: pause.clone(),
-            read_index: read_index.clone(),
-            status: status.clone(),
-        };
-        running.spawn(server::serve(context.clone(), listener, stop.clone()));
-        let log = ReplicatedLog(Arc::new(Inner {
-            config,
-            raft,
-            store: opened.store,
-            snapshots: Arc::clone(&context.snapshots),
-            peers,
-            proposer,
-            pause,
-            read_index,
-            status,
-            status_sender,
-            raft_address,
-            stop,
-            running,
-        }));
-        if let Err(error) = founding::settle(&context, &log.0.running, &log.0.stop).await {
-            log.shutdown(false).await;
-            return Err(error);
-        }
-        log.start_loops(context);
-        tracing::info!(node_id = log.0.config.node_id, address = %raft_address, "replica started");
-        Ok(log)
-    }
-
-    /// What goes on beside Raft for as long as this replica runs.
-    fn start_loops(&self, context: server::Context<S>) {
-        let log = &self.0;
-        if log.config.takeover_on_disconnect {
-            self.keep(takeover::run(log.raft.clone(), log.peers.clone(), log.status.clone()));
-        }
-        self.keep(whereabouts::run(context));
-        let counters = log.store.counters().clone();
-        self.keep(unfinished::finish_changes(
-            log.raft.clone(),
-            log.status.clone(),
-            counters,
-        ));
-        self.keep(versions::ask_members(log.peers.clone(), log.status.clone()));
-        let (config, raft, store) = (log.config.clone(), log.raft.clone(), log.store.clone());
-        self.keep(compaction::run(config, raft, store, log.status.clone()));
-    }
-
-    fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let work = self.0.stop.clone().run_until_cancelled_owned(work);
-        self.0.running.spawn(work);
+        let replica = Replica::start(config, seams, erased::erase(state_machine)).await?;
+        Ok(ReplicatedLog(replica, PhantomData))
     }
 
     /// Proposes a command and waits until it is committed and applied here.
@@ -207,6 +76,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
         command: Bytes,
         reply: impl FnOnce(Result<Applied<S::Outcome>, ProposeError>) + Send + 'static,
     ) -> Result<(), QueueFull> {
+        let reply = move |fate: Result<_, _>| reply(fate.map(erased::typed::<S>));
         self.0.proposer.propose(command, Box::new(reply))
     }
 
@@ -225,7 +95,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     #[cfg(debug_assertions)]
     pub async fn rehearse(&self, since_version: u32) -> Result<(), String> {
         let now = self.0.status.borrow().clone();
-        versions::rehearse(&self.0.peers, &now, since_version).await
+        crate::versions::rehearse(&self.0.peers, &now, since_version).await
     }
 
     /// What the members' programs support, as this replica has learned while it led. Sent after each round of questions.
@@ -276,21 +146,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
         if hand_over {
             self.hand_over().await;
         }
-        self.0.stop.cancel();
-        if let Err(error) = self.0.raft.shutdown().await {
-            tracing::warn!(node_id = self.0.config.node_id, %error, "the raft core did not stop cleanly");
-        }
-        self.0.running.close();
-        if tokio::time::timeout(STOP_PATIENCE, self.0.running.wait())
-            .await
-            .is_err()
-        {
-            tracing::warn!(node_id = self.0.config.node_id, "some loops did not stop in time");
-        }
-        self.0.store.close().await;
-        self.0.snapshots.close().await;
-        status_loop::stopped(&self.0.status_sender);
-        tracing::info!(node_id = self.0.config.node_id, "replica stopped");
+        self.0.shutdown().await;
     }
 
     async fn hand_over(&self) {

@@ -39,7 +39,6 @@ use crate::config::Config;
 use crate::error::ReadError;
 use crate::log::Raft;
 use crate::network::Peers;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::type_config::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 
@@ -74,12 +73,12 @@ impl ReadIndex {
 }
 
 /// The question and what answers it. The latter runs for as long as the replica does.
-pub(crate) fn read_index<S: StateMachine>(
+pub(crate) fn read_index(
     config: &Config,
-    raft: Raft<S>,
+    raft: Raft,
     peers: Peers,
     status: watch::Receiver<Status>,
-) -> (ReadIndex, impl Future<Output = ()> + use<S>) {
+) -> (ReadIndex, impl Future<Output = ()> + use<>) {
     let (sender, queue) = mpsc::channel(READS_MAX);
     let limit = (config.timers.election_max * ROUND_ELECTIONS).min(config.read_timeout);
     let rounds = Rounds {
@@ -92,22 +91,12 @@ pub(crate) fn read_index<S: StateMachine>(
 }
 
 /// Makes rounds.
-struct Rounds<S: StateMachine> {
-    raft: Raft<S>,
+#[derive(Clone)]
+struct Rounds {
+    raft: Raft,
     peers: Peers,
     status: watch::Receiver<Status>,
     limit: Duration,
-}
-
-impl<S: StateMachine> Clone for Rounds<S> {
-    fn clone(&self) -> Self {
-        Rounds {
-            raft: self.raft.clone(),
-            peers: self.peers.clone(),
-            status: self.status.clone(),
-            limit: self.limit,
-        }
-    }
 }
 
 /// What a replica is to reads at one moment.
@@ -127,7 +116,7 @@ struct Lead {
     membership: Arc<StoredMembership>,
 }
 
-impl<S: StateMachine> Rounds<S> {
+impl Rounds {
     async fn run(self, mut queue: mpsc::Receiver<oneshot::Sender<Answer>>) {
         let places = Arc::new(Semaphore::new(ROUNDS_MAX));
         let mut under_way = JoinSet::new();

@@ -22,8 +22,8 @@ pub(crate) use self::arrival::install;
 pub(crate) use self::format::FRAME_BYTES;
 use self::place::{Place, Writing};
 use crate::durable;
+use crate::erased::View;
 use crate::log_store::Mount;
-use crate::state_machine::StateMachine;
 use crate::type_config::SnapshotMeta;
 
 /// Ending of a snapshot that counts.
@@ -117,12 +117,12 @@ impl Image {
     }
 
     /// Reads, checks and decodes all of it.
-    pub(crate) fn read_view<S: StateMachine>(&self) -> io::Result<(SnapshotMeta, S::View)> {
+    pub(crate) fn read_view<V>(&self, decode: fn(&mut dyn Read) -> io::Result<V>) -> io::Result<(SnapshotMeta, V)> {
         let read = || {
             let mut reader = self.reader();
             let meta = format::read_header(&mut reader)?;
             let mut frames = format::FrameReader::new(reader);
-            let view = S::read_snapshot(&mut frames)?;
+            let view = decode(&mut frames)?;
             frames.finish()?;
             Ok((meta, view))
         };
@@ -159,9 +159,9 @@ impl Read for ImageReader {
 }
 
 /// What openraft passes around as a snapshot: the image, and its content if it is already decoded.
-pub(crate) struct SnapshotData<V> {
+pub(crate) struct SnapshotData {
     pub(crate) image: Image,
-    pub(crate) view: Option<V>,
+    pub(crate) view: Option<View>,
 }
 
 /// Where snapshots are kept, and the current one.
@@ -254,11 +254,16 @@ impl SnapshotStore {
     }
 
     /// Writes a whole image of `view`. Blocks.
-    pub(crate) fn write<S: StateMachine>(&self, meta: &SnapshotMeta, view: &S::View) -> io::Result<Image> {
+    pub(crate) fn write<V>(
+        &self,
+        meta: &SnapshotMeta,
+        view: &V,
+        encode: fn(&V, &mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Image> {
         let mut writer = self.create()?;
         format::write_header(&mut writer, meta)?;
         let mut frames = format::FrameWriter::new(writer);
-        S::write_snapshot(view, &mut frames)?;
+        encode(view, &mut frames)?;
         frames.finish()?.finish()
     }
 

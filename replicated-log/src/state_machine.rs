@@ -13,6 +13,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use planted::{Bug, is_planted};
 
 use crate::counters::{Counters, Event};
+use crate::erased::{AnyMachine, Outcome, View, ViewFormat};
 use crate::snapshot::{Image, SnapshotData, SnapshotStore};
 use crate::type_config::{CommandGroup, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::versions::Versions;
@@ -60,21 +61,21 @@ pub trait StateMachine: Send + Sync + 'static {
 }
 
 /// Feeds a [`StateMachine`] with what openraft has committed.
-pub(crate) struct Machine<S: StateMachine> {
-    machine: S,
+pub(crate) struct Machine {
+    machine: Box<dyn AnyMachine>,
     applied: Option<LogId>,
     planted: crate::planted_bugs::Memory,
     membership: StoredMembership,
-    waiting: Arc<Waiting<S::Outcome>>,
+    waiting: Arc<Waiting>,
     snapshots: Arc<SnapshotStore>,
     counters: Counters,
     versions: Versions,
 }
 
-impl<S: StateMachine> Machine<S> {
+impl Machine {
     pub(crate) fn new(
-        machine: S,
-        waiting: Arc<Waiting<S::Outcome>>,
+        machine: Box<dyn AnyMachine>,
+        waiting: Arc<Waiting>,
         snapshots: Arc<SnapshotStore>,
         counters: Counters,
         versions: Versions,
@@ -91,7 +92,7 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    fn apply_group(&mut self, log_id: &LogId, group: &CommandGroup, answers: &mut Vec<Answer<S::Outcome>>) {
+    fn apply_group(&mut self, log_id: &LogId, group: &CommandGroup, answers: &mut Vec<Answer>) {
         let position = position(log_id);
         let mut replies = self.waiting.take_applied(group).into_iter();
         for command in group.commands() {
@@ -103,11 +104,11 @@ impl<S: StateMachine> Machine<S> {
     }
 }
 
-type Answer<O> = (Reply<O>, Applied<O>);
+type Answer = (Reply, Applied<Outcome>);
 
-impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
-    type SnapshotData = SnapshotData<S::View>;
-    type SnapshotBuilder = Builder<S>;
+impl RaftStateMachine<TypeConfig> for Machine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((self.applied, self.membership.clone()))
@@ -163,6 +164,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
             .filter(|_| is_planted(Bug::SnapshotClaimsLess));
         Builder {
             view: Some(self.machine.view()),
+            format: self.machine.format(),
             meta: SnapshotMeta {
                 last_log_id: before.or(self.applied),
                 last_membership: self.membership.clone(),
@@ -178,11 +180,11 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
             None => Event::SnapshotsLoaded,
         });
         let snapshots = Arc::clone(&self.snapshots);
-        let kept_meta = meta.clone();
+        let (kept_meta, format) = (meta.clone(), self.machine.format());
         let work = move || {
             let view = match snapshot.view {
                 Some(view) => view,
-                None => snapshot.image.read_view::<S>()?.1,
+                None => snapshot.image.read_view(format.read)?.1,
             };
             snapshots.keep(&kept_meta, snapshot.image)?;
             Ok(view)
@@ -202,7 +204,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Machine<S> {
     }
 }
 
-fn snapshot_of<V: Send + 'static>(meta: SnapshotMeta, image: Image) -> Snapshot<SnapshotData<V>> {
+fn snapshot_of(meta: SnapshotMeta, image: Image) -> Snapshot<SnapshotData> {
     openraft::Snapshot {
         meta,
         snapshot: SnapshotData { image, view: None },
@@ -210,26 +212,30 @@ fn snapshot_of<V: Send + 'static>(meta: SnapshotMeta, image: Image) -> Snapshot<
 }
 
 /// Writes one snapshot from a frozen view.
-pub(crate) struct Builder<S: StateMachine> {
-    view: Option<S::View>,
+pub(crate) struct Builder {
+    view: Option<View>,
+    format: ViewFormat,
     meta: SnapshotMeta,
     snapshots: Arc<SnapshotStore>,
     counters: Counters,
 }
 
-impl<S: StateMachine> RaftSnapshotBuilder<TypeConfig> for Builder<S> {
-    type SnapshotData = SnapshotData<S::View>;
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<Self::SnapshotData>, io::Error> {
         let view = self
             .view
             .take()
             .ok_or_else(|| io::Error::other("a snapshot is built once"))?;
-        let meta = self.meta.clone();
+        let (meta, format) = (self.meta.clone(), self.format);
         let snapshots = Arc::clone(&self.snapshots);
         let image = loop {
-            let (meta, view, store) = (meta.clone(), view.clone(), Arc::clone(&snapshots));
-            match snapshots.off_the_runtime(move || store.write::<S>(&meta, &view)).await {
+            let (meta, view, store) = (meta.clone(), Arc::clone(&view), Arc::clone(&snapshots));
+            match snapshots
+                .off_the_runtime(move || store.write(&meta, &view, format.write))
+                .await
+            {
                 // A snapshot that fails would stop the replica.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull && !snapshots.is_closed() => {
                     tracing::error!("the disk is full: the snapshot waits until there is space");

@@ -117,7 +117,7 @@ impl StoppedMember {
     /// Errors: the snapshot is damaged; the text names the file.
     pub fn snapshot<S: StateMachine>(&self) -> io::Result<Option<S::View>> {
         let image = self.snapshot.as_ref().map(|(_, image)| image);
-        image.map(|image| Ok(image.read_view::<S>()?.1)).transpose()
+        image.map(|image| Ok(image.read_view(S::read_snapshot)?.1)).transpose()
     }
 
     /// Every command behind that snapshot, in order.

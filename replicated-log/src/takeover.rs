@@ -34,7 +34,6 @@ use crate::NodeId;
 use crate::counters::{Cause, Event};
 use crate::log::Raft;
 use crate::network::Peers;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::type_config::{self, LogId, Vote};
 
@@ -56,7 +55,7 @@ const TURN: Duration = Duration::from_millis(50);
 const CAMPAIGNS_MAX: u32 = 8;
 
 /// Watches all other voters for as long as this replica runs.
-pub(crate) async fn run<S: StateMachine>(raft: Raft<S>, peers: Peers, mut status: watch::Receiver<Status>) {
+pub(crate) async fn run(raft: Raft, peers: Peers, mut status: watch::Receiver<Status>) {
     let mut watchers = JoinSet::new();
     let mut watched: BTreeMap<(NodeId, String), AbortHandle> = BTreeMap::new();
     loop {
@@ -92,15 +91,15 @@ pub(crate) async fn run<S: StateMachine>(raft: Raft<S>, peers: Peers, mut status
     }
 }
 
-struct Watcher<S: StateMachine> {
-    raft: Raft<S>,
+struct Watcher {
+    raft: Raft,
     peers: Peers,
     status: watch::Receiver<Status>,
     peer: NodeId,
     address: String,
 }
 
-impl<S: StateMachine> Watcher<S> {
+impl Watcher {
     async fn run(self) {
         loop {
             let stream = match self.connect(CONNECT_TIMEOUT).await {

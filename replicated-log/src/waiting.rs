@@ -7,19 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::Applied;
+use crate::erased::Outcome;
 use crate::error::ProposeError;
 use crate::type_config::CommandGroup;
 
 /// Called exactly once with the fate of one command.
-pub(crate) type Reply<O> = Box<dyn FnOnce(Result<Applied<O>, ProposeError>) + Send>;
+pub(crate) type Reply = Box<dyn FnOnce(Result<Applied<Outcome>, ProposeError>) + Send>;
 
 /// All waiting proposers of this run. The batcher has one group under way at a time, which bounds it.
-pub(crate) struct Waiting<O> {
+pub(crate) struct Waiting {
     origin: u64,
-    groups: Mutex<BTreeMap<u64, Vec<Reply<O>>>>,
+    groups: Mutex<BTreeMap<u64, Vec<Reply>>>,
 }
 
-impl<O> Waiting<O> {
+impl Waiting {
     pub(crate) fn new(origin: u64) -> Self {
         Waiting {
             origin,
@@ -31,7 +32,7 @@ impl<O> Waiting<O> {
         self.origin
     }
 
-    pub(crate) fn insert(&self, group: u64, replies: Vec<Reply<O>>) {
+    pub(crate) fn insert(&self, group: u64, replies: Vec<Reply>) {
         self.groups
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -39,7 +40,7 @@ impl<O> Waiting<O> {
     }
 
     /// Takes the proposers of a group, one per command and in their order; empty when nobody waits here.
-    pub(crate) fn take(&self, group: u64) -> Vec<Reply<O>> {
+    pub(crate) fn take(&self, group: u64) -> Vec<Reply> {
         self.groups
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -48,7 +49,7 @@ impl<O> Waiting<O> {
     }
 
     /// Takes the proposers of an applied entry, if this run proposed it.
-    pub(crate) fn take_applied(&self, group: &CommandGroup) -> Vec<Reply<O>> {
+    pub(crate) fn take_applied(&self, group: &CommandGroup) -> Vec<Reply> {
         if group.origin == self.origin {
             self.take(group.group)
         } else {

@@ -25,7 +25,6 @@ use crate::log::membership;
 use crate::network::parse_log_id;
 use crate::network::server::Context;
 use crate::notices::Matter;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// For how long one question may take.
@@ -38,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Looks for missing members for as long as this replica runs.
-pub(crate) async fn run<S: StateMachine>(context: Context<S>) {
+pub(crate) async fn run(context: Context) {
     let mut search = Search {
         context,
         leaderless_since: None,
@@ -58,12 +57,12 @@ pub(crate) async fn run<S: StateMachine>(context: Context<S>) {
     }
 }
 
-struct Search<S: StateMachine> {
-    context: Context<S>,
+struct Search {
+    context: Context,
     leaderless_since: Option<Instant>,
 }
 
-impl<S: StateMachine> Search<S> {
+impl Search {
     /// Whether somebody is missing, or this replica is not where the others look for it.
     fn is_due(&mut self, status: &Status) -> bool {
         let config = &self.context.config;

@@ -13,7 +13,6 @@ use crate::error::StartError;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::network::server::Context;
 use crate::network::{PeerError, proto};
-use crate::state_machine::StateMachine;
 
 /// For how long the member to join at may be away.
 const CONTACT_PATIENCE: Duration = Duration::from_secs(10);
@@ -27,7 +26,7 @@ pub(crate) const LAG_MAX: u64 = 1000;
 /// From then on this replica votes when it is asked to. So the leader has to say first, confirmed by a quorum, that it is
 /// no voter yet: the replica to join at may have been removed long ago, and know nothing of a member that came later
 /// and has lost its directory since.
-pub(super) async fn adopt_cluster<S: StateMachine>(context: &Context<S>) -> Result<(), StartError> {
+pub(super) async fn adopt_cluster(context: &Context) -> Result<(), StartError> {
     let config = &context.config;
     let failed = |reason: String| StartError::Join {
         addresses: config.join.join(", "),
@@ -83,10 +82,7 @@ enum Refusal {
 }
 
 /// Finds the leader through any member and asks it; returns who it is, too.
-async fn ask_to_be_admitted<S: StateMachine>(
-    context: &Context<S>,
-    contact: &str,
-) -> Result<(NodeId, proto::AdmitReply), Refusal> {
+async fn ask_to_be_admitted(context: &Context, contact: &str) -> Result<(NodeId, proto::AdmitReply), Refusal> {
     let not_yet = |error: PeerError| Refusal::NotYet(error.to_string());
     let reply = context.peers.identify(contact, ASK_TIMEOUT).await.map_err(not_yet)?;
     if reply.cluster_name != context.config.cluster_name {
@@ -108,7 +104,7 @@ async fn ask_to_be_admitted<S: StateMachine>(
 }
 
 /// Becomes a learner, then a voter.
-pub(super) fn in_background<S: StateMachine>(context: &Context<S>, running: &TaskTracker, stop: &CancellationToken) {
+pub(super) fn in_background(context: &Context, running: &TaskTracker, stop: &CancellationToken) {
     let context = context.clone();
     running.spawn(stop.clone().run_until_cancelled_owned(async move {
         let node_id = context.config.node_id;
@@ -129,10 +125,7 @@ pub(super) fn in_background<S: StateMachine>(context: &Context<S>, running: &Tas
 }
 
 /// What the first of these that answers says of itself.
-async fn identify_any<S: StateMachine>(
-    context: &Context<S>,
-    contacts: &[String],
-) -> Result<Option<proto::IdentifyReply>, PeerError> {
+async fn identify_any(context: &Context, contacts: &[String]) -> Result<Option<proto::IdentifyReply>, PeerError> {
     let mut failed = None;
     for contact in contacts {
         match context.peers.identify(contact, ASK_TIMEOUT).await {
@@ -144,7 +137,7 @@ async fn identify_any<S: StateMachine>(
 }
 
 /// Asks for what is next.
-async fn step<S: StateMachine>(context: &Context<S>) -> Result<(), PeerError> {
+async fn step(context: &Context) -> Result<(), PeerError> {
     let config = &context.config;
     let status = context.status.borrow().clone();
     // Once the leader is known by its messages, the members first contacted may go.

@@ -75,11 +75,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     }
 }
 
-pub(crate) async fn add_learner<S: StateMachine>(
-    raft: &Raft<S>,
-    node_id: NodeId,
-    address: String,
-) -> Result<(), MembershipError> {
+pub(crate) async fn add_learner(raft: &Raft, node_id: NodeId, address: String) -> Result<(), MembershipError> {
     change(raft, |now| {
         if node_id == REMOVED || removed_ids(now).contains(&node_id) {
             return Err(MembershipError::Rejected {
@@ -93,10 +89,7 @@ pub(crate) async fn add_learner<S: StateMachine>(
 }
 
 /// Writes down where members are that have moved. Who has been removed meanwhile stays so.
-pub(crate) async fn set_addresses<S: StateMachine>(
-    raft: &Raft<S>,
-    addresses: &BTreeMap<NodeId, String>,
-) -> Result<(), MembershipError> {
+pub(crate) async fn set_addresses(raft: &Raft, addresses: &BTreeMap<NodeId, String>) -> Result<(), MembershipError> {
     change(raft, |now| {
         let moved = members(now).filter_map(|(node_id, address)| {
             let new = addresses.get(&node_id).filter(|new| *new != address)?;
@@ -108,14 +101,14 @@ pub(crate) async fn set_addresses<S: StateMachine>(
     .await
 }
 
-pub(crate) async fn promote<S: StateMachine>(raft: &Raft<S>, node_id: NodeId) -> Result<(), MembershipError> {
+pub(crate) async fn promote(raft: &Raft, node_id: NodeId) -> Result<(), MembershipError> {
     change(raft, |_| {
         Ok(Some(ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))))
     })
     .await
 }
 
-pub(crate) async fn remove<S: StateMachine>(raft: &Raft<S>, node_id: NodeId) -> Result<(), MembershipError> {
+pub(crate) async fn remove(raft: &Raft, node_id: NodeId) -> Result<(), MembershipError> {
     let mut tries = Tries::begin();
     loop {
         let now = current(raft).await?;
@@ -147,11 +140,7 @@ pub(crate) async fn remove<S: StateMachine>(raft: &Raft<S>, node_id: NodeId) -> 
 
 /// Refuses voters of whom no quorum has answered what this leader has asked since then: once they are decided on, nothing else can
 /// be, not even their change back. Answers to earlier questions do not count: a voter may have died since.
-fn quorum_answered<S: StateMachine>(
-    raft: &Raft<S>,
-    voters: &BTreeSet<NodeId>,
-    since: Instant,
-) -> Result<(), MembershipError> {
+fn quorum_answered(raft: &Raft, voters: &BTreeSet<NodeId>, since: Instant) -> Result<(), MembershipError> {
     let silent = silent_for(
         &raft.metrics().borrow_watched(),
         voters.iter().copied(),
@@ -185,7 +174,7 @@ pub(super) fn silent_for(
 }
 
 /// The membership now, and the entry that says so; the status may be a moment behind.
-async fn current<S: StateMachine>(raft: &Raft<S>) -> Result<Arc<StoredMembership>, MembershipError> {
+async fn current(raft: &Raft) -> Result<Arc<StoredMembership>, MembershipError> {
     let read = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     read.await.map_err(|fatal| MembershipError::Fatal {
         reason: fatal.to_string(),
@@ -193,8 +182,8 @@ async fn current<S: StateMachine>(raft: &Raft<S>) -> Result<Arc<StoredMembership
 }
 
 /// Makes the change that `plan` wants, given the membership at that moment; `None` if there is nothing to do.
-async fn change<S: StateMachine>(
-    raft: &Raft<S>,
+async fn change(
+    raft: &Raft,
     plan: impl Fn(&Membership) -> Result<Option<ChangeMembers<NodeId, Node>>, MembershipError>,
 ) -> Result<(), MembershipError> {
     let mut tries = Tries::begin();
@@ -211,7 +200,7 @@ async fn change<S: StateMachine>(
 }
 
 /// Takes the second step of a change of the voters whose first was left behind; returns whether there was one.
-pub(super) async fn finish_change<S: StateMachine>(raft: &Raft<S>) -> Result<bool, MembershipError> {
+pub(super) async fn finish_change(raft: &Raft) -> Result<bool, MembershipError> {
     let now = current(raft).await?;
     if !is_between_steps(&now) {
         return Ok(false);
@@ -228,8 +217,8 @@ fn is_between_steps(now: &StoredMembership) -> bool {
 
 /// Changes the membership as the caller has looked at it, one change after the other. The core would take a change between the
 /// two steps of another one, and lead to a third set of voters: as a leader that removes itself it then stops.
-async fn change_from<S: StateMachine>(
-    raft: &Raft<S>,
+async fn change_from(
+    raft: &Raft,
     now: &StoredMembership,
     changes: ChangeMembers<NodeId, Node>,
 ) -> Result<(), MembershipError> {
@@ -243,8 +232,8 @@ async fn change_from<S: StateMachine>(
 
 /// Changes the membership if it is still what the caller has looked at: another change may come in between, of all things the
 /// removal of this leader.
-async fn step_from<S: StateMachine>(
-    raft: &Raft<S>,
+async fn step_from(
+    raft: &Raft,
     now: &StoredMembership,
     changes: ChangeMembers<NodeId, Node>,
 ) -> Result<(), MembershipError> {
@@ -321,8 +310,8 @@ fn membership_forward(forward: ForwardToLeader<TypeConfig>) -> MembershipError {
     }
 }
 
-pub(crate) async fn transfer_leadership<S: StateMachine>(
-    raft: &Raft<S>,
+pub(crate) async fn transfer_leadership(
+    raft: &Raft,
     pause: &Pause,
     counters: &Counters,
     status: &Status,

@@ -19,7 +19,6 @@ use crate::counters::Event;
 use crate::log_store::{LogStore, StorageHealth};
 use crate::network::Peers;
 use crate::removed::{REMOVED, members, removed_ids};
-use crate::state_machine::StateMachine;
 use crate::status::{Role, Status, StoredVote};
 use crate::type_config::{TypeConfig, position};
 
@@ -38,13 +37,13 @@ pub(super) fn stopped(status: &watch::Sender<Status>) {
 
 /// The status, and the loop that keeps it up to date until the core stops. When the replica is broken it cancels
 /// `stop`.
-pub(super) fn status_loop<S: StateMachine>(
+pub(super) fn status_loop(
     config: &Config,
-    raft: Raft<S>,
+    raft: Raft,
     store: LogStore,
     peers: &Peers,
     stop: CancellationToken,
-) -> (Arc<watch::Sender<Status>>, impl Future<Output = ()> + use<S>) {
+) -> (Arc<watch::Sender<Status>>, impl Future<Output = ()> + use<>) {
     let mut metrics = raft.metrics();
     let mut health = store.health();
     let mut cluster = store.watch_cluster();

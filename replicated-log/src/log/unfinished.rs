@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use super::Raft;
 use super::membership::finish_change;
 use crate::counters::{Counters, Event};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// For how long a change may be between its steps before it counts as left behind: the leader that began it takes the
@@ -19,11 +18,7 @@ use crate::status::Status;
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Runs on every replica; acts while it leads. Ends with the replica.
-pub(super) async fn finish_changes<S: StateMachine>(
-    raft: Raft<S>,
-    mut status: watch::Receiver<Status>,
-    counters: Counters,
-) {
+pub(super) async fn finish_changes(raft: Raft, mut status: watch::Receiver<Status>, counters: Counters) {
     let is_left = |status: &Status| status.is_leader() && status.is_joint;
     while status.wait_for(is_left).await.is_ok() {
         tokio::time::sleep(GRACE).await;

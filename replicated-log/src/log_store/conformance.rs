@@ -56,10 +56,10 @@ fn node() -> NodeRecord {
     }
 }
 
-fn machine(snapshots: SnapshotStore) -> Machine<Recorder> {
+fn machine(snapshots: SnapshotStore) -> Machine {
     let counters = crate::Counters::default();
     Machine::new(
-        Recorder::default(),
+        crate::erased::erase(Recorder::default()),
         Arc::new(Waiting::new(0)),
         Arc::new(snapshots),
         counters,
@@ -69,8 +69,8 @@ fn machine(snapshots: SnapshotStore) -> Machine<Recorder> {
 
 struct OnSled;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine<Recorder>, TempDir> for OnSled {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine<Recorder>), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for OnSled {
+    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let (disk, recovered) = sled::open(&directory.path().join("log"), &node()).unwrap();
         let snapshots = SnapshotStore::in_directory(&directory.path().join("snapshots")).unwrap();
@@ -85,8 +85,8 @@ impl StoreBuilder<TypeConfig, LogStore, Machine<Recorder>, TempDir> for OnSled {
 /// On a simulated disk, whose syncs take up to this long.
 struct InMemory(Duration);
 
-impl StoreBuilder<TypeConfig, LogStore, Machine<Recorder>, ()> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, Machine<Recorder>), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, Machine, ()> for InMemory {
+    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<TypeConfig>> {
         let memory = MemoryStore::with_seed(1);
         memory.set_latency(Duration::ZERO..=self.0);
         let mount = memory.mount();

@@ -11,14 +11,13 @@ use super::{LEADER_ADDRESS, identity, proto};
 use crate::NodeId;
 use crate::error::MembershipError;
 use crate::log::membership;
-use crate::state_machine::StateMachine;
 use crate::status::Role;
 use crate::versions::{self, Survey};
 
-pub(super) struct AdminService<S: StateMachine>(Context<S>);
+pub(super) struct AdminService(Context);
 
-impl<S: StateMachine> AdminService<S> {
-    pub(super) fn new(context: Context<S>) -> Self {
+impl AdminService {
+    pub(super) fn new(context: Context) -> Self {
         AdminService(context)
     }
 
@@ -65,7 +64,7 @@ fn support(survey: &Survey, term: u64) -> BTreeMap<NodeId, proto::Support> {
 }
 
 #[tonic::async_trait]
-impl<S: StateMachine> Admin for AdminService<S> {
+impl Admin for AdminService {
     async fn status(&self, request: Request<proto::StatusRequest>) -> Result<Response<proto::StatusReply>, Status> {
         self.check(request.metadata())?;
         let status = self.0.status.borrow().clone();

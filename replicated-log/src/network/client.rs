@@ -1,6 +1,5 @@
 //! What openraft sends to one peer.
 
-use std::marker::PhantomData;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -32,58 +31,52 @@ const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 const CHUNKS_AHEAD: usize = 2;
 
 /// Makes clients for openraft.
-pub(crate) struct Factory<V> {
+pub(crate) struct Factory {
     peers: Peers,
-    view: PhantomData<fn() -> V>,
 }
 
-impl<V> Factory<V> {
+impl Factory {
     pub(super) fn new(peers: Peers) -> Self {
-        Factory {
-            peers,
-            view: PhantomData,
-        }
+        Factory { peers }
     }
 
-    fn client(&self, target: NodeId, node: &Node, lane: Lane) -> Client<V> {
+    fn client(&self, target: NodeId, node: &Node, lane: Lane) -> Client {
         Client {
             peers: self.peers.clone(),
             target,
             address: node.addr.clone(),
             lane,
-            view: PhantomData,
         }
     }
 }
 
-impl<V: Send + 'static> RaftNetworkFactory<TypeConfig> for Factory<V> {
-    type Network = Client<V>;
+impl RaftNetworkFactory<TypeConfig> for Factory {
+    type Network = Client;
 
-    async fn new_client(&mut self, target: NodeId, node: &Node) -> Client<V> {
+    async fn new_client(&mut self, target: NodeId, node: &Node) -> Client {
         self.client(target, node, Lane::Entries)
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, node: &Node) -> Client<V> {
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &Node) -> Client {
         self.client(target, node, Lane::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: NodeId, node: &Node) -> Client<V> {
+    async fn new_snapshot_client(&mut self, target: NodeId, node: &Node) -> Client {
         self.client(target, node, Lane::Snapshots)
     }
 }
 
 /// Sends to one peer.
-pub(crate) struct Client<V> {
+pub(crate) struct Client {
     peers: Peers,
     target: NodeId,
     /// Where the membership had it when this was made.
     address: String,
     /// The lane of entries, heartbeats or snapshots; votes always take the control lane.
     lane: Lane,
-    view: PhantomData<fn() -> V>,
 }
 
-impl<V> Client<V> {
+impl Client {
     /// The core keeps its clients when only the address of a member changes.
     fn address(&self) -> String {
         let now = self.peers.address_of(self.target);
@@ -150,8 +143,8 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-impl<V: Send + 'static> RaftNetworkV2<TypeConfig> for Client<V> {
-    type SnapshotData = SnapshotData<V>;
+impl RaftNetworkV2<TypeConfig> for Client {
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,

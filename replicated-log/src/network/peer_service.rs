@@ -19,18 +19,17 @@ use crate::error::ReadError;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::removed::{self, removed_ids};
 use crate::snapshot::{self, Image, ImageWriter, SnapshotData};
-use crate::state_machine::StateMachine;
 use crate::type_config::Vote;
 use crate::versions::Support;
 
-pub(super) struct PeerService<S: StateMachine> {
-    context: Context<S>,
+pub(super) struct PeerService {
+    context: Context,
     /// One snapshot is received at a time.
     receiving: Arc<Semaphore>,
 }
 
-impl<S: StateMachine> PeerService<S> {
-    pub(super) fn new(context: Context<S>) -> Self {
+impl PeerService {
+    pub(super) fn new(context: Context) -> Self {
         PeerService {
             context,
             receiving: Arc::new(Semaphore::new(1)),
@@ -63,7 +62,7 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 }
 
 #[tonic::async_trait]
-impl<S: StateMachine> Peer for PeerService<S> {
+impl Peer for PeerService {
     async fn identify(
         &self,
         request: Request<proto::IdentifyRequest>,
@@ -335,7 +334,7 @@ impl<S: StateMachine> Peer for PeerService<S> {
     }
 }
 
-impl<S: StateMachine> PeerService<S> {
+impl PeerService {
     /// Receives an image into a file of its own.
     async fn receive(&self, mut chunks: Streaming<proto::SnapshotChunk>) -> Result<(Vote, Image), Status> {
         let header = match chunks.message().await?.and_then(|chunk| chunk.part) {
@@ -375,11 +374,11 @@ impl<S: StateMachine> PeerService<S> {
 
     /// Checks and decodes the image, then lets openraft take it over.
     async fn install(&self, vote: Vote, image: Image) -> Result<proto::SnapshotReply, Status> {
-        let read = image.clone();
+        let (read, format) = (image.clone(), self.context.format);
         let read = self
             .context
             .snapshots
-            .off_the_runtime(move || read.read_view::<S>())
+            .off_the_runtime(move || read.read_view(format.read))
             .await;
         let (meta, view) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
         let snapshot = openraft::Snapshot {

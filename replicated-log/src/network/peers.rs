@@ -106,7 +106,7 @@ impl Peers {
     }
 
     /// What openraft sends through.
-    pub(crate) fn factory<V>(&self) -> client::Factory<V> {
+    pub(crate) fn factory(&self) -> client::Factory {
         client::Factory::new(self.clone())
     }
 

@@ -24,11 +24,11 @@ use super::{
 };
 use crate::batcher::Pause;
 use crate::config::Config;
+use crate::erased::ViewFormat;
 use crate::log::Raft;
 use crate::log_store::LogStore;
 use crate::read_index::ReadIndex;
 use crate::snapshot::SnapshotStore;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// Connections at once; each peer has four. More are closed at once.
@@ -37,34 +37,21 @@ const CONNECTIONS_MAX: usize = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// What answers need.
-pub(crate) struct Context<S: StateMachine> {
+#[derive(Clone)]
+pub(crate) struct Context {
     pub(crate) config: Config,
-    pub(crate) raft: Raft<S>,
+    pub(crate) raft: Raft,
     pub(crate) store: LogStore,
     pub(crate) peers: Peers,
     pub(crate) snapshots: Arc<SnapshotStore>,
+    pub(crate) format: ViewFormat,
     pub(crate) pause: Pause,
     pub(crate) read_index: ReadIndex,
     pub(crate) status: watch::Receiver<Status>,
 }
 
-impl<S: StateMachine> Clone for Context<S> {
-    fn clone(&self) -> Self {
-        Context {
-            config: self.config.clone(),
-            raft: self.raft.clone(),
-            store: self.store.clone(),
-            peers: self.peers.clone(),
-            snapshots: Arc::clone(&self.snapshots),
-            pause: self.pause.clone(),
-            read_index: self.read_index.clone(),
-            status: self.status.clone(),
-        }
-    }
-}
-
 /// Serves until `stop`.
-pub(crate) async fn serve<S: StateMachine>(context: Context<S>, listener: Box<dyn Listener>, stop: CancellationToken) {
+pub(crate) async fn serve(context: Context, listener: Box<dyn Listener>, stop: CancellationToken) {
     let node_id = context.config.node_id;
     let peer = PeerServer::new(PeerService::new(context.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -87,21 +74,13 @@ pub(crate) async fn serve<S: StateMachine>(context: Context<S>, listener: Box<dy
 }
 
 /// Tells the two services apart by the path.
-struct Dispatch<S: StateMachine> {
-    peer: PeerServer<PeerService<S>>,
-    admin: AdminServer<AdminService<S>>,
+#[derive(Clone)]
+struct Dispatch {
+    peer: PeerServer<PeerService>,
+    admin: AdminServer<AdminService>,
 }
 
-impl<S: StateMachine> Clone for Dispatch<S> {
-    fn clone(&self) -> Self {
-        Dispatch {
-            peer: self.peer.clone(),
-            admin: self.admin.clone(),
-        }
-    }
-}
-
-impl<S: StateMachine> Service<http::Request<Body>> for Dispatch<S> {
+impl Service<http::Request<Body>> for Dispatch {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;

@@ -4,7 +4,6 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 
 use super::SnapshotData;
 use crate::log::Raft;
-use crate::state_machine::StateMachine;
 use crate::type_config::{Snapshot, TypeConfig, Vote};
 
 /// Lets openraft take the snapshot over, unless the log has all of it. That happens when the leader has purged what it
@@ -17,10 +16,10 @@ use crate::type_config::{Snapshot, TypeConfig, Vote};
 ///
 /// # Errors
 /// openraft has stopped.
-pub(crate) async fn install<S: StateMachine>(
-    raft: &Raft<S>,
+pub(crate) async fn install(
+    raft: &Raft,
     vote: Vote,
-    snapshot: Snapshot<SnapshotData<S::View>>,
+    snapshot: Snapshot<SnapshotData>,
 ) -> Result<SnapshotResponse<TypeConfig>, openraft::errors::Fatal<TypeConfig>> {
     let last = snapshot.meta.last_log_id;
     let committed = AppendEntriesRequest {
@@ -44,7 +43,7 @@ mod tests {
     use openraft::entry::RaftEntry;
 
     use super::*;
-    use crate::fixture::{self, Nothing};
+    use crate::fixture;
     use crate::type_config::{SnapshotMeta, StoredMembership, log_id, vote};
 
     /// The log reaches to entry 4, and nothing is known to be committed, when a snapshot up to `last` comes. Returns how far the
@@ -59,10 +58,13 @@ mod tests {
         let others = (1..=4).map(|index| fixture::entry(index, EntryPayload::Blank));
         let sent = fixture::append(std::iter::once(members).chain(others).collect(), None);
         raft.append_entries(sent).await.unwrap();
-        let image = snapshots.write::<Nothing>(&meta, &()).unwrap();
+        let image = snapshots.write(&meta, &(), |(), _| Ok(())).unwrap();
         let snapshot = openraft::Snapshot {
             meta,
-            snapshot: SnapshotData { image, view: Some(()) },
+            snapshot: SnapshotData {
+                image,
+                view: Some(std::sync::Arc::new(())),
+            },
         };
         install(&raft, vote(1, 1, true), snapshot).await.unwrap();
         let metrics = raft

@@ -1,32 +1,11 @@
 //! Snapshots on a disk that loses its power: there is always the old one or the new one, and it is whole.
 
-use std::io::Write;
-
 use super::super::Mount;
 use super::*;
-use crate::LogPosition;
-use crate::state_machine::StateMachine;
 use crate::type_config::SnapshotMeta;
 
-struct Text;
-
-impl StateMachine for Text {
-    type Outcome = ();
-    type View = String;
-    fn apply(&mut self, _position: LogPosition, _command: &[u8]) {}
-    fn applied(&mut self, _upto: LogPosition) {}
-    fn view(&self) -> String {
-        String::new()
-    }
-    fn write_snapshot(view: &String, out: &mut dyn Write) -> std::io::Result<()> {
-        out.write_all(view.as_bytes())
-    }
-    fn read_snapshot(input: &mut dyn std::io::Read) -> std::io::Result<String> {
-        let mut text = String::new();
-        input.read_to_string(&mut text)?;
-        Ok(text)
-    }
-    fn install(&mut self, _upto: LogPosition, _view: String) {}
+fn read_text(input: &mut dyn std::io::Read) -> std::io::Result<String> {
+    std::io::read_to_string(input)
 }
 
 /// Writes a snapshot up to an index and makes it the current one.
@@ -35,7 +14,7 @@ pub(super) fn keep(store: &SnapshotStore, index: u64, content: &str) -> std::io:
         last_log_id: Some(log_id(index)),
         ..SnapshotMeta::default()
     };
-    let image = store.write::<Text>(&meta, &content.to_owned())?;
+    let image = store.write(&meta, &content, |text, out| out.write_all(text.as_bytes()))?;
     store.keep(&meta, image).map(drop)
 }
 
@@ -45,7 +24,7 @@ pub(super) fn read(mount: Mount) -> Result<Option<String>, String> {
     let Some((_, image)) = store.current() else {
         return Ok(None);
     };
-    let (_, content) = image.read_view::<Text>().map_err(|error| error.to_string())?;
+    let (_, content) = image.read_view(read_text).map_err(|error| error.to_string())?;
     Ok(Some(content))
 }
 

@@ -1,0 +1,191 @@
+//! A replica's life: its parts are put together and started, and stopped again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use seams::Seams;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::{Raft, opening, status_loop, unfinished};
+use crate::batcher::{Pause, Proposer, batcher};
+use crate::config::Config;
+use crate::erased::AnyMachine;
+use crate::error::StartError;
+use crate::log_store::LogStore;
+use crate::network::{Peers, server};
+use crate::options::raft_options;
+use crate::read_index::{ReadIndex, read_index};
+use crate::snapshot::SnapshotStore;
+use crate::state_machine::Machine;
+use crate::status::Status;
+use crate::waiting::Waiting;
+use crate::{compaction, founding, runtime, takeover, versions, whereabouts};
+
+/// For how long a stop waits for what still runs.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The parts of a replica that runs.
+pub(super) struct Replica {
+    pub(super) config: Config,
+    pub(super) raft: Raft,
+    pub(super) store: LogStore,
+    snapshots: Arc<SnapshotStore>,
+    pub(super) peers: Peers,
+    pub(super) proposer: Proposer,
+    pub(super) pause: Pause,
+    pub(super) read_index: ReadIndex,
+    pub(super) status: watch::Receiver<Status>,
+    status_sender: Arc<watch::Sender<Status>>,
+    pub(super) raft_address: std::net::SocketAddr,
+    /// Ends everything this replica runs and every connection it holds.
+    stop: CancellationToken,
+    running: TaskTracker,
+}
+
+impl Replica {
+    /// The future is boxed because one that is not is compiled where it is awaited, and with it all of Raft.
+    pub(super) fn start(
+        config: Config,
+        seams: Seams,
+        state_machine: Box<dyn AnyMachine>,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(Self::assemble(config, seams, state_machine))
+    }
+
+    async fn assemble(
+        config: Config,
+        seams: Seams,
+        state_machine: Box<dyn AnyMachine>,
+    ) -> Result<Arc<Self>, StartError> {
+        config.validate()?;
+        let options = raft_options(&config)?;
+        runtime::seed(seams.random_u64());
+        let opened = opening::open(&config).await?;
+        let listener = seams.network.listen(config.listen).await;
+        let listener = listener.map_err(|source| StartError::Listen {
+            address: config.listen,
+            source,
+        })?;
+        let raft_address = listener.local_addr().map_err(|source| StartError::Listen {
+            address: config.listen,
+            source,
+        })?;
+
+        let stop = CancellationToken::new();
+        let running = TaskTracker::new();
+        let peers = Peers::new(&config, seams.clone(), opened.store.clone(), stop.clone());
+        let waiting = Arc::new(Waiting::new(seams.random_u64()));
+        let counters = opened.store.counters().clone();
+        counters.begin(config.node_id, opened.store.vote());
+        let format = state_machine.format();
+        let machine = Machine::new(
+            state_machine,
+            Arc::clone(&waiting),
+            Arc::clone(&opened.snapshots),
+            counters,
+            peers.versions().clone(),
+        );
+        let raft = Raft::new(config.node_id, options, peers.factory(), opened.store.clone(), machine)
+            .await
+            .map_err(|error| opening::core_error(&config, &error))?;
+        // Its first report, before which it would seem to have forgotten its term.
+        let stored = opened.store.vote();
+        let core = raft.wait(None);
+        let reported = core.metrics(
+            |metrics| stored.is_none_or(|stored| metrics.vote >= stored),
+            "the core has begun",
+        );
+        reported.await.map_err(|error| StartError::Core(error.to_string()))?;
+
+        let (status_sender, status_loop) =
+            status_loop::status_loop(&config, raft.clone(), opened.store.clone(), &peers, stop.clone());
+        let status = status_sender.subscribe();
+        peers.watch_status(status.clone());
+        running.spawn(stop.clone().run_until_cancelled_owned(status_loop));
+        let pause = Pause::default();
+        let timeout = config.propose_timeout;
+        let counters = opened.store.counters().clone();
+        let (proposer, batcher) = batcher(raft.clone(), waiting, status.clone(), timeout, pause.clone(), counters);
+        running.spawn(batcher.run(stop.clone()));
+        let (read_index, rounds) = read_index(&config, raft.clone(), peers.clone(), status.clone());
+        running.spawn(stop.clone().run_until_cancelled_owned(rounds));
+        let context = server::Context {
+            config: config.clone(),
+            raft: raft.clone(),
+            store: opened.store.clone(),
+            peers: peers.clone(),
+            snapshots: opened.snapshots,
+            format,
+            pause: pause.clone(),
+            read_index: read_index.clone(),
+            status: status.clone(),
+        };
+        running.spawn(server::serve(context.clone(), listener, stop.clone()));
+        let replica = Arc::new(Replica {
+            config,
+            raft,
+            store: opened.store,
+            snapshots: Arc::clone(&context.snapshots),
+            peers,
+            proposer,
+            pause,
+            read_index,
+            status,
+            status_sender,
+            raft_address,
+            stop,
+            running,
+        });
+        if let Err(error) = founding::settle(&context, &replica.running, &replica.stop).await {
+            replica.shutdown().await;
+            return Err(error);
+        }
+        replica.start_loops(context);
+        tracing::info!(node_id = replica.config.node_id, address = %raft_address, "replica started");
+        Ok(replica)
+    }
+
+    /// What goes on beside Raft for as long as this replica runs.
+    fn start_loops(&self, context: server::Context) {
+        if self.config.takeover_on_disconnect {
+            self.keep(takeover::run(
+                self.raft.clone(),
+                self.peers.clone(),
+                self.status.clone(),
+            ));
+        }
+        self.keep(whereabouts::run(context));
+        let counters = self.store.counters().clone();
+        self.keep(unfinished::finish_changes(
+            self.raft.clone(),
+            self.status.clone(),
+            counters,
+        ));
+        self.keep(versions::ask_members(self.peers.clone(), self.status.clone()));
+        let (config, raft, store) = (self.config.clone(), self.raft.clone(), self.store.clone());
+        self.keep(compaction::run(config, raft, store, self.status.clone()));
+    }
+
+    fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let work = self.stop.clone().run_until_cancelled_owned(work);
+        self.running.spawn(work);
+    }
+
+    pub(super) async fn shutdown(&self) {
+        self.stop.cancel();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(node_id = self.config.node_id, %error, "the raft core did not stop cleanly");
+        }
+        self.running.close();
+        if tokio::time::timeout(STOP_PATIENCE, self.running.wait()).await.is_err() {
+            tracing::warn!(node_id = self.config.node_id, "some loops did not stop in time");
+        }
+        self.store.close().await;
+        self.snapshots.close().await;
+        status_loop::stopped(&self.status_sender);
+        tracing::info!(node_id = self.config.node_id, "replica stopped");
+    }
+}
