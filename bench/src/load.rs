@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::spread::Spread;
@@ -38,6 +38,14 @@ pub struct Figures {
     pub failed: u64,
     /// The first failure.
     pub first_failure: Option<String>,
+}
+
+/// Has each client make a first call, one after the other: hundreds of TLS handshakes take longer than a warm-up.
+pub async fn connected<C: Client>(mut clients: Vec<C>) -> Result<Vec<C>> {
+    for client in &mut clients {
+        client.call().await.context("the first call of a client")?;
+    }
+    Ok(clients)
 }
 
 /// Runs all clients at once. A call counts when it is answered within the measured time.

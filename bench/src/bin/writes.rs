@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use bench::cost::Meter;
 use bench::disk::{BLOCK_BYTES, Layout, sync_rate};
 use bench::etcd::Etcd;
-use bench::load::{Figures, Length, closed_loop};
+use bench::load::{Figures, Length, closed_loop, connected};
 use bench::log_replica::{self, LogCluster};
 use bench::machine;
 use bench::spread::{median, show};
@@ -190,8 +190,9 @@ impl Bench {
             bench.measure_disk(folder).await?;
             for (Load { clients, bytes }, [by_http, inside, by_etcd]) in &mut bench.systems {
                 log.find_leader().await?;
+                let writers = connected(log.clients(*clients, *bytes)).await?;
                 let meter = log.meter()?;
-                by_http.add(&closed_loop(log.clients(*clients, *bytes), length).await);
+                by_http.add(&closed_loop(writers, length).await);
                 by_http.add_cost(&meter, length)?;
                 let meter = log.meter()?;
                 let figures = log.load_inside(*clients, *bytes, length).await?;
@@ -204,8 +205,9 @@ impl Bench {
                 );
                 inside.add_cost(&meter, length)?;
                 if let Some(etcd) = &etcd {
+                    let writers = connected(etcd.clients(*clients, *bytes).await?).await?;
                     let meter = etcd.meter()?;
-                    by_etcd.add(&closed_loop(etcd.clients(*clients, *bytes).await?, length).await);
+                    by_etcd.add(&closed_loop(writers, length).await);
                     by_etcd.add_cost(&meter, length)?;
                 }
             }
