@@ -192,7 +192,9 @@ impl Framework {
         self.command("shorts off")?;
         // Between two launches no task is open either.
         self.wait_until("the framework launches no more short tasks", |journal| {
-            Ok(journal.events("shorts", position).any(|(_, event)| event["on"] == false))
+            Ok(journal
+                .events("shorts", position)
+                .any(|(_, event)| event["on"] == false))
         })?;
         wait_until("every short task has ended", 2 * PATIENCE, || {
             let open = self.journal()?.open_short();
