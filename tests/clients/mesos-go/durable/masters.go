@@ -1,8 +1,8 @@
 package main
 
 import (
-	"encoding/json"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -12,29 +12,29 @@ import (
 	"github.com/mesos/mesos-go/api/v0/upid"
 )
 
-// leader names one leadership: the id is another one each time, even when the same master leads again.
+// leader names one leadership: the term is a greater one each time, even when the same master leads again.
 type leader struct {
-	ID  string `json:"id"`
-	PID string `json:"pid"`
+	term    uint64
+	address string
 }
 
-func (l leader) address() string {
-	_, address, _ := strings.Cut(l.PID, "@")
-	return address
-}
-
-// findLeader asks one master after the other; those that do not lead send the question on.
-func findLeader(masters string, a access) (found leader, ok bool) {
-	client := http.Client{Timeout: 700 * time.Millisecond, Transport: a}
+// findLeader asks one master after the other. Not for /state, which a busy master takes longer to write than anybody here waits.
+func findLeader(masters string, a access) (leader, bool) {
+	client := http.Client{
+		Timeout:       time.Second,
+		Transport:     a,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	for _, address := range strings.Split(masters, ",") {
-		answer, err := client.Get("http://" + address + "/master/state")
+		answer, err := client.Get("http://" + address + "/master/redirect")
 		if err != nil {
 			continue
 		}
-		err = json.NewDecoder(answer.Body).Decode(&found)
 		answer.Body.Close()
-		if answer.StatusCode == http.StatusOK && err == nil && found.PID != "" {
-			return found, true
+		location, noLeader := answer.Location()
+		term, noTerm := strconv.ParseUint(answer.Header.Get("Mesoraft-Term"), 10, 64)
+		if noLeader == nil && noTerm == nil {
+			return leader{term: term, address: location.Host}, true
 		}
 	}
 	return leader{}, false
@@ -66,7 +66,7 @@ func (m *masterList) Detect(listener detector.MasterChanged) error {
 			found, ok := findLeader(m.masters, access{})
 			// A driver whose connection broke forgets its master, also when that one goes on leading.
 			isLost := !m.isConnected() && time.Since(told) > 5*time.Second
-			if ok && (found != last || isLost) {
+			if ok && (found.term > last.term || isLost) {
 				if info := masterInfo(found); info != nil {
 					last, told = found, time.Now()
 					listener.OnMasterChanged(info)
@@ -78,11 +78,12 @@ func (m *masterList) Detect(listener detector.MasterChanged) error {
 }
 
 func masterInfo(l leader) *mesos.MasterInfo {
-	pid, err := upid.Parse(l.PID)
+	pid, err := upid.Parse("master@" + l.address)
 	if err != nil {
 		return nil
 	}
 	info := detector.CreateMasterInfo(pid)
-	info.Id = &l.ID
+	id := strconv.FormatUint(l.term, 10)
+	info.Id = &id
 	return info
 }

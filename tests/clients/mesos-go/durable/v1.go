@@ -76,7 +76,7 @@ func toLeader(masters string, a access, do httpcli.DoFunc) httpcli.DoFunc {
 	return func(request *http.Request) (*http.Response, error) {
 		if request.Header.Get("Mesos-Stream-Id") == "" {
 			if found, ok := findLeader(masters, a); ok {
-				current.Store(found.address())
+				current.Store(found.address)
 			}
 		}
 		request.URL.Host = current.Load().(string)
