@@ -23,6 +23,14 @@ const CLUSTER_FOLDER: &str = "tests";
 const AT_ONCE: usize = 3;
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
+/// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
+/// keep a leader, so they come when all others have begun.
+const HEAVY: [&str; 4] = [
+    "kubernetes_under_fire",
+    "kubernetes",
+    "kubernetes_machines",
+    "kubernetes_tools",
+];
 /// Longest time of one test program: twice what the slowest takes on two busy cores.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(40 * 60);
 
@@ -160,7 +168,10 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
         .partition(|program| program.is_in(CLUSTER_FOLDER));
     // What takes longest begins first: nobody waits for it at the end.
     let mut of_clusters: Vec<Program> = of_clusters;
-    of_clusters.sort_by_key(|program| !program.is_named(LONGEST));
+    of_clusters.sort_by_key(|program| {
+        let heavy = HEAVY.iter().position(|name| program.is_named(name));
+        (!program.is_named(LONGEST), heavy)
+    });
     let compilations = [simulate::compilation(), fuzz::compilation()?];
     let mut passed = while_compiling(&compilations, || {
         Ok(without_clusters(others, tally)? & programs::run(of_clusters, &clusters, tally)?)
