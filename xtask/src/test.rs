@@ -166,7 +166,7 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     let (of_clusters, others) = programs::build(&["--workspace", planted::FEATURE, "--tests"])?
         .into_iter()
         .partition(|program| program.is_in(CLUSTER_FOLDER));
-    // What takes longest begins first: nobody waits for it at the end.
+    // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
     let mut of_clusters: Vec<Program> = of_clusters;
     of_clusters.sort_by_key(|program| {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
