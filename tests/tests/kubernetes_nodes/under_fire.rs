@@ -1,14 +1,15 @@
 //! 100 pods on 5 nodes, half of them in a rolling update, while everything around them is killed.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http;
-use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, mesoraft, tasks, text};
+use cluster_tests::kube::fleet::{Fleet, command_line, eventually, eventually_says, mesoraft, tasks, text};
 use cluster_tests::kube::stage::{restarts, uids};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::deployment;
 
@@ -38,7 +39,10 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
     let mut rolling = deployment("rolling", PODS_EACH, "24Mi");
     fleet.api.apply(&deployment("steady", PODS_EACH, "24Mi"))?;
     fleet.api.apply(&rolling)?;
-    let (steady, old) = (fleet.ready("steady", PODS_EACH)?, fleet.ready("rolling", PODS_EACH)?);
+    let (steady, old) = (
+        ready_with_one_shim(&fleet, "steady")?,
+        fleet.ready("rolling", PODS_EACH)?,
+    );
     let (pod, spared) = (
         text(&steady[0]["metadata"]["name"]),
         text(&steady[0]["spec"]["nodeName"]),
@@ -79,10 +83,11 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
 
     fleet.kubectl("rollout status deployment/rolling --timeout=7m")?;
     let (after, new) = (fleet.ready("steady", PODS_EACH)?, fleet.ready("rolling", PODS_EACH)?);
-    ensure!(
-        uids(&after) == uids(&steady) && after.iter().all(|pod| restarts(pod) == 0),
-        "untouched pods have noticed"
-    );
+    ensure!(uids(&after) == uids(&steady), "untouched pods were replaced");
+    for pod in &after {
+        let (name, node) = (&pod["metadata"]["name"], &pod["spec"]["nodeName"]);
+        ensure!(restarts(pod) == 0, "{name} was restarted on {node}");
+    }
     ensure!(uids(&new).is_disjoint(&uids(&old)));
     eventually("there is one task for each pod and node", || {
         let count = tasks()?.len();
@@ -90,6 +95,31 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
         Ok(())
     })?;
     fleet.passed()
+}
+
+/// Waits for the app's pods, and replaces those that no restart of containerd would spare, with or without Mesos.
+///
+/// A container joins the shim of its pod if it can connect within 100 ms. Otherwise a second shim takes over the socket, and the next
+/// containerd finds no sandbox there. Source: containerd 1.6, `CanConnect` in `runtime/v2/shim` and `Start` in `runtime/v2/runc/manager`.
+fn ready_with_one_shim(fleet: &Fleet, app: &str) -> Result<Vec<Value>> {
+    eventually("each pod has one shim", || {
+        let pods = fleet.ready(app, PODS_EACH)?;
+        let mut arguments = BTreeSet::new();
+        for number in 1..=MACHINES {
+            let shims = fleet.processes_on(&format!("agent-{number}"), "containerd-shim")?;
+            arguments.extend(shims.into_iter().flat_map(command_line));
+        }
+        let has_second_shim = |pod: &&Value| {
+            let container = text(&pod["status"]["containerStatuses"][0]["containerID"]);
+            arguments.contains(container.trim_start_matches("containerd://"))
+        };
+        if let Some(pod) = pods.iter().find(has_second_shim) {
+            let name = text(&pod["metadata"]["name"]);
+            fleet.kubectl(&format!("delete pod {name}"))?;
+            bail!("{name} had two");
+        }
+        Ok(pods)
+    })
 }
 
 /// The status port of the process that leads and is subscribed.
