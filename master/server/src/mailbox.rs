@@ -64,6 +64,11 @@ impl Mailbox {
         self.long_read.lock().await
     }
 
+    /// Of agents and drivers, also those in front of a full mailbox.
+    pub(crate) fn messages_waiting(&self) -> usize {
+        self.messages.load(Ordering::Relaxed)
+    }
+
     /// The actor says how much waits in its other queues.
     pub(crate) fn set_backlog(&self, count: usize) {
         self.backlog.store(count, Ordering::Relaxed);

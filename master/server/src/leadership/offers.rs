@@ -17,9 +17,18 @@ use super::state::offers::Offer;
 use super::stream::event;
 use super::timers::Timer;
 
+/// So many waiting messages keep the actor busy for a tenth of a second, if they are reports of agents.
+const LONG_LINE: usize = 1_000;
+
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
-        self.allocate(None, due);
+        // This run offers again what was declined. Agents that wait to be taken back come first: until then their tasks cannot be killed.
+        let last_run = due - self.context.config.allocation_interval;
+        let agents_wait =
+            self.roll_call.agents_keep_coming(last_run) && self.context.mailbox.messages_waiting() >= LONG_LINE;
+        if !agents_wait {
+            self.allocate(None, due);
+        }
         self.make_inverse_offers(now);
         self.timers
             .at(now + self.context.config.allocation_interval, Timer::Allocate);
@@ -236,5 +245,50 @@ pub(super) fn agent_url(hostname: &str, pid: &Upid) -> v1::Url {
         },
         path: Some(format!("/{}", pid.id)),
         ..v1::Url::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use master_core::fixture::{Fixture, understanding};
+    use tokio::task::unconstrained;
+
+    use super::*;
+    use crate::actor::Input;
+    use crate::leadership::fixture::{Led, Listening, admitted, master, reregistration};
+
+    #[tokio::test]
+    async fn a_periodic_run_is_left_out_only_while_agents_come_back_in_a_long_line() {
+        let (agents, mut log) = ([Listening::start().await, Listening::start().await], Fixture::new());
+        let reports = agents
+            .each_ref()
+            .map(|agent| reregistration(&admitted(&mut log, agent, understanding(0)), &agent.pid));
+        let master = master().await;
+        let context = master.context();
+        let mut led = Led::new(context, log);
+        let runs = || context.metrics.allocation_runs.samples(Instant::now())[0].value;
+        let allocates = |led: &mut Led, last_run: Instant| {
+            let (before, due) = (runs(), last_run + context.config.allocation_interval);
+            led.leadership.allocate_periodically(due, due);
+            runs() > before
+        };
+        let start = Instant::now();
+        led.leadership.message(&reports[0]);
+        led.confirm(1);
+        assert!(allocates(&mut led, start), "nobody waits");
+
+        // Without an await the master's own actor takes none of them out.
+        for _ in 0..LONG_LINE {
+            let sent = context.mailbox.send(Input::Message(reports[1].clone()));
+            unconstrained(sent).now_or_never().unwrap().unwrap();
+        }
+        assert!(!allocates(&mut led, start));
+        let later = Instant::now() + context.config.allocation_interval;
+        assert!(allocates(&mut led, later), "no agent has come since the last run");
+        led.leadership.message(&reports[1]);
+        led.confirm(2);
+        assert!(allocates(&mut led, start), "all are back");
+        master.shutdown(false).await;
     }
 }

@@ -63,6 +63,12 @@ impl RollCall {
         Some(self.started + self.recovery.agents.after?)
     }
 
+    /// Whether some are still missing, and one has come since that moment.
+    pub(crate) fn agents_keep_coming(&self, since: Instant) -> bool {
+        let Comeback { back, expected, .. } = self.recovery.agents;
+        back < expected && self.latest_agent_at().is_some_and(|at| at >= since)
+    }
+
     /// What to propose now, if the history lags behind.
     pub(crate) fn report(&mut self, registry: &Registry, now: Instant) -> Option<RecordRecovery> {
         let (term, recovery) = (self.term, self.recovery);
