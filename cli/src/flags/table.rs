@@ -55,7 +55,7 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Differs,
-        "what becomes free is offered before it is over",
+        "what becomes free is offered before it is over; a periodic run is left out while a long line of agents comes back to a new leader",
         &[flag("allocation_interval")],
     ),
     LOGGING_LEVEL,
