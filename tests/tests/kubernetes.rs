@@ -31,6 +31,26 @@ fn talker(stage: &Stage) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": [words, pod]})
 }
 
+/// A slow API server may carry out a binding after the framework has given it up, and so has launched nothing.
+fn a_pod_that_is_bound_late_runs(stage: &Stage, neighbour: &Value) -> Result<()> {
+    let mut late = pod("late", "Always", &stage.container("main", "exec sleep 100000"));
+    // Or the framework would bind it first.
+    late["spec"]["schedulerName"] = json!("nobody");
+    stage.control_plane.create_pod(&late)?;
+    let agent = &neighbour["metadata"]["annotations"]["mesoraft/agent"];
+    let binding = json!({
+        "apiVersion": "v1",
+        "kind": "Binding",
+        "metadata": {"name": "late", "annotations": {"mesoraft/attempt": "1", "mesoraft/agent": agent}},
+        "target": {"kind": "Node", "name": neighbour["spec"]["nodeName"]},
+    });
+    stage
+        .control_plane
+        .kubectl_with(&["create", "-f", "-"], &binding.to_string())?;
+    stage.check_processes(&stage.control_plane.wait_for_ready("late", 1)?)?;
+    stage.control_plane.kubectl(&["delete", "pod/late"]).map(drop)
+}
+
 #[test]
 fn pods_notice_nothing_of_dying_masters_and_frameworks() -> Result<()> {
     let mut stage = Stage::set(Cluster::builder().agents(3))?;
@@ -42,6 +62,7 @@ fn pods_notice_nothing_of_dying_masters_and_frameworks() -> Result<()> {
         *per_node.entry(pod["spec"]["nodeName"].to_string()).or_default() += 1;
     }
     ensure!(per_node.len() == 3, "not spread: {per_node:?}");
+    a_pod_that_is_bound_late_runs(&stage, &first[0])?;
 
     stage.control_plane.apply(&talker(&stage))?;
     stage.control_plane.wait_for_ready("talker", 1)?;

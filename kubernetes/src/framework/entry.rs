@@ -126,6 +126,13 @@ impl Entry {
         self.tasks().into_iter().filter(|(task, _)| !has_ended(task)).collect()
     }
 
+    /// Tasks that have not reported at all.
+    pub(super) fn silent_tasks(&self) -> Vec<(ContainerTask, String)> {
+        let mut tasks = self.tasks();
+        tasks.retain(|(task, _)| !self.reports.contains_key(&task.container));
+        tasks
+    }
+
     pub(super) fn is_due(&self) -> bool {
         !self.is_busy && self.look_at.is_some_and(|at| at <= Instant::now())
     }

@@ -93,6 +93,11 @@ impl Framework {
         let (status, outlook) = entry.judge(&host);
         let Some(entry) = self.entries.get_mut(uid) else { return };
         entry.look_at = None;
+        if outlook == Outlook::Active {
+            // An intent may be written after its request was given up. Then nothing was launched, and no task would ever report.
+            entry.waits_since = None;
+            self.questions.keep_asking(entry.silent_tasks());
+        }
         if entry.pod.status.as_ref() != Some(&status) {
             entry.is_busy = true;
             let mut changed = entry.pod.clone();

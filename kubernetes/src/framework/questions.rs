@@ -40,6 +40,12 @@ impl Questions {
         self.add_in(tasks, Duration::ZERO);
     }
 
+    /// Asks at once for those of these that are not asked for yet.
+    pub(super) fn keep_asking(&mut self, mut tasks: Vec<(ContainerTask, String)>) {
+        tasks.retain(|(task, _)| !self.open.contains_key(task));
+        self.add(tasks);
+    }
+
     /// Asks for these if they stay silent.
     pub(super) fn add_late(&mut self, tasks: Vec<(ContainerTask, String)>) {
         self.add_in(tasks, SILENCE);
@@ -138,6 +144,7 @@ mod tests {
         questions.add(vec![(task.clone(), "S1".to_owned())]);
         let mut asked = 0;
         for _ in 0..70 {
+            questions.keep_asking(vec![(task.clone(), "S1".to_owned())]);
             asked += questions.due().len();
             tokio::time::advance(Duration::from_secs(1)).await;
         }
