@@ -101,6 +101,13 @@ fn frameworks_of_both_apis_keep_their_ids_and_tasks_whatever_happens_to_the_mast
         framework.check()?;
     }
     detector.check(&mut cluster)?;
+    cluster.passed()
+}
+
+/// They are given one address and follow no election, which a busy machine can cause at any time: so there is one master.
+#[test]
+fn its_commands_and_example_schedulers_work_as_they_are() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(2).start()?;
     commands_work(&mut cluster)?;
     schedulers_work(&mut cluster)?;
     cluster.passed()
