@@ -95,7 +95,7 @@ fn run_task(cluster: &Cluster, framework: &Subscriber) -> Result<usize> {
 
 #[test]
 fn quotas_and_weights_outlive_the_leader_and_bind_the_first_offers_of_the_next() -> Result<()> {
-    let mut cluster = Cluster::builder().agents(2).own_timers().start()?;
+    let mut cluster = Cluster::builder().agents(2).start()?;
     let old = cluster.wait_for_leader()?;
     let port = cluster.port(old);
     let limits = json!([
