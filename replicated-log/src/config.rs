@@ -69,6 +69,9 @@ pub struct Config {
     pub join: Vec<String>,
     /// What this replica's program supports, for the others. Default: version 0, as programs that know nothing of versions.
     pub support: Support,
+    /// The [version](crate::StateMachine::version) from which large entries are kept in files beside sled, which is several times
+    /// faster. Programs from before this setting refuse such a directory. Default: never.
+    pub large_files_since: Option<u32>,
     /// Where the program around this replica serves its clients, as the others are told in a roll call. Default: nowhere.
     pub client_address: Option<String>,
     /// Heartbeat and election timers.
@@ -104,6 +107,7 @@ impl Config {
             founding_terms: String::new(),
             join: Vec::new(),
             support: Support::default(),
+            large_files_since: None,
             client_address: None,
             timers: Timers::default(),
             snapshot_every: 50_000,

@@ -53,6 +53,8 @@ pub(crate) enum Change {
     Purge(LogId),
     /// Which cluster this replica belongs to.
     Cluster(ClusterRecord),
+    /// From now on the newest format is written, which earlier releases refuse.
+    RaiseFormat,
 }
 
 /// Where changes become durable.
@@ -191,6 +193,11 @@ impl LogStore {
         self.write_durably(Change::Cluster(cluster.clone())).await?;
         self.0.cluster.send_replace(Some(cluster));
         Ok(())
+    }
+
+    /// See [`Change::RaiseFormat`].
+    pub(crate) async fn raise_format(&self) -> io::Result<()> {
+        self.write_durably(Change::RaiseFormat).await
     }
 
     /// Whether this replica has never voted nor stored an entry.

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,6 +15,7 @@ use tokio::sync::watch;
 use crate::NodeId;
 use crate::config::Config;
 use crate::error::MembershipError;
+use crate::log_store::LogStore;
 use crate::network::Peers;
 use crate::network::proto::IdentifyReply;
 use crate::notices::Matter;
@@ -82,7 +82,7 @@ pub(crate) struct Versions(Arc<Shared>);
 struct Shared {
     node_id: NodeId,
     own: Support,
-    reached: AtomicU32,
+    reached: watch::Sender<u32>,
     survey: watch::Sender<Survey>,
 }
 
@@ -91,7 +91,7 @@ impl Versions {
         Versions(Arc::new(Shared {
             node_id: config.node_id,
             own: config.support.clone(),
-            reached: AtomicU32::new(0),
+            reached: watch::Sender::new(0),
             survey: watch::Sender::default(),
         }))
     }
@@ -106,11 +106,13 @@ impl Versions {
 
     /// The state machine has applied its way to this version.
     pub(crate) fn reach(&self, version: u32) {
-        self.0.reached.store(version, Ordering::Relaxed);
+        if version != self.reached() {
+            self.0.reached.send_replace(version);
+        }
     }
 
     pub(crate) fn reached(&self) -> u32 {
-        self.0.reached.load(Ordering::Relaxed)
+        *self.0.reached.borrow()
     }
 
     /// Refuses a replica that would stop at what is in the log already, or that lacks a setting of a member.
@@ -158,6 +160,15 @@ pub(crate) async fn admit(peers: &Peers, node_id: NodeId, address: &str) -> Resu
             tracing::info!(node_id, %error, "a new member does not say yet what it supports");
             Ok(())
         }
+    }
+}
+
+/// Lets the store write its newest format once the version is reached from which no member goes back to a program without it.
+pub(crate) async fn raise_format(versions: Versions, since: u32, store: LogStore) {
+    let mut reached = versions.0.reached.subscribe();
+    let is_reached = reached.wait_for(|reached| *reached >= since).await.is_ok();
+    if is_reached && let Err(error) = store.raise_format().await {
+        tracing::warn!(%error, "the log keeps its format until the next start");
     }
 }
 

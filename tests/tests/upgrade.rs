@@ -10,7 +10,7 @@ use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::framework::Framework;
 use cluster_tests::http;
 use cluster_tests::wait::{wait_for, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Chooses the release that a program pretends to be.
 const RELEASE: &str = "MESORAFT_PRETENDED_RELEASE";
@@ -92,13 +92,28 @@ fn wait_for_survey(cluster: &mut Cluster) -> Result<()> {
     })
 }
 
-/// The changed rule applies to this command.
+/// The changed rule applies to this command, which is also too large for one value of sled.
 fn set_weight(cluster: &mut Cluster, weight: u8) -> Result<()> {
     let port = cluster.leader_port()?;
-    let body = format!("[{{\"role\": \"web\", \"weight\": {weight}}}]");
+    let roles = (0..200)
+        .map(|team| format!("engineering/team-{team}"))
+        .chain(["web".to_owned()]);
+    let body = Value::from_iter(roles.map(|role| json!({"role": role, "weight": weight}))).to_string();
     let answer = http::request(port, "PUT", "/weights", &[], body.as_bytes(), http::TIMEOUT)?;
     ensure!(answer.status == 200, "{}: {}", answer.status, answer.text());
     Ok(())
+}
+
+/// Whether the log of any master has a file that no earlier release reads.
+fn has_large_files(cluster: &Cluster) -> Result<bool> {
+    for index in 0..3 {
+        for file in std::fs::read_dir(cluster.master_folder(index).join("replicated_log/log"))? {
+            if file?.file_name().to_string_lossy().starts_with("large.") {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 #[test]
@@ -124,6 +139,7 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
             "raised before the last master was upgraded"
         );
     }
+    ensure!(!has_large_files(&cluster)?, "a master could not go back");
 
     replace(&mut cluster, 2, "next")?;
     wait_until("every master has the new version", PATIENCE, || {
@@ -136,6 +152,7 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
     let raised_at = raft_status(&cluster, 0)?["applied"]["index"].as_u64();
     set_weight(&mut cluster, 3)?;
     kill_leader(&mut cluster)?;
+    wait_until("a large entry lies in a file", PATIENCE, || has_large_files(&cluster))?;
     check_same_state(&cluster)?;
     wait_until("a master has a snapshot with the new records", PATIENCE, || {
         Ok(raft_status(&cluster, 0)?["snapshot"]["index"].as_u64() > raised_at)

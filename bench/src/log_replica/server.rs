@@ -70,6 +70,7 @@ pub async fn run(arguments: Arguments) -> Result<()> {
     config.data_dir = Some(arguments.data_dir);
     config.initial_members = members;
     config.timers = TIMERS;
+    config.large_files_since = Some(0);
     let seams = |port| secured::seams(arguments.tls_dir.as_deref(), port);
     let log = ReplicatedLog::start(config, seams(Authority::Raft)?, Counter::default()).await?;
     let http = SocketAddr::from((Ipv4Addr::LOCALHOST, arguments.port));

@@ -20,7 +20,7 @@ pub struct Feature {
 
 /// Every feature, each with a version of its own: the first has 1, the next one more than the last. Append-only. Version 0 is
 /// what commit 8f52d2f can do.
-pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY, ENCRYPTED_SECRETS];
+pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY, ENCRYPTED_SECRETS, LARGE_FILES];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
 pub const RESTORATION: Feature = Feature {
@@ -38,6 +38,12 @@ pub const LEADERSHIP_HISTORY: Feature = Feature {
 pub const ENCRYPTED_SECRETS: Feature = Feature {
     since: 3,
     name: "encrypted secrets",
+};
+
+/// Each member keeps large entries of its log in files of their own, a format that no earlier program reads.
+pub const LARGE_FILES: Feature = Feature {
+    since: 4,
+    name: "files for large entries",
 };
 
 /// The version up to which this program can do everything.

@@ -382,6 +382,7 @@ fn log_config(config: &Config) -> replicated_log::Config {
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
+    log.large_files_since = Some(master_core::version::LARGE_FILES.since);
     let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
     let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());
     log.client_address = (client.port() != 0).then(|| format!("{host}:{}", client.port()));

@@ -165,6 +165,10 @@ impl Replica {
             counters,
         ));
         self.keep(versions::ask_members(self.peers.clone(), self.status.clone()));
+        if let (Some(since), Some(_)) = (self.config.large_files_since, &self.config.data_dir) {
+            let versions = self.peers.versions().clone();
+            self.keep(versions::raise_format(versions, since, self.store.clone()));
+        }
         let (config, raft, store) = (self.config.clone(), self.raft.clone(), self.store.clone());
         self.keep(compaction::run(config, raft, store, self.status.clone()));
     }

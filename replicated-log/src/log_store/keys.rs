@@ -10,7 +10,7 @@ pub(super) const LOG_TREE: &str = "log";
 /// Tree of everything else.
 pub(super) const META_TREE: &str = "meta";
 
-/// [`FORMAT_VERSION`], one byte.
+/// The [`Format`], one byte.
 pub(super) const FORMAT: &str = "format";
 /// A [`super::NodeRecord`].
 pub(super) const NODE: &str = "node";
@@ -25,8 +25,25 @@ pub(super) const PURGED: &str = "purged";
 /// Number of writes so far, u64; see `sled/mark.rs`.
 pub(super) const WRITES: &str = "writes";
 
-/// Version of keys and records in this store. A store of another version is refused.
-pub(super) const FORMAT_VERSION: u8 = 2;
+/// Version of keys and records in this store. A store of any other is refused.
+///
+/// The byte has no checksum, so the numbers differ in more than one bit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    /// A large entry lies in several values. Every store begins with it, since every release reads it.
+    LargeInParts = 2,
+    /// A large entry may also be one value, which the trees set aside.
+    LargeAside = 4,
+}
+
+impl Format {
+    pub(super) const NEWEST: Format = Format::LargeAside;
+
+    pub(super) fn parse(stored: u8) -> Option<Format> {
+        let known = [Format::LargeInParts, Format::LargeAside];
+        known.into_iter().find(|format| *format as u8 == stored)
+    }
+}
 
 /// Bytes of a log key.
 const LOG_KEY_BYTES: usize = 10;
@@ -62,6 +79,13 @@ mod tests {
         assert!(keys.is_sorted());
         for (key, parsed) in keys.iter().zip(ordered) {
             assert_eq!(parse_log_key(key), Some(parsed));
+        }
+    }
+
+    #[test]
+    fn a_flipped_bit_turns_no_format_into_another() {
+        for stored in (0..=u8::MAX).filter(|stored| Format::parse(*stored).is_some()) {
+            assert!((0..8).all(|bit| Format::parse(stored ^ (1 << bit)).is_none()));
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `keys` names trees and keys, `codec` the records. One value holds all entries that were flushed together, but at most
 //! [`VALUE_BYTES_MAX`]: a key per entry is bound by the CPU at some ten thousand entries per second, and what sled writes
-//! in one piece must stay small (`sled/trees.rs` says why). Only an entry that is larger by itself lies in several values.
+//! in one piece must stay small (`sled/trees.rs` says why). An entry that is larger by itself lies in several values, or from
+//! [`Format::LargeAside`] on in one that the trees set aside.
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
@@ -18,7 +19,7 @@ use planted::{Bug, is_planted};
 pub(crate) use self::loading::OpenError;
 pub(super) use self::loading::{check_identity, load, stored_identity, writes};
 use super::codec::{RecordError, encode_record, encode_value, split_record};
-use super::keys::LogKey;
+use super::keys::{Format, LogKey};
 use super::{Change, keys};
 use crate::codec::CodecError;
 use crate::type_config::{Entry, LogId, payload_bytes};
@@ -44,6 +45,12 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 pub(super) trait Trees: Send + 'static {
     /// Gives a key of the log a value, or removes it, in one atomic step.
     fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()>;
+
+    /// Prepares values of the log that may be larger than [`VALUE_BYTES_MAX`]. Trees that cannot hold such a value keep it elsewhere,
+    /// and put in its place what [`Trees::change_log`] is to be given; whoever reads gets the value.
+    fn set_aside(&mut self, _values: &mut [(LogKey, Vec<u8>)]) -> io::Result<()> {
+        Ok(())
+    }
 
     /// A value of the log.
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>>;
@@ -72,6 +79,7 @@ struct Record {
 #[derive(Debug)]
 pub(super) struct Layout<T> {
     pub(super) trees: T,
+    pub(super) format: Format,
     /// Number of the last write begun.
     pub(super) writes: u64,
     /// First index to record, without a gap.
@@ -100,6 +108,7 @@ impl<T: Trees> Layout<T> {
                 Change::TruncateFrom(from) => self.truncate(*from)?,
                 Change::Purge(upto) => self.purge(*upto)?,
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
+                Change::RaiseFormat => self.raise_format()?,
             }
         }
         values += self.append(&appended)?;
@@ -113,38 +122,57 @@ impl<T: Trees> Layout<T> {
         self.trees.set_meta(vec![(key, bytes)])
     }
 
-    /// Writes the entries as records and says how many values they take.
-    fn append(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
-        self.remove_replaced()?;
-        let mut values = 0;
-        while !entries.is_empty() {
-            let (count, parts) = self.put_record(&entries[..record_length(entries)])?;
-            entries = &entries[count..];
-            values += usize::from(parts);
+    fn raise_format(&mut self) -> io::Result<()> {
+        if self.format == Format::NEWEST {
+            return Ok(());
         }
-        Ok(values)
+        self.format = Format::NEWEST;
+        self.trees.set_meta(vec![(keys::FORMAT, vec![self.format as u8])])
     }
 
-    /// Writes a record of the first of these entries, as many as fit into one value and at least one. Says how many, and in how
-    /// many values.
-    fn put_record(&mut self, mut entries: &[Entry]) -> io::Result<(usize, u16)> {
+    fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        self.remove_replaced()?;
+        self.put_records(entries)
+    }
+
+    /// Writes the entries as records and says how many values they take.
+    fn put_records(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
+        let mut values = Vec::new();
+        while !entries.is_empty() {
+            let count = self.add_record(&entries[..record_length(entries)], &mut values)?;
+            entries = &entries[count..];
+        }
+        if self.format == Format::LargeAside {
+            self.trees.set_aside(&mut values)?;
+        }
+        let count = values.len();
+        for (key, value) in values {
+            self.trees.change_log(key, Some(value))?;
+        }
+        Ok(count)
+    }
+
+    /// Adds the values of one record, in the order in which they have to be written. It has as many of these entries as fit into one
+    /// value and at least one; says how many.
+    fn add_record(&mut self, mut entries: &[Entry], values: &mut Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
         let mut bytes = encode_record(entries).map_err(codec_error)?;
         while bytes.len() > value_bytes_max() && entries.len() > 1 {
             entries = &entries[..entries.len() / 2];
             bytes = encode_record(entries).map_err(codec_error)?;
         }
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-            return Ok((0, 0));
+            return Ok(0);
         };
-        let first_index = first.log_id.index;
-        let values = split_record(&bytes, value_bytes_max());
-        let parts = u16::try_from(values.len()).expect("checked by split_record");
-        for (part, value) in (0..parts).zip(values).rev() {
-            self.trees.change_log(keys::log_key(first_index, part), Some(value))?;
-        }
-        let last_index = last.log_id.index;
+        let (first_index, last_index) = (first.log_id.index, last.log_id.index);
+        let part_bytes = match self.format {
+            Format::LargeInParts => value_bytes_max(),
+            Format::LargeAside => bytes.len(),
+        };
+        let split = split_record(&bytes, part_bytes);
+        let parts = u16::try_from(split.len()).expect("checked by split_record");
+        values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
         self.records.insert(first_index, Record { last_index, parts });
-        Ok((entries.len(), parts))
+        Ok(entries.len())
     }
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
@@ -170,7 +198,7 @@ impl<T: Trees> Layout<T> {
                 self.remove_record(first_index)?;
             } else {
                 // A record of several entries is one value, and one of fewer entries takes its place.
-                self.put_record(&kept)?;
+                self.put_records(&kept)?;
             }
         }
         Ok(())

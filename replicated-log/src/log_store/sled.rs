@@ -2,13 +2,14 @@
 //!
 //! sled's `flush` on Linux ends in `sync_file_range`, which survives the death of the process but not the loss of
 //! power. So after each flush the file sled writes to is synced once more through a second handle, and only then is a
-//! change reported as durable. That file, `db`, holds all but the latest small appends, whatever its size (`trees` says how, and `former` what becomes
+//! change reported as durable. That file, `db`, holds all that sled has (`trees` says how, and `former` what becomes
 //! of directories in which it does not). What is in the trees is the concern of `layout`.
 //!
 //! | beside `db` | made durable |
 //! | --- | --- |
 //! | `conf`, `snap.*`, `blobs`, all names | at the end of each start, before anything is acknowledged; sled writes them at no other time |
 //! | `journal` | with each small append, in place of `db` (`journal`) |
+//! | `large.*` | with each large entry, before `db` gets its place (`large`) |
 //! | `reached` | once a second while there are writes (`mark`) |
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod damage;
 mod files;
 mod former;
 mod journal;
+mod large;
 mod mark;
 mod open;
 #[cfg(test)]
@@ -51,7 +53,8 @@ pub(crate) struct SledDisk {
 
 impl Disk for SledDisk {
     fn write(&mut self, changes: &[Change]) -> io::Result<()> {
-        if self.journal.append(self.writes() + 1, changes)? {
+        let format = self.layout.format;
+        if self.journal.append(self.writes() + 1, changes, format)? {
             return Ok(());
         }
         catch_up(&mut self.layout, self.journal.hand_over())?;
@@ -95,7 +98,7 @@ impl SledDisk {
         if self.journal.writes() > 0 {
             self.journal.sync()?;
         } else {
-            self.layout.trees.sync()?;
+            self.layout.trees.sync_and_tidy()?;
             self.journal.begin_anew();
         }
         self.mark.note(self.writes())?;

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use bytes::Bytes;
 use planted::{Bug, is_planted};
 use serde::de::DeserializeOwned;
 
 use super::super::codec::{decode_record, decode_value, encode_value, parse_part};
-use super::super::keys::LogKey;
+use super::super::keys::{Format, LogKey};
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, record_error};
 use crate::type_config::{Entry, LogId};
@@ -44,37 +45,36 @@ pub(in super::super) fn check_identity<T: Trees>(trees: &mut T, node: &NodeRecor
         return check_node(&stored, node);
     }
     let node = encode_value(node).map_err(record_error)?;
-    let format = vec![keys::FORMAT_VERSION];
+    let format = vec![Format::LargeInParts as u8];
     Ok(trees.set_meta(vec![(keys::FORMAT, format), (keys::NODE, node)])?)
 }
 
 /// For whom the store was made; `None` if nothing was ever written.
 pub(in super::super) fn stored_identity(trees: &impl Trees) -> Result<Option<NodeRecord>, OpenError> {
-    let Some(version) = trees.meta_value(keys::FORMAT)? else {
+    if stored_format(trees)?.is_none() {
         if !trees.are_empty() {
             return Err(OpenError::Damaged("the format version is missing".into()));
         }
         return Ok(None);
-    };
-    match *version {
-        [keys::FORMAT_VERSION] => {}
-        [found] => {
-            return Err(OpenError::Format {
-                found,
-                expected: keys::FORMAT_VERSION,
-            });
-        }
-        _ => {
-            return Err(OpenError::Damaged(format!(
-                "the format version has {} bytes",
-                version.len()
-            )));
-        }
     }
     match get::<NodeRecord>(trees, keys::NODE)? {
         Some(stored) => Ok(Some(stored)),
         None => Err(OpenError::Damaged("the node id is missing".into())),
     }
+}
+
+fn stored_format(trees: &impl Trees) -> Result<Option<Format>, OpenError> {
+    let Some(version) = trees.meta_value(keys::FORMAT)? else {
+        return Ok(None);
+    };
+    let [found] = *version else {
+        let reason = format!("the format version has {} bytes", version.len());
+        return Err(OpenError::Damaged(reason));
+    };
+    let expected = Format::NEWEST as u8;
+    Format::parse(found)
+        .map(Some)
+        .ok_or(OpenError::Format { found, expected })
 }
 
 /// Compares what is stored with what is configured.
@@ -123,12 +123,14 @@ pub(in super::super) fn load<T: Trees>(mut trees: T) -> Result<(Layout<T>, Recov
         torn: false,
     };
     check_continuity(&recovered)?;
+    let format = stored_format(&trees)?.unwrap_or(Format::LargeInParts);
     let layout = Layout {
+        format,
         writes: writes(&trees)?,
         trees,
         records,
         purged_upto,
-        has_larger_values,
+        has_larger_values: has_larger_values && format == Format::LargeInParts,
     };
     if layout.is_replaced() {
         recovered.entries.clear();
@@ -183,7 +185,11 @@ fn read_log(trees: &impl Trees, purged_upto: Option<u64>) -> Result<Log, OpenErr
             return Err(damaged("the record before it is not complete".into()));
         }
         expected = (first_index, parts.saturating_sub(1));
-        let found = match read_record(trees, first_index, parts) {
+        let found = match parts {
+            1 => decode_whole(first_index, body),
+            _ => read_record(trees, first_index, parts),
+        };
+        let found = match found {
             Err(_) if is_planted(Bug::CutDamagedLog) => break,
             found => found.map_err(|error| damaged(error.to_string()))?,
         };
@@ -221,7 +227,6 @@ impl Log {
 
 /// Reads and checks one record.
 pub(super) fn read_record(trees: &impl Trees, first_index: u64, parts: u16) -> io::Result<Vec<Entry>> {
-    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let mut bytes = Vec::new();
     for part in 0..parts {
         let value = trees.log_value(&keys::log_key(first_index, part))?;
@@ -234,11 +239,19 @@ pub(super) fn read_record(trees: &impl Trees, first_index: u64, parts: u16) -> i
         }
         bytes.extend_from_slice(&body);
     }
-    let entries = decode_record(bytes.into()).map_err(|error| invalid(error.to_string()))?;
+    decode_whole(first_index, bytes.into())
+}
+
+fn decode_whole(first_index: u64, record: Bytes) -> io::Result<Vec<Entry>> {
+    let entries = decode_record(record).map_err(|error| invalid(error.to_string()))?;
     match entries.first() {
         Some(first) if first.log_id.index == first_index => Ok(entries),
         _ => Err(invalid(format!("it does not start with index {first_index}"))),
     }
+}
+
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 fn check_continuity(recovered: &Recovered) -> Result<(), OpenError> {

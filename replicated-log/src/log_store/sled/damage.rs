@@ -18,7 +18,8 @@ fn node() -> NodeRecord {
 }
 
 fn entry(index: u64) -> Entry {
-    let commands = vec![vec![index as u8; 300].into()];
+    let bytes = if index.is_multiple_of(10) { 30_000 } else { 300 };
+    let commands = vec![vec![index as u8; bytes].into()];
     Entry {
         log_id: type_config::log_id(3, index),
         payload: openraft::EntryPayload::Normal(CommandGroup::new(0, index, commands)),
@@ -29,6 +30,9 @@ fn entry(index: u64) -> Entry {
 fn write_directory(directory: &Path) -> Recovered {
     for run in 0..3 {
         let (mut disk, _) = open(directory, &node()).unwrap();
+        if run == 1 {
+            disk.write(&[Change::RaiseFormat]).unwrap();
+        }
         for index in run * 20..(run + 1) * 20 {
             let vote = type_config::vote(3 + run, 1, false);
             let cluster = ClusterRecord::founded(ClusterId([7; 16]));
@@ -134,6 +138,9 @@ fn each_damaged_file_is_named_or_does_no_harm() {
         "db emptied",
         "db removed",
         "reached removed",
+        "large.1 removed",
+        "large.1 flipped in the middle",
+        "large.2 without its last byte",
     ] {
         assert!(
             refused.iter().any(|refused| refused == expected),

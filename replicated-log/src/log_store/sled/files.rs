@@ -78,16 +78,28 @@ pub(super) fn reading<T>(read: impl FnOnce() -> Result<T, OpenError>) -> Result<
         Err(damaged(SLED_FILE, &format!("sled cannot read it: {text}")))
     });
     read.map_err(|error| match error {
-        // What is wrong in the trees is wrong in that file.
-        OpenError::Damaged(reason) if !reason.starts_with(NAMED) => damaged(SLED_FILE, &reason),
-        OpenError::Io(error) if error.kind() == io::ErrorKind::InvalidData => damaged(SLED_FILE, &error.to_string()),
+        OpenError::Damaged(reason) => named(reason),
+        OpenError::Io(error) if error.kind() == io::ErrorKind::InvalidData => named(error.to_string()),
         other => other,
     })
 }
 
+/// What is wrong in the trees is wrong in sled's file, unless the reason names another.
+fn named(reason: String) -> OpenError {
+    match reason.starts_with(NAMED) {
+        true => OpenError::Damaged(reason),
+        false => damaged(SLED_FILE, &reason),
+    }
+}
+
 /// A file is not what was written.
 pub(super) fn damaged(file: &str, what: &str) -> OpenError {
-    OpenError::Damaged(format!("{NAMED}{file}': {what}"))
+    OpenError::Damaged(invalid(file, what).to_string())
+}
+
+/// The same for who can only tell of I/O.
+pub(super) fn invalid(file: &str, what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{NAMED}{file}': {what}"))
 }
 
 fn read_length(path: &Path) -> io::Result<Option<u64>> {

@@ -17,13 +17,16 @@ use bytes::Bytes;
 
 use super::super::Change;
 use super::super::codec::{decode_record, decode_value, encode_record, encode_value};
-use super::super::layout::OpenError;
+use super::super::keys::Format;
+use super::super::layout::{OpenError, VALUE_BYTES_MAX};
 use super::files::damaged;
 use crate::type_config::{Entry, LogId, payload_bytes};
 
 pub(super) const JOURNAL_FILE: &str = "journal";
+/// Large enough that emptying it is a small part of what appends of some ten kB cost.
+const JOURNAL_BYTES: usize = 512 << 10;
 /// About what sled takes with one sync, so that no append waits long for the journal to be emptied.
-const JOURNAL_BYTES: usize = 48 << 10;
+const SLED_BYTES_MAX: usize = 48 << 10;
 /// Follows the last record, so that nothing is looked for in what is left of older ones, which users have filled.
 const END: [u8; 4] = [0; 4];
 
@@ -74,6 +77,8 @@ pub(super) struct Journal {
     file: File,
     /// Where the next record goes; `None` while sled has something that is not durable.
     offset: Option<usize>,
+    /// About how much of the backlog sled will have to hold itself.
+    sled_bytes: usize,
     backlog: Backlog,
 }
 
@@ -90,6 +95,7 @@ impl Journal {
         Ok(Journal {
             file,
             offset: Some(0),
+            sled_bytes: 0,
             backlog: Backlog::default(),
         })
     }
@@ -100,7 +106,7 @@ impl Journal {
     }
 
     /// Writes the changes, if they are appends that fit. Says whether it has.
-    pub(super) fn append(&mut self, number: u64, changes: &[Change]) -> io::Result<bool> {
+    pub(super) fn append(&mut self, number: u64, changes: &[Change], format: Format) -> io::Result<bool> {
         let (mut entries, mut committed) = (Vec::new(), None);
         for change in changes {
             match change {
@@ -109,7 +115,10 @@ impl Journal {
                 _ => return Ok(false),
             }
         }
-        let is_small = entries.iter().map(payload_bytes).sum::<usize>() <= JOURNAL_BYTES / 4;
+        let sizes = || entries.iter().map(payload_bytes);
+        let is_aside = |bytes: &usize| format == Format::LargeAside && *bytes > VALUE_BYTES_MAX;
+        let (payload, aside) = (sizes().sum::<usize>(), sizes().filter(is_aside).sum::<usize>());
+        let is_small = payload <= JOURNAL_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
         let Some(offset) = self.offset.filter(|_| is_small) else {
             return Ok(false);
         };
@@ -120,11 +129,13 @@ impl Journal {
         );
         let record = encode_value(&record).map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
-        if offset + bytes.len() > JOURNAL_BYTES {
+        let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
+        if offset + bytes.len() > JOURNAL_BYTES || sled_bytes > SLED_BYTES_MAX {
             return Ok(false);
         }
         self.file.write_all_at(&bytes, offset as u64)?;
         self.offset = Some(offset + bytes.len() - END.len());
+        self.sled_bytes = sled_bytes;
         self.backlog.add(entries, committed);
         Ok(true)
     }
@@ -142,5 +153,6 @@ impl Journal {
     /// sled has made durable what it was handed.
     pub(super) fn begin_anew(&mut self) {
         self.offset = Some(0);
+        self.sled_bytes = 0;
     }
 }

@@ -56,7 +56,7 @@ pub(crate) fn read(directory: &Path) -> Result<Option<(NodeRecord, Recovered)>, 
 
 fn open_trees(directory: &Path, noted: Option<u64>) -> Result<(SledTrees, Backlog), OpenError> {
     let db = open_when_unlocked(directory)?;
-    let trees = SledTrees::open(db, open_sled_file(directory)?)?;
+    let trees = SledTrees::open(db, open_sled_file(directory)?, directory)?;
     let writes = layout::writes(&trees)?;
     let backlog = Backlog::read(directory, writes)?;
     // Before anything is written: what sled takes for a new store may be a damaged one.
@@ -72,7 +72,7 @@ fn load(trees: SledTrees, mut backlog: Backlog) -> Result<(Layout<SledTrees>, Re
     recovered.entries.extend_from_slice(&backlog.entries);
     recovered.committed = backlog.committed.or(recovered.committed);
     catch_up(&mut layout, backlog)?;
-    layout.trees.sync()?;
+    layout.trees.sync_and_tidy()?;
     Ok((layout, recovered))
 }
 

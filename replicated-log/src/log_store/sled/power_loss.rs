@@ -6,6 +6,7 @@
 //! reaches the right file is shown by the last test, on a file system of its own, where FUSE is there.
 
 mod journal;
+mod large;
 mod sizes;
 
 use std::fs;

@@ -15,14 +15,15 @@
 
 use std::fs::File;
 use std::io;
+use std::path::Path;
 
 use ::sled::{Db, Tree};
 use bytes::Bytes;
 
+use super::super::codec::PART_HEADER_BYTES;
 use super::super::keys::{self, LogKey};
-#[cfg(doc)]
-use super::super::layout::VALUE_BYTES_MAX;
-use super::super::layout::{OpenError, Trees};
+use super::super::layout::{OpenError, Trees, VALUE_BYTES_MAX};
+use super::large::{LargeValues, Place};
 use super::sled_error;
 
 /// Changes after which there is a sync also in the middle of a write. Each brings sled to write its value, a tenth of a leaf, and
@@ -36,6 +37,7 @@ pub(crate) struct SledTrees {
     pub(super) meta: Tree,
     /// A second handle on sled's file.
     file: File,
+    large: LargeValues,
     /// Changes since the last sync.
     unsynced: usize,
     #[cfg(test)]
@@ -43,12 +45,20 @@ pub(crate) struct SledTrees {
 }
 
 impl SledTrees {
-    pub(super) fn open(db: Db, file: File) -> Result<Self, OpenError> {
+    pub(super) fn open(db: Db, file: File, directory: &Path) -> Result<Self, OpenError> {
+        let log = db.open_tree(keys::LOG_TREE).map_err(sled_error)?;
+        let mut large = LargeValues::find(directory)?;
+        for stored in log.iter().values() {
+            if let Some(place) = Place::parse(&stored.map_err(sled_error)?) {
+                large.count(place);
+            }
+        }
         Ok(SledTrees {
-            log: db.open_tree(keys::LOG_TREE).map_err(sled_error)?,
+            log,
             meta: db.open_tree(keys::META_TREE).map_err(sled_error)?,
             db,
             file,
+            large,
             unsynced: 0,
             #[cfg(test)]
             control: Default::default(),
@@ -64,6 +74,19 @@ impl SledTrees {
             return Ok(());
         }
         self.file.sync_data()
+    }
+
+    /// Also gives back the space of large values that were removed.
+    pub(super) fn sync_and_tidy(&mut self) -> io::Result<()> {
+        self.sync()?;
+        self.large.remove_forgotten()
+    }
+
+    fn resolve(&self, stored: &[u8]) -> io::Result<Bytes> {
+        match Place::parse(stored) {
+            Some(place) => self.large.read(place),
+            None => Ok(Bytes::copy_from_slice(stored)),
+        }
     }
 
     /// To be called before each change.
@@ -83,18 +106,27 @@ impl Trees for SledTrees {
             Some(value) => self.log.insert(key, value),
             None => self.log.remove(key),
         };
-        changed.map(drop).map_err(sled_error)
+        if let Some(place) = changed.map_err(sled_error)?.and_then(|former| Place::parse(&former)) {
+            self.large.forget(place);
+        }
+        Ok(())
+    }
+
+    fn set_aside(&mut self, values: &mut [(LogKey, Vec<u8>)]) -> io::Result<()> {
+        let values = values.iter_mut().map(|(_, value)| value);
+        self.large
+            .set_aside(values.filter(|value| value.len() > PART_HEADER_BYTES + VALUE_BYTES_MAX))
     }
 
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>> {
-        let value = self.log.get(key).map_err(sled_error)?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+        let stored = self.log.get(key).map_err(sled_error)?;
+        stored.map(|stored| self.resolve(&stored)).transpose()
     }
 
     fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
         self.log.iter().map(|item| {
-            let (key, value) = item.map_err(sled_error)?;
-            Ok((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)))
+            let (key, stored) = item.map_err(sled_error)?;
+            Ok((Bytes::copy_from_slice(&key), self.resolve(&stored)?))
         })
     }
 

@@ -16,7 +16,7 @@ const SIZES: [usize; 7] = [100, 1 << 10, 10 << 10, 30 << 10, 100 << 10, 300 << 1
 const BURST_BYTES: usize = 2 << 20;
 
 /// An entry that differs from others of its index by its size.
-fn sized(index: u64, bytes: usize) -> Entry {
+pub(super) fn sized(index: u64, bytes: usize) -> Entry {
     let commands = vec![Bytes::from(vec![index as u8; bytes])];
     Entry {
         payload: EntryPayload::Normal(CommandGroup::new(0, index, commands)),
@@ -62,6 +62,8 @@ struct Mix {
     /// One of so many writes brings a vote or a purge.
     calm: u32,
     writes: usize,
+    /// The write that raises the format, if any.
+    raising: Option<u64>,
 }
 
 const ALL_SIZES: Mix = Mix {
@@ -69,6 +71,12 @@ const ALL_SIZES: Mix = Mix {
     burst: 100,
     calm: 4,
     writes: 12,
+    raising: None,
+};
+const ALL_SIZES_ASIDE: Mix = Mix {
+    writes: 16,
+    raising: Some(2),
+    ..ALL_SIZES
 };
 /// Fills the journal several times.
 const SMALL: Mix = Mix {
@@ -76,6 +84,13 @@ const SMALL: Mix = Mix {
     burst: 2,
     calm: 16,
     writes: 60,
+    raising: None,
+};
+/// The same with entries that go from the journal into files.
+const MEDIUM: Mix = Mix {
+    sizes: &[100, 2000, 5000, 30_000, 60_000],
+    raising: Some(10),
+    ..SMALL
 };
 
 /// What a log holds.
@@ -108,6 +123,9 @@ impl Log {
         };
         let next = self.next();
         self.writes += 1;
+        if mix.raising == Some(self.writes) {
+            changes.push(Change::RaiseFormat);
+        }
         let written = |index| {
             let commands = vec![Bytes::from(vec![index as u8; bytes])];
             Entry {
@@ -184,7 +202,7 @@ fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk
 
 #[test]
 fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
-    for (seed, mix) in (0..4).flat_map(|seed| [(seed, ALL_SIZES), (seed, SMALL)]) {
+    for (seed, mix) in (0..3).flat_map(|seed| [ALL_SIZES, SMALL, ALL_SIZES_ASIDE, MEDIUM].map(|mix| (seed, mix))) {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = match served(mount.path()) {
             Ok(served) => served,
@@ -200,13 +218,17 @@ fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
 
 #[test]
 fn a_disk_that_fails_or_fills_up_within_a_large_write_keeps_what_was_acknowledged() {
-    for fault in ["full", "fail", "fail-syncs"] {
+    let faults = ["full", "fail", "fail-syncs"].into_iter();
+    for (fault, is_raised) in faults.flat_map(|fault| [(fault, false), (fault, true)]) {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = match served(mount.path()) {
             Ok(served) => served,
             Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
         };
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
+        if is_raised {
+            disk.write(&[Change::RaiseFormat]).unwrap();
+        }
         let acknowledged: Vec<Entry> = (0..5).map(|index| sized(index, 100_000)).collect();
         disk.write(&[Change::Append(acknowledged.clone())]).unwrap();
         disk.make_durable().unwrap();

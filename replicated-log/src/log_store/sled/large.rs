@@ -1,0 +1,172 @@
+//! Values that are too large for sled lie in files beside it, and sled holds their places.
+//!
+//! sled writes each value some five times, and needs a sync for each 72 KiB (`trees`). Here a value is written once, and one sync is
+//! enough for any number of them.
+//!
+//! ```text
+//! large.N     values, one behind the other
+//! in sled     TAG u8 | N u64 | offset u64 | length u32 | crc32 u32      little-endian
+//! ```
+//! A value is durable before sled hears of it, and a file stays until sled has durably forgotten all its values. So whatever a crash
+//! leaves of a write has no place in sled, and every place that sled knows holds what was written. A start never appends to an old file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::files::invalid;
+use crate::durable;
+
+const PREFIX: &str = "large.";
+/// The next file is begun at this size. Space is given back in such steps; tests get to see many of them.
+const FILE_BYTES: u64 = if cfg!(test) { 1 << 20 } else { 16 << 20 };
+/// The first byte of a place; that of a value is the version of its record.
+const TAG: u8 = b'@';
+/// Bytes of a place.
+const PLACE_BYTES: usize = 25;
+
+/// Where a value lies.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    file: u64,
+    offset: u64,
+    length: u32,
+    checksum: u32,
+}
+
+impl Place {
+    /// `None` for a value that sled holds itself.
+    pub(super) fn parse(stored: &[u8]) -> Option<Place> {
+        let mut fields = stored.strip_prefix(&[TAG]).filter(|_| stored.len() == PLACE_BYTES)?;
+        Some(Place {
+            file: fields.get_u64_le(),
+            offset: fields.get_u64_le(),
+            length: fields.get_u32_le(),
+            checksum: fields.get_u32_le(),
+        })
+    }
+
+    fn encode(self) -> Vec<u8> {
+        let mut stored = Vec::with_capacity(PLACE_BYTES);
+        stored.put_u8(TAG);
+        stored.put_u64_le(self.file);
+        stored.put_u64_le(self.offset);
+        stored.put_u32_le(self.length);
+        stored.put_u32_le(self.checksum);
+        stored
+    }
+}
+
+/// The file that is appended to.
+struct Newest {
+    number: u64,
+    file: File,
+    length: u64,
+}
+
+/// The files of one store.
+pub(super) struct LargeValues {
+    directory: PathBuf,
+    /// For each file, how many of its values sled knows.
+    known: BTreeMap<u64, usize>,
+    newest: Option<Newest>,
+}
+
+fn name(number: u64) -> String {
+    format!("{PREFIX}{number}")
+}
+
+impl LargeValues {
+    /// Finds the files, and changes nothing. The caller [counts](LargeValues::count) what sled knows.
+    pub(super) fn find(directory: &Path) -> io::Result<Self> {
+        let mut known = BTreeMap::new();
+        for entry in fs::read_dir(directory)? {
+            let name = entry?.file_name();
+            if let Some(number) = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.parse().ok()) {
+                known.insert(number, 0);
+            }
+        }
+        Ok(LargeValues {
+            directory: directory.to_owned(),
+            known,
+            newest: None,
+        })
+    }
+
+    /// Makes the values durable, and leaves in each what sled is to hold in its stead.
+    pub(super) fn set_aside<'a>(&mut self, values: impl Iterator<Item = &'a mut Vec<u8>>) -> io::Result<()> {
+        let mut values = values.peekable();
+        if values.peek().is_none() {
+            return Ok(());
+        }
+        let mut newest = match self.newest.take().filter(|newest| newest.length < FILE_BYTES) {
+            Some(newest) => newest,
+            None => self.begin_file()?,
+        };
+        for value in values {
+            newest.file.write_all(value)?;
+            let place = Place {
+                file: newest.number,
+                offset: newest.length,
+                length: u32::try_from(value.len()).expect("an entry has at most some MiB"),
+                checksum: crc32fast::hash(value),
+            };
+            newest.length += u64::from(place.length);
+            // At once: a sync may come before sled has all of them.
+            self.count(place);
+            *value = place.encode();
+        }
+        self.newest.insert(newest).file.sync_data()
+    }
+
+    fn begin_file(&mut self) -> io::Result<Newest> {
+        let number = self.known.last_key_value().map_or(1, |(last, _)| last + 1);
+        let file = File::create_new(self.directory.join(name(number)))?;
+        durable::sync_directory(&self.directory)?;
+        Ok(Newest {
+            number,
+            file,
+            length: 0,
+        })
+    }
+
+    pub(super) fn read(&self, place: Place) -> io::Result<Bytes> {
+        let name = name(place.file);
+        let mut value = vec![0; place.length as usize];
+        let read = File::open(self.directory.join(&name)).and_then(|file| file.read_exact_at(&mut value, place.offset));
+        let problem = match read {
+            Ok(()) if crc32fast::hash(&value) == place.checksum => return Ok(value.into()),
+            Ok(()) => format!("the checksum of the entry at byte {} is wrong", place.offset),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "its end is missing".to_owned(),
+            Err(error) => return Err(error),
+        };
+        Err(invalid(&name, &problem))
+    }
+
+    /// sled knows this place.
+    pub(super) fn count(&mut self, place: Place) {
+        *self.known.entry(place.file).or_default() += 1;
+    }
+
+    /// sled was told to forget it.
+    pub(super) fn forget(&mut self, place: Place) {
+        self.known.entry(place.file).and_modify(|count| *count -= 1);
+    }
+
+    /// Removes the files that nothing points into. All that sled was told has to be durable.
+    pub(super) fn remove_forgotten(&mut self) -> io::Result<()> {
+        let newest = self.newest.as_ref().map(|newest| newest.number);
+        let forgotten = self
+            .known
+            .extract_if(.., |number, count| *count == 0 && Some(*number) != newest);
+        for (number, _) in forgotten {
+            fs::remove_file(self.directory.join(name(number)))?;
+        }
+        Ok(())
+    }
+}
