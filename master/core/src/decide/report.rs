@@ -10,6 +10,7 @@ use proto::wire::{self, DecodeError, Value, fields};
 
 use super::reregistration::{Reregistration, decide};
 use crate::ids::AgentId;
+use crate::prefetch::{ends, prefetched};
 use crate::registry::{Registry, Task};
 
 /// Numbers of fields in `ReregisterSlaveMessage`, in `Task`, and in every id.
@@ -48,7 +49,7 @@ impl Report {
         let agent = message.slave.id.as_ref().and_then(|id| registry.agent(&id.into()));
         let known: Vec<&Arc<Task>> = agent
             .filter(|agent| !agent.is_restored() && !is_disconnected(&agent.id))
-            .map_or_else(Vec::new, |agent| registry.tasks_of_agent(&agent.id).collect());
+            .map_or_else(Vec::new, |agent| fetched(registry.tasks_of_agent(&agent.id)).collect());
         let mut launches = std::mem::take(&mut message.tasks_launched_at).into_iter();
         let owners = Owners::of(&message.frameworks, &message.executor_infos);
         let mut unchanged = Vec::with_capacity(known.len());
@@ -85,6 +86,12 @@ impl From<ReregisterSlaveMessage> for Report {
             unchanged: Vec::new(),
         }
     }
+}
+
+/// Nobody has looked at these tasks since the start, and a search would wait for one after the other.
+fn fetched<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> impl Iterator<Item = &'a Arc<Task>> {
+    let tasks = prefetched(tasks, |task| (task.state, task.id.as_str().len()));
+    prefetched(tasks, |task| ends(task.id.as_str()))
 }
 
 /// The other fields as a message, and the tasks.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 
 use crate::ids::{AgentId, FrameworkId, TaskId};
 use crate::registry::Task;
@@ -17,7 +17,8 @@ pub(super) type TasksById = OrdMap<TaskId, Arc<Task>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct LiveTasks {
     by_framework: OrdMap<FrameworkId, TasksById>,
-    by_agent: OrdMap<AgentId, OrdSet<(FrameworkId, TaskId)>>,
+    /// The tasks themselves, not only their ids: looking each up by framework would be a third of what an agent's return costs.
+    by_agent: OrdMap<AgentId, OrdMap<(FrameworkId, TaskId), Arc<Task>>>,
     len: usize,
 }
 
@@ -29,7 +30,7 @@ impl LiveTasks {
     /// All at once. `by_agent` lists the same tasks with those of one agent together.
     pub(super) fn assemble<'a>(
         by_framework: OrdMap<FrameworkId, TasksById>,
-        by_agent: impl Iterator<Item = &'a Task>,
+        by_agent: impl Iterator<Item = &'a Arc<Task>>,
     ) -> Self {
         let mut tasks = LiveTasks {
             len: by_framework.values().map(OrdMap::len).sum(),
@@ -38,10 +39,10 @@ impl LiveTasks {
         };
         let mut by_agent = by_agent.peekable();
         while let Some(first) = by_agent.next() {
-            let keys = tasks.by_agent.entry(first.agent_id.clone()).or_default();
-            keys.insert(key(first));
+            let of_agent = tasks.by_agent.entry(first.agent_id.clone()).or_default();
+            of_agent.insert(key(first), first.clone());
             while let Some(task) = by_agent.next_if(|task| task.agent_id == first.agent_id) {
-                keys.insert(key(task));
+                of_agent.insert(key(task), task.clone());
             }
         }
         tasks
@@ -68,16 +69,7 @@ impl LiveTasks {
     }
 
     pub(super) fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Arc<Task>> {
-        let keys = self.by_agent.get(agent_id).into_iter().flatten();
-        // Those of one framework follow each other.
-        let mut last: Option<(&FrameworkId, &TasksById)> = None;
-        keys.filter_map(move |(framework_id, task_id)| {
-            let (_, tasks) = match last {
-                Some(same) if same.0 == framework_id => same,
-                _ => *last.insert((framework_id, self.by_framework.get(framework_id)?)),
-            };
-            tasks.get(task_id)
-        })
+        self.by_agent.get(agent_id).into_iter().flat_map(OrdMap::values)
     }
 
     /// A task of the same framework whose id is next to this one's.
@@ -91,10 +83,10 @@ impl LiveTasks {
         let former = change(&mut self.by_framework, &task.framework_id, |tasks| {
             tasks.insert(task.id.clone(), task.clone())
         });
-        if former.is_none() {
-            change(&mut self.by_agent, &task.agent_id, |keys| keys.insert(key(task)));
-            self.len += 1;
-        }
+        change(&mut self.by_agent, &task.agent_id, |tasks| {
+            tasks.insert(key(task), task.clone())
+        });
+        self.len += usize::from(former.is_none());
         former
     }
 
@@ -104,9 +96,9 @@ impl LiveTasks {
         if tasks.is_empty() {
             self.by_framework.remove(framework_id);
         }
-        if let Some(keys) = self.by_agent.get_mut(&task.agent_id) {
-            keys.remove(&key(&task));
-            if keys.is_empty() {
+        if let Some(of_agent) = self.by_agent.get_mut(&task.agent_id) {
+            of_agent.remove(&key(&task));
+            if of_agent.is_empty() {
                 self.by_agent.remove(&task.agent_id);
             }
         }
@@ -115,15 +107,17 @@ impl LiveTasks {
     }
 
     pub(super) fn is_indexed(&self, task: &Task) -> bool {
-        self.by_agent
+        let indexed = self
+            .by_agent
             .get(&task.agent_id)
-            .is_some_and(|keys| keys.contains(&key(task)))
+            .and_then(|tasks| tasks.get(&key(task)));
+        indexed.is_some_and(|indexed| std::ptr::eq(&**indexed, task))
     }
 
     /// Errors: the maps do not hold as many tasks as were counted.
     pub(super) fn check_counts(&self) -> Result<(), String> {
         let by_framework: usize = self.by_framework.values().map(OrdMap::len).sum();
-        let by_agent: usize = self.by_agent.values().map(OrdSet::len).sum();
+        let by_agent: usize = self.by_agent.values().map(OrdMap::len).sum();
         if [by_framework, by_agent] != [self.len; 2] {
             return Err(format!(
                 "{} tasks, but {by_framework} by framework and {by_agent} by agent",

@@ -278,7 +278,7 @@ impl Assembly {
 
         // Stable: the tasks of an agent stay in the order of frameworks and ids, which is that of the index.
         placed.sort_by_key(|(place, _)| *place);
-        let index = || LiveTasks::assemble(tasks, placed.iter().map(|(_, task)| &**task));
+        let index = || LiveTasks::assemble(tasks, placed.iter().map(|(_, task)| task));
         if placed.len() < TASKS_ALONE_MAX {
             put_agents(&mut registry, agents, &placed);
             registry.tasks = index();
