@@ -176,6 +176,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     let first = status.borrow_and_update().clone();
     raft_changed(&context, &mut state, &mut retired, &first);
     let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
+    let mut completions = Vec::with_capacity(INPUTS_PER_TURN);
     loop {
         let leading = match &state {
             State::Leading(leadership) => leadership.next_deadline(),
@@ -185,10 +186,10 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
         let deadline = leading.into_iter().chain(retired.deadline()).min();
         let backlog = inbox.batches.len() + inbox.completions.len() + inbox.exited.len();
         context.mailbox.set_backlog(backlog);
-        // Biased: what is committed comes before what is asked, so that answers use the newest state.
         if let State::Leading(leadership) = &mut state {
-            leadership.allocate_requested();
+            leadership.end_turn();
         }
+        // Biased: what is committed comes before what is asked, so that answers use the newest state.
         tokio::select! {
             biased;
             Some(batch) = inbox.batches.recv() => {
@@ -206,25 +207,9 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
             }
             Ok(()) = inbox.announced.changed() => leader::publish(&context, state.takes_calls()),
             Ok(()) = survey.changed() => raising::consider(&context, &survey.borrow_and_update()),
-            Some(completion) = inbox.completions.recv() => {
-                if let State::Leading(leadership) = &mut state
-                    && completion.id().term == leadership.term()
-                {
-                    leadership.completion(completion);
-                    // Before the next call is looked at: a refused leadership sends it on.
-                    leader::publish(&context, state.takes_calls());
-                } else if let (State::Importing { term }, Completion::Confirmed(id)) = (&state, &completion)
-                    && *id == (ProposalId { term: *term, number: 0 })
-                {
-                    state = announce(&context, *term);
-                } else if let (State::Announcing { term, .. } | State::Importing { term }, Completion::Failed(id, error)) =
-                    (&state, &completion)
-                    && *id == (ProposalId { term: *term, number: 0 })
-                {
-                    tracing::info!(node_id = context.config.node_id, %error, "the announcement failed");
-                    state = State::Refused { again: Instant::now() + ANNOUNCE_AGAIN };
-                } else {
-                    retired.completion(completion);
+            1.. = inbox.completions.recv_many(&mut completions, INPUTS_PER_TURN) => {
+                for completion in completions.drain(..) {
+                    completed(&context, &mut state, &mut retired, completion);
                 }
             }
             () = reached(deadline) => {
@@ -256,6 +241,26 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 }
             }
         }
+    }
+}
+
+fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, completion: Completion) {
+    let is_first_of = |term: &u64| completion.id() == ProposalId { term: *term, number: 0 };
+    match (&mut *state, &completion) {
+        (State::Leading(leadership), _) if completion.id().term == leadership.term() => {
+            leadership.completion(completion);
+            // Before the next call is looked at: a refused leadership sends it on.
+            leader::publish(context, state.takes_calls());
+        }
+        (State::Importing { term }, Completion::Confirmed(_)) if is_first_of(term) => *state = announce(context, *term),
+        (State::Announcing { term, .. } | State::Importing { term }, Completion::Failed(_, error))
+            if is_first_of(term) =>
+        {
+            tracing::info!(node_id = context.config.node_id, %error, "the announcement failed");
+            let again = Instant::now() + ANNOUNCE_AGAIN;
+            *state = State::Refused { again };
+        }
+        _ => retired.completion(completion),
     }
 }
 

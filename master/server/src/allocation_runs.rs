@@ -141,7 +141,7 @@ mod tests {
         led.leadership.note_requested_runs();
         let counts = |samples: &[Sample]| ["event_queue_dispatches", "allocation_runs"].map(|it| value(samples, it));
         assert_eq!(counts(&scrape().await), [1.0, 0.0]);
-        led.leadership.allocate_requested();
+        led.leadership.end_turn();
         let samples = scrape().await;
         assert_eq!(counts(&samples), [0.0, 1.0]);
         assert!(value(&samples, "allocation_run_ms") > 0.0 && value(&samples, "allocation_run_latency_ms") > 0.0);

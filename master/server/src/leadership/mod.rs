@@ -290,8 +290,14 @@ impl Leadership {
         self.driver_connection_exited(exited);
     }
 
-    /// Offers what the last inputs made available: called once after each turn of the actor, so that bursts coalesce.
-    pub(crate) fn allocate_requested(&mut self) {
+    /// Called once after each turn of the actor, so that bursts coalesce.
+    pub(crate) fn end_turn(&mut self) {
+        self.ask_for_confirmation();
+        self.allocate_requested();
+    }
+
+    /// Offers what the last inputs made available.
+    fn allocate_requested(&mut self) {
         self.recount_agents();
         let Some(due) = self.note_requested_runs() else { return };
         match self.allocator.take_requested() {

@@ -147,24 +147,33 @@ impl Leadership {
     /// Confirms with a quorum that this replica still leads, without writing; `pending` is seen again in
     /// [`Leadership::confirmed`].
     pub(super) fn confirm(&mut self, pending: Pending) {
-        let id = match self.proposals.insert(pending) {
-            Ok(id) => id,
-            Err(pending) => {
-                self.proposal_failed(pending, &ProposeError::Unavailable { reason: too_many() });
-                return;
-            }
-        };
+        match self.proposals.insert(pending) {
+            Ok(id) => self.proposals.ask_later(id),
+            Err(pending) => self.proposal_failed(pending, &ProposeError::Unavailable { reason: too_many() }),
+        }
+    }
+
+    /// Asks once for all that were to be confirmed in this turn of the actor: a failover brings them by the thousand.
+    pub(super) fn ask_for_confirmation(&mut self) {
+        let reads = self.proposals.take_unasked();
+        if reads.is_empty() {
+            return;
+        }
         let log = self.context.log.clone();
         let completions = self.context.completions.clone();
         tokio::spawn(async move {
-            let completion = match log.read_barrier().await {
-                Ok(_) => Completion::Confirmed(id),
-                Err(error) => {
-                    tracing::info!(%error, "a read could not be confirmed");
-                    Completion::Failed(id, unconfirmed(&error))
-                }
-            };
-            completions.send(completion).ok();
+            let barrier = log.read_barrier().await;
+            if let Err(error) = &barrier {
+                tracing::info!(%error, reads = reads.len(), "reads could not be confirmed");
+            }
+            for id in reads {
+                let completion = match &barrier {
+                    Ok(_) => Completion::Confirmed(id),
+                    Err(error) => Completion::Failed(id, unconfirmed(error)),
+                };
+                // Nobody listens any more only when the master is stopping.
+                completions.send(completion).ok();
+            }
         });
     }
 

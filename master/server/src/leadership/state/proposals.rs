@@ -25,6 +25,8 @@ pub(crate) struct Proposals {
     term: u64,
     next: u64,
     waiting: BTreeMap<ProposalId, Waiting>,
+    /// Reads for which the log has not been asked yet.
+    unasked: Vec<ProposalId>,
     /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
     doubtful: BTreeMap<ProposalId, Pending>,
     /// Status updates under way, so that a resent one is not proposed twice.
@@ -39,6 +41,7 @@ impl Proposals {
             term,
             next: 0,
             waiting: BTreeMap::new(),
+            unasked: Vec::new(),
             doubtful: BTreeMap::new(),
             updates: BTreeSet::new(),
             latest_time: Timestamp::default(),
@@ -63,6 +66,14 @@ impl Proposals {
             },
         );
         Ok(id)
+    }
+
+    pub(crate) fn ask_later(&mut self, read: ProposalId) {
+        self.unasked.push(read);
+    }
+
+    pub(crate) fn take_unasked(&mut self) -> Vec<ProposalId> {
+        std::mem::take(&mut self.unasked)
     }
 
     /// When this was proposed or asked, if it is waited for.
