@@ -58,7 +58,8 @@ pub(crate) fn start(
     }
     let text = serde_json::to_vec(&spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
     let path = directory.join(names::SPEC);
-    atomic::write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    // Not synced: it is read only while the process lives.
+    std::fs::write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     make_pipe(&directory.join(names::CONTROL)).map_err(chain)?;
     let log = directory.join(names::LOG);
     let log = File::create(&log).map_err(|error| format!("cannot create {}: {error}", log.display()))?;

@@ -3,7 +3,10 @@
 
 mod support;
 
-use proto::internal::{RegisterSlaveMessage, ShutdownFrameworkMessage, SlaveReregisteredMessage, StatusUpdateMessage};
+use proto::internal::{
+    RegisterSlaveMessage, ShutdownFrameworkMessage, SlaveReregisteredMessage, StatusUpdateMessage,
+    UpdateFrameworkMessage,
+};
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 use support::{AGENT, AgentProcess, FRAMEWORK, Master, shell};
@@ -192,6 +195,29 @@ async fn updates_that_were_not_acknowledged_come_again_with_the_same_uuid_after_
     assert_eq!(again.update.uuid, starting.update.uuid);
     assert_eq!(state(&again), TaskState::TaskStarting);
     master.acknowledge(&again);
+    master.until("t", TaskState::TaskFinished).await;
+}
+
+#[tokio::test]
+async fn an_update_of_a_framework_brings_only_its_own_pending_updates_again() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut master = Master::start().await;
+    let _agent = AgentProcess::start(work_dir.path(), master.address);
+    master.register().await;
+    let update_of = |framework: &str| UpdateFrameworkMessage {
+        framework_id: framework.into(),
+        ..Default::default()
+    };
+    master.run(shell("t", "true"));
+    let starting = master.update().await;
+    master.send("UpdateFrameworkMessage", &update_of("another"));
+    master.acknowledge(&starting);
+    let running = master.update().await;
+    assert_eq!(state(&running), TaskState::TaskRunning);
+
+    master.send("UpdateFrameworkMessage", &update_of(FRAMEWORK));
+    master.acknowledge(&running);
+    assert_eq!(master.update().await.update.uuid, running.update.uuid);
     master.until("t", TaskState::TaskFinished).await;
 }
 

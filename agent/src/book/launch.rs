@@ -335,6 +335,7 @@ impl Book {
                 is_shut_down: false,
                 executors: Default::default(),
                 completed: Default::default(),
+                saved: None,
             });
         known.info = framework;
         known.pid = pid.filter(|pid| libprocess::Upid::parse(pid).is_some());

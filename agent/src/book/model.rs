@@ -160,6 +160,8 @@ pub(crate) struct Framework {
     pub(crate) executors: BTreeMap<String, Executor>,
     /// Runs that are over, oldest first.
     pub(crate) completed: VecDeque<Executor>,
+    /// Its record as this process wrote it last.
+    pub(crate) saved: Option<bytes::Bytes>,
 }
 
 impl Framework {

@@ -21,18 +21,19 @@ impl Book {
 
     /// Notes that a framework's record changed.
     pub(super) fn save_framework(&mut self, framework: &str) {
-        let Some(known) = self.frameworks.get(framework) else {
+        let Some(known) = self.frameworks.get_mut(framework) else {
             return;
         };
-        let record = FrameworkRecord {
+        let record = record::encode(&FrameworkRecord {
             info: Some(known.info.clone()),
             pid: known.pid.clone(),
             shut_down: known.is_shut_down,
-        };
-        self.changes.write(
-            self.layout.framework(framework).join("framework"),
-            record::encode(&record),
-        );
+        });
+        // Each launch and each failover of the masters brings it again, and would wait for two syncs.
+        if known.saved.replace(record.clone()).as_ref() != Some(&record) {
+            self.changes
+                .write(self.layout.framework(framework).join("framework"), record);
+        }
     }
 
     /// Notes that the record of a live executor changed.

@@ -115,7 +115,7 @@ impl Book {
             resource_providers: Some(ResourceProviders::default()),
         };
         self.tell_master(messages::UPDATE_AGENT, &message);
-        self.resend_updates();
+        self.resend_updates(|_| true);
         self.resend_operations();
     }
 
@@ -160,7 +160,8 @@ impl Book {
             }
             self.save_framework(&id);
         }
-        self.resend_updates();
+        // Mesos sends those of all frameworks, so that one that often changes makes everybody else's updates come many times.
+        self.resend_updates(|framework| framework == id);
     }
 
     /// Passes a scheduler's message on to its executor.

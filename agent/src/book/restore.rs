@@ -39,6 +39,7 @@ impl Book {
             is_shut_down: recovered.record.shut_down,
             executors: Default::default(),
             completed: Default::default(),
+            saved: None,
         };
         self.frameworks.insert(id.clone(), framework);
         let mut completed = Vec::new();

@@ -209,10 +209,10 @@ impl Book {
         }
     }
 
-    /// Sends every pending update again: a master has just (re)registered this agent, or a framework came back.
-    pub(crate) fn resend_updates(&mut self) {
+    /// Sends the pending updates of these frameworks again: a master has just (re)registered this agent, or a framework came back.
+    pub(super) fn resend_updates(&mut self, is_meant: impl Fn(&str) -> bool) {
         let mut keys: Vec<(String, String)> = Vec::new();
-        for (id, framework) in &mut self.frameworks {
+        for (id, framework) in self.frameworks.iter_mut().filter(|(id, _)| is_meant(id)) {
             for executor in framework.executors.values_mut() {
                 for (task, entry) in executor.tasks.iter_mut().filter(|(_, entry)| !entry.stream.is_empty()) {
                     entry.stream.restart();
@@ -220,7 +220,7 @@ impl Book {
                 }
             }
         }
-        for (key, loose) in &mut self.loose {
+        for (key, loose) in self.loose.iter_mut().filter(|(key, _)| is_meant(&key.0)) {
             loose.stream.restart();
             keys.push(key.clone());
         }

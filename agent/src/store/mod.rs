@@ -75,12 +75,16 @@ impl StoreError {
 pub(crate) struct Changes {
     writes: BTreeMap<PathBuf, Bytes>,
     removals: BTreeSet<PathBuf>,
+    /// Directories that were to be removed, and have been written to since.
+    renewed: BTreeSet<PathBuf>,
 }
 
 impl Changes {
     /// Replaces the record at `path`.
     pub(crate) fn write(&mut self, path: PathBuf, content: Bytes) {
         self.removals.remove(&path);
+        let above = path.ancestors().filter_map(|directory| self.removals.take(directory));
+        self.renewed.extend(above);
         self.writes.insert(path, content);
     }
 
@@ -92,11 +96,14 @@ impl Changes {
 
     /// Whether there is nothing to do.
     pub(crate) fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.removals.is_empty()
+        self.writes.is_empty() && self.removals.is_empty() && self.renewed.is_empty()
     }
 
     /// Makes every change durable, removals last: what they hold may be needed until its successor is there.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
+        std::mem::take(&mut self.renewed)
+            .iter()
+            .try_for_each(|path| remove(path))?;
         for (path, content) in std::mem::take(&mut self.writes) {
             if let Some(parent) = path.parent()
                 && !parent.exists()
@@ -105,20 +112,21 @@ impl Changes {
             }
             atomic::write(&path, &content).map_err(StoreError::io("write", &path))?;
         }
-        for path in std::mem::take(&mut self.removals) {
-            let removed = if path.is_dir() {
-                fs::remove_dir_all(&path)
-            } else {
-                fs::remove_file(&path)
-            };
-            match removed {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(StoreError::io("remove", &path)(error));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        std::mem::take(&mut self.removals)
+            .iter()
+            .try_for_each(|path| remove(path))
+    }
+}
+
+fn remove(path: &Path) -> Result<(), StoreError> {
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    match removed {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
+        _ => Ok(()),
     }
 }
 
@@ -189,6 +197,22 @@ mod tests {
         assert!(!root.path().join("a").exists());
         assert!(changes.is_empty());
     }
+
+    #[test]
+    fn a_write_into_a_directory_that_is_being_removed_is_all_that_stays_of_it() {
+        let root = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|run| root.path().join("framework/executors").join(run));
+        let mut changes = Changes::default();
+        changes.write(old.clone(), Bytes::from_static(b"ended"));
+        changes.commit().unwrap();
+
+        changes.remove(root.path().join("framework"));
+        changes.write(new.clone(), Bytes::from_static(b"runs"));
+        changes.commit().unwrap();
+        assert!(!old.exists());
+        assert_eq!(fs::read(&new).unwrap(), b"runs");
+    }
+
     #[test]
     fn only_parents_that_are_left_empty_go_with_a_directory() {
         let root = tempfile::tempdir().unwrap();
