@@ -4,6 +4,7 @@
 //! sanitizers cannot. They would find little here: the product has no unsafe code.
 
 use std::fs::File;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,7 +23,7 @@ const TARGETS: [&str; 6] = [
     "scheduler_calls",
     "stored_bytes",
 ];
-/// Seconds of all targets together in the tests of every change.
+/// Seconds of all targets together in the tests of every change; each processor takes one target at a time.
 const SECONDS: u64 = 60;
 /// Memory that an input may take, in megabytes; a tenth of it is normal.
 const MEMORY: u64 = 1024;
@@ -75,11 +76,17 @@ pub(crate) fn fuzz(arguments: &[String]) -> Result<bool> {
 fn run(profile: &str, targets: &[&str], seconds: u64, seed: u32) -> Result<(u64, u64)> {
     let programs = target().join(host()?).join(profile);
     shell::must(&mut compilation_in(profile)?)?;
+    let (programs, seconds) = (&programs, (seconds / targets.len() as u64).max(1));
     let mut failed = 0;
-    for name in targets {
-        if !look(name, &programs, (seconds / targets.len() as u64).max(1), seed)? {
-            failed += 1;
-        }
+    for together in targets.chunks(std::thread::available_parallelism()?.get()) {
+        failed += std::thread::scope(|scope| {
+            let start = |name| scope.spawn(move || look(name, programs, seconds, seed));
+            let looking: Vec<_> = together.iter().copied().map(start).collect();
+            let verdicts = looking
+                .into_iter()
+                .map(|looking| looking.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            verdicts.map(|passed| Ok(u64::from(!passed?))).sum::<Result<u64>>()
+        })?;
     }
     Ok((targets.len() as u64 - failed, failed))
 }
@@ -137,7 +144,8 @@ fn look(name: &str, programs: &Path, seconds: u64, seed: u32) -> Result<bool> {
     let text = std::fs::read(&said).with_context(|| format!("cannot read {}", said.display()))?;
     let text = String::from_utf8_lossy(&text);
     let is_shown = |line: &&str| !passed || line.starts_with("stat::number_of_executed_units");
-    text.lines().filter(is_shown).for_each(|line| println!("{line}"));
+    let shown: Vec<&str> = text.lines().filter(is_shown).collect();
+    println!("{name}: {}", shown.join("\n"));
     Ok(passed)
 }
 

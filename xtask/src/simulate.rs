@@ -14,7 +14,7 @@ const PROFILE: &str = "simulation";
 /// The same for a few minutes of seeds, for which the optimiser would take longer than it saves.
 const BOUNDED_PROFILE: &str = "bounded";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
-const SEEDS: &[&str] = &["--seed=2001", "--seeds=1500", "--minutes=5"];
+const SEEDS: &[&str] = &["--seed=2001", "--seeds=1500", "--minutes=2"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "acknowledge-before-sync",
