@@ -56,11 +56,7 @@ fn the_room_of_purged_and_truncated_entries_is_given_back() {
     write(&mut disk, Change::TruncateFrom(20));
     write(&mut disk, Change::Purge(log_id(1, 15)));
     append_large(&mut disk, 20..24);
-    assert_eq!(
-        room_taken(&directory),
-        12,
-        "8 entries, and the file that was the newest"
-    );
+    assert_eq!(room_taken(&directory), 8);
     drop(disk);
 
     fs::write(directory.path().join("large.99"), vec![1; 2 * BYTES]).unwrap();
