@@ -214,7 +214,7 @@ impl Actor {
                 Ok(Some(status)) if status.phase == Phase::Exited || !rebooted => {
                     self.book.process_changed(&process, &status);
                 }
-                Ok(_) if rebooted => {
+                _ if rebooted => {
                     self.book
                         .process_lost(&process, "Abnormal executor termination: unknown container");
                 }

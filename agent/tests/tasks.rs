@@ -331,6 +331,15 @@ async fn an_agent_whose_resources_changed_refuses_to_start() {
 
 #[tokio::test]
 async fn after_a_restart_of_the_host_its_tasks_have_failed_and_the_agent_keeps_its_id() {
+    restart_host(|status| status).await;
+}
+
+#[tokio::test]
+async fn a_status_that_a_power_cut_has_emptied_means_the_same() {
+    restart_host(|_| Vec::new()).await;
+}
+
+async fn restart_host(left_of: fn(Vec<u8>) -> Vec<u8>) {
     let work_dir = tempfile::tempdir().unwrap();
     let mut master = Master::start().await;
     let mut agent = AgentProcess::start(work_dir.path(), master.address);
@@ -348,7 +357,7 @@ async fn after_a_restart_of_the_host_its_tasks_have_failed_and_the_agent_keeps_i
     )
     .unwrap();
     support::wait_until(|| std::fs::read(&status).unwrap() != before).await;
-    std::fs::write(&status, before).unwrap();
+    std::fs::write(&status, left_of(before)).unwrap();
     std::fs::write(work_dir.path().join("meta/boot_id"), "a former boot").unwrap();
     std::mem::replace(&mut agent, AgentProcess::start(work_dir.path(), master.address)).forget();
 

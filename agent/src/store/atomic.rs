@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// End of a temporary name; no encoded id contains it.
 pub(crate) const TEMPORARY: &str = "~";
@@ -14,17 +14,25 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let directory = path
         .parent()
         .ok_or_else(|| io::Error::other("a file without a directory"))?;
-    let name = path
-        .file_name()
-        .ok_or_else(|| io::Error::other("a file without a name"))?;
-    let mut temporary = name.to_os_string();
-    temporary.push(TEMPORARY);
-    let temporary = directory.join(temporary);
+    let temporary = temporary(path);
     let mut file = File::create(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
     sync_directory(directory)
+}
+
+/// The same for what means nothing after a power failure, which may leave any part of it.
+pub(crate) fn write_volatile(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = temporary(path);
+    fs::write(&temporary, content)?;
+    fs::rename(&temporary, path)
+}
+
+fn temporary(path: &Path) -> PathBuf {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(TEMPORARY);
+    temporary.into()
 }
 
 /// Makes creations, renames and removals in `directory` durable.

@@ -29,7 +29,7 @@ use std::process::ExitCode;
 pub use launcher::LAUNCH;
 
 use crate::store::atomic;
-use spec::{FILE_VERSION, ProcessSpec, ProcessStatus, names};
+use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
 
 /// Name of the hidden subcommand that runs [`executor_main`].
 pub const SUBCOMMAND: &str = "agent-executor";
@@ -119,11 +119,16 @@ struct Reporter<'a> {
 }
 
 impl Reporter<'_> {
-    /// Makes `status` durable, then tells the agent, if one listens.
+    /// Stores `status`, then tells the agent, if one listens.
     fn report(&self, status: &ProcessStatus) -> Result<(), String> {
         let text = serde_json::to_vec(status).map_err(|error| format!("cannot encode the status: {error}"))?;
         let path = self.directory.join(names::STATUS);
-        atomic::write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        // Only the end of a process outlives its host.
+        let write = match status.phase == Phase::Exited {
+            true => atomic::write,
+            false => atomic::write_volatile,
+        };
+        write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         self.poke();
         Ok(())
     }
