@@ -7,6 +7,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
 use super::resources::{Attributes, Reserved, Totals};
+use super::writer::Writer;
 use crate::http::answer::Parameters;
 use crate::http::endpoint_format::endpoint_format;
 use crate::http::reservations::{reserved_by_role, unreserved};
@@ -42,13 +43,28 @@ impl Serialize for Slaves<'_> {
     }
 }
 
-/// An agent as in `/state`.
-pub(super) struct SlaveJson<'a>(pub(super) AgentView<'a>);
+/// The list of agents in `/state`.
+pub(super) fn write_slaves(out: &mut Writer<'_>, view: &View<'_>) -> serde_json::Result<()> {
+    // Machines are bought in series, so neighbours mostly have this text in common.
+    let mut last: Option<(&Agent, String)> = None;
+    out.list(view.agents(), |out, view| {
+        let (_, equipment) = match &mut last {
+            Some(same) if has_same_equipment(same.0, view.agent) => same,
+            other => other.insert((view.agent, serde_json::to_string(&Equipment(&view))?)),
+        };
+        out.raw(equipment.strip_suffix('}').unwrap_or(equipment));
+        let mut rest = out.rest_of_object();
+        write_situation(&mut rest, &view)?;
+        rest.end()
+    })
+}
 
-impl Serialize for SlaveJson<'_> {
+struct Equipment<'a>(&'a AgentView<'a>);
+
+impl Serialize for Equipment<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        write_slave(&mut map, &self.0)?;
+        write_equipment(&mut map, self.0)?;
         map.end()
     }
 }
@@ -107,6 +123,11 @@ fn write_identity<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<(), M::
 
 /// The keys of an agent, into an object that may get more.
 pub(super) fn write_slave<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) -> Result<(), M::Error> {
+    write_situation(map, view)?;
+    write_equipment(map, view)
+}
+
+fn write_situation<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) -> Result<(), M::Error> {
     let agent = view.agent;
     let nothing = Resources::new();
     write_identity(map, agent)?;
@@ -115,11 +136,8 @@ pub(super) fn write_slave<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) ->
     if let Some(reregistered_at) = view.reregistered_at {
         map.serialize_entry("reregistered_time", &reregistered_at.as_seconds_f64())?;
     }
-    map.serialize_entry("resources", &Totals(&agent.total))?;
     map.serialize_entry("used_resources", &Totals(&agent.used))?;
     map.serialize_entry("offered_resources", &Totals(view.offered.unwrap_or(&nothing)))?;
-    map.serialize_entry("reserved_resources", &Reserved(&view.rights.visible(&agent.total)))?;
-    map.serialize_entry("unreserved_resources", &Totals(&unreserved(&agent.total)))?;
     map.serialize_entry("active", &view.is_active)?;
     map.serialize_entry("deactivated", &view.deactivation.is_some())?;
     if let Some(deactivation) = view.deactivation
@@ -131,6 +149,19 @@ pub(super) fn write_slave<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) ->
             &deactivation.since.as_seconds_f64(),
         )?;
     }
+    Ok(())
+}
+
+/// Whether [`write_equipment`] says the same of both.
+fn has_same_equipment(one: &Agent, other: &Agent) -> bool {
+    one.total == other.total && one.version == other.version && one.capabilities == other.capabilities
+}
+
+fn write_equipment<M: SerializeMap>(map: &mut M, view: &AgentView<'_>) -> Result<(), M::Error> {
+    let agent = view.agent;
+    map.serialize_entry("resources", &Totals(&agent.total))?;
+    map.serialize_entry("reserved_resources", &Reserved(&view.rights.visible(&agent.total)))?;
+    map.serialize_entry("unreserved_resources", &Totals(&unreserved(&agent.total)))?;
     map.serialize_entry("version", &*agent.version)?;
     let names = || {
         agent

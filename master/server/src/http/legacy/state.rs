@@ -8,7 +8,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::frameworks::write_frameworks;
 use super::list::{List, NOTHING};
-use super::slaves::{RecoveredJson, SlaveJson};
+use super::slaves::{RecoveredJson, write_slaves};
 use super::writer::Writer;
 use crate::http::view::View;
 
@@ -33,7 +33,7 @@ impl State<'_> {
         let mut map = out.object();
         write_version(&mut map, &self.process.version)?;
         self.write_master(&mut map)?;
-        map.serialize_entry("slaves", &List(|| view.agents().map(SlaveJson)))?;
+        write_slaves(map.member("slaves")?, view)?;
         map.serialize_entry("recovered_slaves", &List(|| view.recovered_agents().map(RecoveredJson)))?;
         write_frameworks(map.member("frameworks")?, view, view.frameworks())?;
         write_frameworks(map.member("completed_frameworks")?, view, view.completed_frameworks())?;

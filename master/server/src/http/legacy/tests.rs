@@ -6,7 +6,7 @@ use libprocess::Body;
 use serde_json::Value;
 
 use super::*;
-use crate::http::tests::cluster::soft_state;
+use crate::http::tests::cluster::{soft_state, soft_state_with};
 
 fn process() -> state::Process {
     state::Process {
@@ -57,6 +57,26 @@ fn every_body_is_the_golden_one() {
     ] {
         assert_golden(name, &get(route, ""));
     }
+}
+
+#[test]
+fn neighbours_that_differ_in_one_thing_are_each_shown_as_they_are() {
+    let state = soft_state_with(&[
+        (8.0, "1.12.0", &[1, 2, 3]),
+        (8.0, "1.9.0", &[1, 2, 3]),
+        (8.0, "1.9.0", &[1]),
+        (8.0, "1.9.0", &[1]),
+    ]);
+    let [shared, mut apart] = [Route::State, Route::Slaves].map(|route| {
+        let (mut body, parameters) = (Vec::new(), decode_query("").unwrap());
+        write_body(route, &View::new(&state), &process(), &parameters, &mut body).unwrap();
+        serde_json::from_slice::<Value>(&body).unwrap()["slaves"].take()
+    });
+    for agent in apart.as_array_mut().unwrap() {
+        agent.as_object_mut().unwrap().retain(|key, _| !key.ends_with("_full"));
+    }
+    assert_eq!(shared.as_array().unwrap().len(), 6);
+    assert_eq!(shared, apart);
 }
 
 /// Keys that an unmodified master sends for objects of the same kind.

@@ -25,6 +25,9 @@ const START: u64 = 1_700_000_000;
 /// The role of the framework.
 const ROLE: &str = "web";
 
+/// Of an agent: processors, version, capabilities.
+type Equipment<'a> = (f64, &'a str, &'a [i32]);
+
 /// Applies commands one second apart.
 struct Builder {
     registry: Registry,
@@ -51,6 +54,10 @@ impl Builder {
     }
 
     fn admit(&mut self, hostname: &str) {
+        self.admit_with(hostname, (4.0, "1.12.0", &[1, 2, 3]));
+    }
+
+    fn admit_with(&mut self, hostname: &str, (cpus, version, capabilities): Equipment<'_>) {
         let text = |name: &str, value: &str| v1::Attribute {
             name: name.to_owned(),
             r#type: v1::value::Type::Text as i32,
@@ -63,7 +70,7 @@ impl Builder {
             hostname: hostname.to_owned(),
             port: Some(5051),
             resources: vec![
-                scalar("cpus", 4.0),
+                scalar("cpus", cpus),
                 scalar("mem", 4096.0),
                 scalar("disk", 10_000.0),
                 ranges("ports", &[(31_000, 32_000)]),
@@ -76,8 +83,8 @@ impl Builder {
             facts: AgentFacts {
                 info: Encoded::new(&info),
                 pid: Arc::from(format!("slave(1)@{hostname}:5051")),
-                version: Arc::from("1.12.0"),
-                capabilities: vec![1, 2, 3],
+                version: Arc::from(version),
+                capabilities: capabilities.to_vec(),
                 checkpointed_resources: Encoded::new(&CheckpointResourcesMessage::default()),
                 resource_version: None,
                 deduplicates_launches: true,
@@ -299,4 +306,26 @@ pub(in crate::http) fn soft_state() -> SoftState {
         inverse_offer_statuses: BTreeMap::new(),
         proposals: 0,
     }
+}
+
+/// The same with further agents, all of which are back.
+pub(in crate::http) fn soft_state_with(agents: &[Equipment<'_>]) -> SoftState {
+    let mut state = soft_state();
+    let mut cluster = Builder {
+        registry: state.registry,
+        index: 1000,
+    };
+    for (number, equipment) in agents.iter().enumerate() {
+        cluster.admit_with(&format!("192.0.2.{}", 100 + number), *equipment);
+    }
+    state.registry = cluster.registry;
+    for agent in state.registry.agents() {
+        let soft = AgentSoftState {
+            pid: agent.pid.parse().unwrap(),
+            connected: true,
+            registered_at: START * 1_000_000,
+        };
+        state.agents.insert(agent.id.clone(), soft);
+    }
+    state
 }
