@@ -13,4 +13,11 @@ case "${2:-.}" in
   *conformance) verb="test -c -vet=off" ;;
   *) verb=build ;;
 esac
-exec go $verb -trimpath -gcflags=all=-dwarf=false -ldflags="$flags" -o "$1" "${2:-.}"
+file=$1 package=${2:-.}
+set -- -gcflags=all=-dwarf=false
+# Nor does it optimise what only passes calls on, or runs once for a command.
+for tree in helm.sh oras.land github.com/tetratelabs github.com/ProtonMail sigs.k8s.io/kustomize k8s.io/kubectl k8s.io/kubernetes/test \
+  k8s.io/client-go/applyconfigurations k8s.io/client-go/informers k8s.io/client-go/kubernetes k8s.io/client-go/listers; do
+  set -- "$@" "-gcflags=$tree/...=-dwarf=false -N -l"
+done
+exec go $verb -trimpath "$@" -ldflags="$flags" -o "$file" "$package"
