@@ -107,3 +107,9 @@ async fn a_secret_that_5e83e1e_has_encrypted_is_opened_with_its_key() {
     let variables = sent.command.unwrap().environment.unwrap().variables;
     assert_eq!(variables[0].value(), "correct horse battery staple");
 }
+
+#[tokio::test]
+async fn large_entries_of_b5081f9_are_read_from_their_file_and_from_the_journal() {
+    let registry = check("stored-by-b5081f9-large").await;
+    assert_eq!(registry.weights().count(), 400);
+}
