@@ -1,6 +1,6 @@
 //! The one loop that owns the book: takes what comes in, makes it durable, then carries out what follows.
 //!
-//! Must never send, start or answer anything before the changes it rests on are on disk ([`Actor::settle`]).
+//! Must never send or answer anything, nor have a process started, before the changes it rests on are on disk ([`Actor::settle`]).
 
 mod authentication;
 mod effects;
@@ -29,7 +29,7 @@ use crate::authentication::Authentication;
 use crate::book::{Book, ListedContainer, Ownership, Refusal, TaskContainer, view};
 use crate::config::Config;
 use crate::detector::Leader;
-use crate::processes::{self, Change};
+use crate::processes::{self, Change, Supervisors};
 use crate::registration::Registration;
 use crate::supervisor::spec::{Phase, ProcessStatus};
 
@@ -146,7 +146,7 @@ pub(crate) struct Actor {
     book: Book,
     links: Links,
     suspicion: mpsc::Sender<String>,
-    changed: mpsc::Sender<Change>,
+    supervisors: Supervisors,
     leader: Option<Leader>,
     /// Which link to the leader is the present one.
     link_generation: u64,
@@ -182,12 +182,12 @@ impl Actor {
     ) -> Self {
         let now = Instant::now();
         Actor {
+            supervisors: Supervisors::new(config.supervisor.clone(), config.work_dir.clone(), changed),
             config,
             seams,
             book,
             links,
             suspicion,
-            changed,
             leader: None,
             link_generation: 0,
             is_registered: false,
@@ -402,7 +402,13 @@ impl Actor {
     fn next_wake(&self) -> Instant {
         let registration = self.registration.as_ref().map(Registration::at);
         let fixed = self.next_sweep.min(self.next_heartbeat).min(self.next_garbage);
-        let others = [registration, self.ping_deadline, self.book.next_timer(), self.ends_by];
+        let others = [
+            registration,
+            self.ping_deadline,
+            self.book.next_timer(),
+            self.ends_by,
+            self.supervisors.spare_due(),
+        ];
         others.into_iter().flatten().fold(fixed, Instant::min)
     }
 
@@ -420,6 +426,9 @@ impl Actor {
             tracing::warn!(timeout = ?self.ping_timeout, "no ping from the leading master");
             self.ping_deadline = Some(now + self.ping_timeout);
             self.suspect();
+        }
+        if self.supervisors.spare_due().is_some_and(|at| at <= now) {
+            self.supervisors.load_spare();
         }
         if self.next_sweep <= now {
             self.next_sweep = now + SWEEP_INTERVAL;

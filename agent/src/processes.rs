@@ -3,23 +3,20 @@
 //! A supervisor takes orders through its pipe, and whether it lives is told by a lock. Must never kill by process id,
 //! except a process that lost its supervisor and is certainly the same one.
 
-use std::ffi::OsString;
-use std::fs::{File, OpenOptions, Permissions};
+mod starting;
+
+use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;
-use secrecy::{ExposeSecret, SecretSlice};
-use tokio::io::AsyncWriteExt;
-use tokio::process::{ChildStdin, Command};
 use tokio::sync::mpsc;
 
-use crate::book::StartProcess;
-use crate::store::{StoreError, atomic, create_directories};
+pub(crate) use self::starting::{Held, Supervisors};
+use crate::store::{StoreError, atomic};
 use crate::supervisor::spec::{ProcessStatus, names, start_ticks};
 
 /// A process may have a new status.
@@ -29,103 +26,6 @@ pub(crate) struct Change {
     pub(crate) process: String,
     /// Its supervisor has ended: no further status follows.
     pub(crate) has_ended: bool,
-}
-
-/// Starts a supervisor, which is reaped when it ends; that is told to `changed`.
-///
-/// Errors: a sentence for the task's status; nothing was started.
-pub(crate) fn start(
-    order: StartProcess,
-    program: &[OsString],
-    work_dir: &Path,
-    changed: &mpsc::Sender<Change>,
-) -> Result<(), String> {
-    let StartProcess {
-        directory,
-        spec,
-        secrets,
-    } = order;
-    create_directories(&directory).map_err(chain)?;
-    create_directories(&spec.sandbox).map_err(chain)?;
-    for (_, target) in &spec.links {
-        create_directories(target).map_err(chain)?;
-    }
-    if spec.user.is_some() {
-        let targets = spec.links.iter().map(|(_, target)| target);
-        for path in targets.chain([&spec.sandbox]) {
-            let_others_pass(path, work_dir).map_err(chain)?;
-        }
-    }
-    let text = serde_json::to_vec(&spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
-    let path = directory.join(names::SPEC);
-    // Not synced: it is read only while the process lives.
-    std::fs::write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-    make_pipe(&directory.join(names::CONTROL)).map_err(chain)?;
-    let log = directory.join(names::LOG);
-    let log = File::create(&log).map_err(|error| format!("cannot create {}: {error}", log.display()))?;
-    let (name, arguments) = program.split_first().ok_or("the supervisor's program is not given")?;
-    let mut child = Command::new(name)
-        .args(arguments)
-        .arg(&directory)
-        .current_dir("/")
-        .stdin(if secrets.is_empty() {
-            Stdio::null()
-        } else {
-            Stdio::piped()
-        })
-        .stdout(Stdio::null())
-        .stderr(log)
-        .process_group(0)
-        .spawn()
-        .map_err(|error| format!("cannot start a supervisor: {error}"))?;
-    let changed = changed.clone();
-    let process = spec.container_id.clone();
-    if let Some(input) = child.stdin.take() {
-        tokio::spawn(tell_secrets(input, secrets, process.clone()));
-    }
-    tokio::spawn(async move {
-        if let Err(error) = child.wait().await {
-            tracing::warn!(process, %error, "cannot wait for a supervisor");
-        }
-        // Closed only when the agent stops; the next one finds the status file.
-        changed
-            .send(Change {
-                process,
-                has_ended: true,
-            })
-            .await
-            .ok();
-    });
-    Ok(())
-}
-
-/// A task of another user has to get to its directory, also where the agent runs with a strict umask.
-fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
-    const PASS: u32 = 0o111;
-    let above = path
-        .ancestors()
-        .skip(1)
-        .take_while(|parent| parent.starts_with(work_dir));
-    for directory in above {
-        let metadata = directory.metadata().map_err(StoreError::io("look at", directory))?;
-        let mode = metadata.permissions().mode();
-        if mode & PASS != PASS {
-            std::fs::set_permissions(directory, Permissions::from_mode(mode | PASS))
-                .map_err(StoreError::io("open", directory))?;
-        }
-    }
-    Ok(())
-}
-
-/// Secrets reach a supervisor through a pipe, and no disk.
-async fn tell_secrets(mut supervisor: ChildStdin, secrets: Vec<SecretSlice<u8>>, process: String) {
-    for secret in &secrets {
-        if let Err(error) = supervisor.write_all(secret.expose_secret()).await {
-            // The supervisor has ended, or misses the rest and says so.
-            tracing::warn!(process, %error, "cannot tell a supervisor its secrets");
-            return;
-        }
-    }
 }
 
 /// Removes a volume's directory. It has left its place when this returns; what was in it goes in the background.

@@ -46,7 +46,7 @@ impl Drop for Group {
 }
 
 /// Runs a shell text under a supervisor in the group; returns the supervisor's last word.
-fn supervise(directory: &Path, group: &Path, text: &str) -> Value {
+fn supervise(directory: &Path, group: &Path, text: &str, is_held: bool) -> Value {
     let sandbox = directory.join("sandbox");
     std::fs::create_dir(&sandbox).unwrap();
     let spec = json!({
@@ -64,6 +64,7 @@ fn supervise(directory: &Path, group: &Path, text: &str) -> Value {
         "kill_grace_ms": 100,
         "cgroup": {"path": group.join("task"), "memory_bytes": null, "cpu_weight": null, "pids_max": null},
         "notify": directory.join("notify"),
+        "is_held": is_held,
     });
     std::fs::write(directory.join("spec.json"), spec.to_string()).unwrap();
     nix::unistd::mkfifo(&directory.join("control"), nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -79,6 +80,20 @@ fn supervise(directory: &Path, group: &Path, text: &str) -> Value {
     );
     assert!(output.status.success());
     serde_json::from_slice(&std::fs::read(directory.join("status.json")).unwrap()).unwrap()
+}
+
+#[test]
+fn a_supervisor_whose_agent_ends_before_it_has_released_it_starts_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let status = supervise(directory.path(), &directory.path().join("group"), "touch ran", true);
+    let failure = "the agent ended before it had the process started";
+    assert_eq!(
+        (&status["phase"], &status["failure"]),
+        (&json!("exited"), &json!(failure))
+    );
+    for left in ["sandbox/ran", "spec.json", "group"] {
+        assert!(!directory.path().join(left).exists(), "{left}");
+    }
 }
 
 #[test]
@@ -99,7 +114,7 @@ fn a_task_lives_in_a_group_of_its_own_which_dies_with_everything_in_it() {
     // The second process leaves session, process group and parent.
     let text = "cat /proc/self/cgroup > group; (setsid sleep 1000 & echo $! > pid); \
                 until grep -q /supervisors$ /proc/$PPID/cgroup; do :; done; cat /proc/$PPID/cgroup > supervisor";
-    let status = supervise(directory.path(), &group.0, text);
+    let status = supervise(directory.path(), &group.0, text, false);
     assert_eq!(status["phase"], "exited", "{status}");
     assert_eq!(status["exit"], json!({"code": 0}), "{status}");
     let read = |name: &str| std::fs::read_to_string(directory.path().join("sandbox").join(name)).unwrap();

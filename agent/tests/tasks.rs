@@ -389,6 +389,55 @@ async fn after_a_restart_of_the_host_with_other_resources_the_agent_registers_as
     master.until("next", TaskState::TaskFinished).await;
 }
 
+fn parent_of(pid: u32) -> i32 {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let mut fields = stat[stat.rfind(')').unwrap()..].split_whitespace();
+    fields.nth(2).unwrap().parse().unwrap()
+}
+
+/// The supervisors of this agent that have no process directory yet.
+fn spare_supervisors(work_dir: &std::path::Path) -> Vec<i32> {
+    let spare = |entry: std::fs::DirEntry| {
+        let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
+        let line = String::from_utf8(std::fs::read(entry.path().join("cmdline")).ok()?).ok()?;
+        let is_assigned = std::fs::read_link(entry.path().join("fd/2"))
+            .ok()?
+            .starts_with(work_dir.join("meta"));
+        (line.ends_with(&format!("{}\0for-task\0", work_dir.display())) && !is_assigned).then_some(pid)
+    };
+    std::fs::read_dir("/proc")
+        .unwrap()
+        .flatten()
+        .filter_map(spare)
+        .collect()
+}
+
+#[tokio::test]
+async fn the_next_supervisor_is_ready_ahead_of_its_task_is_replaced_if_killed_and_ends_with_the_agent() {
+    use nix::sys::signal::{Signal, kill};
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut master = Master::start().await;
+    let mut agent = AgentProcess::start(work_dir.path(), master.address);
+    master.register().await;
+    let spares = || spare_supervisors(work_dir.path());
+    let mut run = async |name: &str| {
+        master.run(shell(name, "exec sleep 1000"));
+        let running = master.until(name, TaskState::TaskRunning).await;
+        support::wait_until(|| spares().len() == 1).await;
+        let task = running.container_status.unwrap().executor_pid.unwrap();
+        (task, spares()[0])
+    };
+    let (_, spare) = run("first").await;
+    let (task, next) = run("second").await;
+    assert_eq!(parent_of(task), spare);
+
+    kill(nix::unistd::Pid::from_raw(next), Signal::SIGKILL).unwrap();
+    support::wait_until(|| spares().is_empty()).await;
+    run("third").await;
+    agent.kill();
+    support::wait_until(|| spares().is_empty()).await;
+}
+
 #[tokio::test]
 async fn a_supervisor_that_dies_without_a_word_fails_its_task() {
     let work_dir = tempfile::tempdir().unwrap();
@@ -398,13 +447,7 @@ async fn a_supervisor_that_dies_without_a_word_fails_its_task() {
     master.run(shell("t", "exec sleep 1000"));
     let running = master.until("t", TaskState::TaskRunning).await;
     let task = running.container_status.unwrap().executor_pid.unwrap();
-    let stat = std::fs::read_to_string(format!("/proc/{task}/stat")).unwrap();
-    let parent: i32 = stat[stat.rfind(')').unwrap()..]
-        .split_whitespace()
-        .nth(2)
-        .unwrap()
-        .parse()
-        .unwrap();
+    let parent = parent_of(task);
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(parent), nix::sys::signal::Signal::SIGKILL).unwrap();
     let status = master.until("t", TaskState::TaskFailed).await;
     assert_eq!(status.reason, Some(Reason::ExecutorTerminated as i32));

@@ -1,5 +1,7 @@
 //! Carries out what the book decided, after it is on disk.
 
+use std::collections::VecDeque;
+
 use client::Encoding;
 use libprocess::Upid;
 use proto::v1::executor::{Event, event};
@@ -9,8 +11,7 @@ use tokio::time::Instant;
 use super::{Actor, Answer, ExecutorStream, OpenStream};
 use crate::AgentError;
 use crate::book::Effect;
-use crate::config::Config;
-use crate::processes;
+use crate::processes::{self, Held};
 use crate::store::layout::SANDBOX_LEVELS;
 use crate::store::{create_directories, remove_with_empty_parents};
 use crate::supervisor::cgroup::Cgroup;
@@ -26,15 +27,22 @@ impl Actor {
     /// Makes every change durable, then acts on it and answers.
     pub(super) fn settle(&mut self) -> Result<(), AgentError> {
         for _ in 0..ROUNDS_MAX {
+            self.book.changes().make_way()?;
+            let effects = self.book.take_effects();
+            // They get ready during the syncs.
+            let hold = |effect: &Effect| match effect {
+                Effect::Start(order) => Some(self.supervisors.hold(order)),
+                _ => None,
+            };
+            let mut supervisors: VecDeque<_> = effects.iter().filter_map(hold).collect();
             if !self.book.changes().is_empty() {
                 self.book.changes().commit()?;
             }
-            let effects = self.book.take_effects();
             if effects.is_empty() {
                 break;
             }
             for effect in effects {
-                self.carry_out(effect);
+                self.carry_out(effect, &mut supervisors);
             }
         }
         for answer in std::mem::take(&mut self.answers) {
@@ -46,7 +54,8 @@ impl Actor {
         Ok(())
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    /// `supervisors` has one for each start, in their order.
+    fn carry_out(&mut self, effect: Effect, supervisors: &mut VecDeque<Result<Held, String>>) {
         match effect {
             Effect::ToMaster { name, body } => match &self.leader {
                 Some(leader) => self.links.send(crate::ACTOR_ID, &leader.pid, name, body),
@@ -58,10 +67,8 @@ impl Actor {
             },
             Effect::Start(order) => {
                 let process = order.spec.container_id.clone();
-                let Config {
-                    supervisor, work_dir, ..
-                } = &*self.config;
-                match processes::start(*order, supervisor, work_dir, &self.changed) {
+                let supervisor = supervisors.pop_front().expect("each start has been prepared");
+                match supervisor.and_then(|held| held.release(*order, &self.config.work_dir)) {
                     Ok(()) => {
                         self.started.insert(process, Instant::now());
                     }

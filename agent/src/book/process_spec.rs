@@ -84,6 +84,7 @@ impl Book {
             kill_grace_ms: grace.unwrap_or(millis_of(self.config.kill_grace_period)),
             cgroup: limits,
             supervisors: self.groups.supervisors.clone(),
+            is_held: true,
             session: None,
             notify: self.layout.notify(),
         };
@@ -168,6 +169,7 @@ impl Book {
             kill_grace_ms: millis_of(grace),
             cgroup: limits,
             supervisors: self.groups.supervisors.clone(),
+            is_held: true,
             session: None,
             notify: self.layout.notify(),
         };

@@ -264,6 +264,7 @@ fn work_order(request: &Request, directory: &Path, has_terminal: bool) -> Result
         cgroup: task.cgroup,
         // It ends with the agent anyway.
         supervisors: Vec::new(),
+        is_held: false,
         notify: directory.join(NOTIFY),
     })
 }

@@ -96,22 +96,31 @@ impl Changes {
 
     /// Whether there is nothing to do.
     pub(crate) fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.removals.is_empty() && self.renewed.is_empty()
+        self.writes.is_empty() && self.removals.is_empty()
+    }
+
+    /// Removes what stands where new records are to go; whatever is put there afterwards stays.
+    pub(crate) fn make_way(&mut self) -> Result<(), StoreError> {
+        std::mem::take(&mut self.renewed)
+            .iter()
+            .try_for_each(|path| remove(path))
     }
 
     /// Makes every change durable, removals last: what they hold may be needed until its successor is there.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
-        std::mem::take(&mut self.renewed)
-            .iter()
-            .try_for_each(|path| remove(path))?;
-        for (path, content) in std::mem::take(&mut self.writes) {
-            if let Some(parent) = path.parent()
-                && !parent.exists()
-            {
-                create_directories(parent)?;
-            }
-            atomic::write(&path, &content).map_err(StoreError::io("write", &path))?;
+        self.make_way()?;
+        let writes = std::mem::take(&mut self.writes);
+        let mut unsynced = BTreeSet::new();
+        for directory in writes.keys().filter_map(|path| path.parent()) {
+            unsynced.extend(create_volatile(directory)?);
         }
+        for (path, content) in &writes {
+            atomic::write(path, content).map_err(StoreError::io("write", path))?;
+            if let Some(synced) = path.parent() {
+                unsynced.remove(synced);
+            }
+        }
+        sync_directories(unsynced)?;
         std::mem::take(&mut self.removals)
             .iter()
             .try_for_each(|path| remove(path))
@@ -135,6 +144,11 @@ const CREATE_ATTEMPTS: u32 = 16;
 
 /// Creates a directory with its missing parents, durably.
 pub(crate) fn create_directories(path: &Path) -> Result<(), StoreError> {
+    sync_directories(create_volatile(path)?)
+}
+
+/// The same, but a power failure may undo it until the directories that this returns are synced.
+pub(crate) fn create_volatile(path: &Path) -> Result<Vec<&Path>, StoreError> {
     for _ in 1..CREATE_ATTEMPTS {
         match create_missing(path) {
             Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}
@@ -144,7 +158,7 @@ pub(crate) fn create_directories(path: &Path) -> Result<(), StoreError> {
     create_missing(path)
 }
 
-fn create_missing(path: &Path) -> Result<(), StoreError> {
+fn create_missing(path: &Path) -> Result<Vec<&Path>, StoreError> {
     let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.is_dir()).collect();
     for path in missing.iter().rev() {
         match fs::create_dir(path) {
@@ -154,9 +168,12 @@ fn create_missing(path: &Path) -> Result<(), StoreError> {
             _ => {}
         }
     }
-    // Only now, so that the file system commits its journal once for all of them.
-    let mut parents = missing.iter().filter_map(|path| path.parent());
-    parents.try_for_each(|parent| atomic::sync_directory(parent).map_err(StoreError::io("sync", parent)))
+    Ok(missing.iter().filter_map(|path| path.parent()).collect())
+}
+
+fn sync_directories<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Result<(), StoreError> {
+    let sync = |directory| atomic::sync_directory(directory).map_err(StoreError::io("sync", directory));
+    directories.into_iter().try_for_each(sync)
 }
 
 /// Removes a directory, and of the `levels` directories above it those that it leaves empty.

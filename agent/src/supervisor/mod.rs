@@ -1,6 +1,6 @@
 //! The process that owns one task process, so that the task survives the agent.
 //!
-//! Started by the agent as `<binary> agent-executor <process directory>` in a session of its own. It reads its work
+//! Started by the agent as `<binary> agent-executor <work directory> for-task`, and then told its process directory. It reads its work
 //! order, starts the process, writes every change of its state to a file and pokes the agent through a named pipe. It
 //! takes kill orders from another named pipe and escalates from SIGTERM to SIGKILL by itself, so that a kill survives
 //! the agent as well. Must never speak to the network, and never decide what a state means for a task: that is the
@@ -20,9 +20,10 @@ pub(crate) mod spec;
 pub(crate) mod terminal;
 mod user;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::Write;
+use std::io::{BufRead, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -33,6 +34,9 @@ use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
 
 /// Name of the hidden subcommand that runs [`executor_main`].
 pub const SUBCOMMAND: &str = "agent-executor";
+
+/// Follows the agent's work directory, in place of a process directory: that comes through the standard input, ended by a zero byte.
+pub(crate) const UNASSIGNED: &str = "for-task";
 
 /// Times a notification is offered to an agent whose pipe is full before the supervisor leaves it to the agent's sweep.
 const NOTIFY_ATTEMPTS: u32 = 200;
@@ -45,20 +49,40 @@ const NOTIFY_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 ///
 /// The exit code says only whether the supervisor itself did its work; how the process ended is in its status file.
 pub fn executor_main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let Some(directory) = arguments.into_iter().next().map(PathBuf::from) else {
+    let mut arguments = arguments.into_iter();
+    let Some(directory) = arguments.next().map(PathBuf::from) else {
         eprintln!("{SUBCOMMAND}: expected the path of a process directory; this command is started by the agent");
         return ExitCode::from(2);
     };
     if directory.as_os_str() == LAUNCH {
         return launcher::main();
     }
-    match supervise(&directory) {
+    let supervised = match arguments.next() {
+        Some(word) if word == UNASSIGNED => supervise_assigned(),
+        _ => supervise(&directory),
+    };
+    match supervised {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{SUBCOMMAND}: {error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Waits until the agent names a process directory; it may end without having a use for this supervisor.
+fn supervise_assigned() -> Result<(), String> {
+    let mut told = Vec::new();
+    let heard = std::io::stdin().lock().read_until(0, &mut told);
+    heard.map_err(|error| format!("cannot hear the agent: {error}"))?;
+    let Some(directory) = told.strip_suffix(&[0]) else {
+        return Ok(());
+    };
+    let directory = Path::new(OsStr::from_bytes(directory));
+    let path = directory.join(names::LOG);
+    let redirected = File::create(&path).and_then(|log| Ok(nix::unistd::dup2_stderr(log)?));
+    redirected.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    supervise(directory)
 }
 
 fn supervise(directory: &Path) -> Result<(), String> {
@@ -124,13 +148,19 @@ impl Reporter<'_> {
         let text = serde_json::to_vec(status).map_err(|error| format!("cannot encode the status: {error}"))?;
         let path = self.directory.join(names::STATUS);
         // Only the end of a process outlives its host.
-        let write = match status.phase == Phase::Exited {
-            true => atomic::write,
-            false => atomic::write_volatile,
+        let written = match status.phase == Phase::Exited {
+            true => self.sync_parents().and_then(|()| atomic::write(&path, &text)),
+            false => atomic::write_volatile(&path, &text),
         };
-        write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         self.poke();
         Ok(())
+    }
+
+    /// The agent has made `processes/<p>` without waiting for the disk.
+    fn sync_parents(&self) -> std::io::Result<()> {
+        let mut parents = self.directory.ancestors().skip(1).take(2);
+        parents.try_for_each(atomic::sync_directory)
     }
 
     /// An agent that is not there reads the status file when it starts; one whose pipe stays full finds it in its sweep.

@@ -1,7 +1,7 @@
 //! The life of one process: prepare the sandbox, start, wait, kill on order or when its time is up, clean up.
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use super::checks::{self, Finding, Subject};
 use super::images;
 use super::launcher::{self, Input, Outputs, Surroundings, open_log};
 use super::reaper::Reaper;
-use super::spec::{Exit, Phase, ProcessSpec, ProcessStatus, names};
+use super::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use super::terminal::{self, Terminal};
 use super::user::Identity;
 use crate::store::atomic;
@@ -54,6 +54,9 @@ pub(super) enum Event {
 pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>) -> Result<(), String> {
     let (events, inbox) = mpsc::sync_channel(EVENTS_MAX);
     listen_for_orders(&directory.join(names::CONTROL), events.clone())?;
+    if spec.is_held {
+        await_release(&mut std::io::stdin())?;
+    }
     // After the pipe is open: an order given before is in the file, one given later comes through the pipe.
     if let Ok(text) = std::fs::read_to_string(directory.join(names::KILL))
         && let Ok(grace) = text.trim().parse()
@@ -112,6 +115,15 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
         }
     }
     reporter.report(&status)
+}
+
+/// A process that the agent has no record of would never be reported, nor killed.
+fn await_release(agent: &mut impl Read) -> Result<(), String> {
+    let mut said = [0];
+    match agent.read_exact(&mut said) {
+        Ok(()) if said == [RELEASE] => Ok(()),
+        _ => Err("the agent ended before it had the process started".to_owned()),
+    }
 }
 
 /// What a process has changed of its image; goes with it.

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// Version of [`ProcessSpec`] and [`ProcessStatus`]; a file of another version is refused.
 pub(crate) const FILE_VERSION: u32 = 1;
 
+/// What the agent writes to the standard input of a task's supervisor once the task is on its disk; the content of secrets follows.
+pub(crate) const RELEASE: u8 = b'+';
+
 /// File names inside one process directory.
 pub(crate) mod names {
     /// The work order, written by the agent before the supervisor starts.
@@ -301,6 +304,9 @@ pub(crate) struct ProcessSpec {
     /// Control groups that the supervisor moves to first; see [`super::shelter`].
     #[serde(default)]
     pub(crate) supervisors: Vec<PathBuf>,
+    /// The supervisor waits for [`RELEASE`].
+    #[serde(default)]
+    pub(crate) is_held: bool,
     /// It runs beside a task, and speaks with somebody through the supervisor's own standard input and outputs.
     #[serde(default)]
     pub(crate) session: Option<SessionSpec>,
