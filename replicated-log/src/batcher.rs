@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 const QUEUE_PROPOSALS_MAX: usize = 65_536;
 /// Bytes of those.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
-/// Pause before a write is offered again to a leader that no quorum has confirmed yet.
+/// Longest pause before a write is offered again to a leader that no quorum has confirmed yet.
 const LEASE_RETRY: Duration = Duration::from_millis(2);
 /// For how long that is tried.
 const LEASE_PATIENCE: Duration = Duration::from_secs(1);
@@ -260,7 +261,12 @@ impl Committer {
                     reason: "no quorum confirms this leader".into(),
                 });
             }
-            tokio::time::sleep(LEASE_RETRY).await;
+            // Each new leader comes here, and the answer that confirms it is due sooner than a timer can wait.
+            let mut metrics = self.raft.metrics();
+            let acknowledged = metrics.borrow_watched().last_quorum_acked;
+            let confirmed = metrics.wait_until(|metrics| metrics.last_quorum_acked != acknowledged);
+            // Either way the core is asked again, and says what is wrong.
+            drop(tokio::time::timeout(LEASE_RETRY, confirmed).await);
         }
     }
 

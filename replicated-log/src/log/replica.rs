@@ -20,7 +20,7 @@ use crate::options::raft_options;
 use crate::read_index::{ReadIndex, read_index};
 use crate::snapshot::SnapshotStore;
 use crate::state_machine::Machine;
-use crate::status::Status;
+use crate::status::{Role, Status};
 use crate::waiting::Waiting;
 use crate::{compaction, founding, runtime, takeover, versions, whereabouts};
 
@@ -143,9 +143,24 @@ impl Replica {
             replica.shutdown().await;
             return Err(error);
         }
+        if stored.is_some() {
+            replica.campaign_if_alone().await;
+        }
         replica.start_loops(context);
         tracing::info!(node_id = replica.config.node_id, address = %raft_address, "replica started");
         Ok(replica)
+    }
+
+    /// The only voter has no leader to wait for.
+    async fn campaign_if_alone(&self) {
+        let node_id = self.config.node_id;
+        let is_alone = {
+            let status = self.status.borrow();
+            status.role == Role::Follower && status.voters.keys().eq([&node_id])
+        };
+        if is_alone && let Err(error) = self.raft.trigger().elect(false).await {
+            tracing::warn!(node_id, %error, "cannot campaign");
+        }
     }
 
     /// What goes on beside Raft for as long as this replica runs.

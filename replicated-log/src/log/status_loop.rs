@@ -1,6 +1,6 @@
 //! Turns openraft's metrics, the store's health and the silence of the leader into [`Status`], and says what changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::Raft;
 use super::membership::silent_for;
+use crate::NodeId;
 use crate::config::Config;
 use crate::counters::Event;
 use crate::log_store::{LogStore, StorageHealth};
 use crate::network::Peers;
 use crate::removed::{REMOVED, members, removed_ids};
 use crate::status::{Role, Status, StoredVote};
-use crate::type_config::{TypeConfig, position};
+use crate::type_config::{LogId, TypeConfig, Vote, position};
 
 /// Those who watch the status are woken at most this often for the mere progress of the log: it changes several times with each
 /// write, and most of them are on other threads. Whoever looks sees it at once.
@@ -56,15 +57,36 @@ pub(super) fn status_loop(
         let mut leads_since = None;
         let (mut told_at, mut is_untold) = (Instant::now(), false);
         let mut look = std::pin::pin!(tokio::time::sleep(contact.interval()));
+        // Of the last status, unless that told of somebody who is not heard from.
+        let mut steady = None;
         loop {
             tokio::select! {
                 biased;
-                changed = metrics.changed() => if changed.is_err() { break },
+                changed = metrics.changed() => {
+                    if changed.is_err() {
+                        break;
+                    }
+                    // Making all of it anew for each step of each write would be a twelfth of what a lone write costs.
+                    let metrics = metrics.borrow_watched();
+                    if is_untold && Instant::now() < look.deadline() && steady == Some(Course::of(&metrics)) {
+                        sender.send_if_modified(|published| {
+                            note_progress(published, &metrics);
+                            false
+                        });
+                        continue;
+                    }
+                }
                 changed = health.changed() => if changed.is_err() { break },
                 changed = cluster.changed() => if changed.is_err() { break },
                 () = &mut look => {}
             }
-            let mut status = status_of(&metrics.borrow_watched(), &store, &health.borrow_and_update());
+            let (mut status, course) = {
+                let metrics = metrics.borrow_watched();
+                (
+                    status_of(&metrics, &store, &health.borrow_and_update()),
+                    Course::of(&metrics),
+                )
+            };
             leads_since = leads_since.filter(|_| status.is_leader());
             // Whoever has just won has heard of nobody.
             if status.is_leader() && leads_since.get_or_insert_with(Instant::now).elapsed() > contact.limit() {
@@ -77,6 +99,7 @@ pub(super) fn status_loop(
             if status.leader.is_some_and(|leader| leader != node_id) && contact.is_lost() {
                 status.leader = None;
             }
+            steady = (status.silent.is_empty() && status.leader.is_some()).then_some(course);
             sender.send_if_modified(|published| {
                 report(node_id, published, &status);
                 if status.disk_full && !published.disk_full {
@@ -107,6 +130,41 @@ pub(super) fn status_loop(
         stopped(&sender);
     };
     (published, work)
+}
+
+/// What of openraft's metrics goes into the status, but for how far the log has got within a term.
+#[derive(PartialEq)]
+struct Course {
+    is_running: bool,
+    state: ServerState,
+    vote: Vote,
+    leader: Option<NodeId>,
+    terms: [Option<u64>; 2],
+    membership: Option<LogId>,
+    compacted: [Option<LogId>; 2],
+}
+
+impl Course {
+    fn of(metrics: &RaftMetrics<TypeConfig>) -> Course {
+        Course {
+            is_running: metrics.running_state.is_ok(),
+            state: metrics.state,
+            vote: metrics.vote,
+            leader: metrics.current_leader,
+            terms: [metrics.local_committed, metrics.last_applied].map(|at| at.map(|at| position(&at).term)),
+            membership: *metrics.membership_config.log_id(),
+            compacted: [metrics.snapshot, metrics.purged],
+        }
+    }
+}
+
+fn note_progress(status: &mut Status, metrics: &RaftMetrics<TypeConfig>) {
+    status.last_log = metrics.last_log_index;
+    status.committed = metrics.local_committed.as_ref().map(position);
+    status.applied = metrics.last_applied.as_ref().map(position);
+    for (id, log_id) in metrics.replication.iter().flatten().filter(|(id, _)| **id != REMOVED) {
+        status.matched.insert(*id, log_id.as_ref().map(|log_id| log_id.index));
+    }
 }
 
 /// Whether nothing has changed but how far the log has got within a term.
@@ -149,7 +207,7 @@ fn status_of(metrics: &RaftMetrics<TypeConfig>, store: &LogStore, health: &Stora
             other => Some(other.to_string()),
         }),
     };
-    Status {
+    let mut status = Status {
         node_id: metrics.id,
         cluster_id: store.cluster().map(|cluster| cluster.id.to_string()),
         term: metrics.current_term,
@@ -166,9 +224,9 @@ fn status_of(metrics: &RaftMetrics<TypeConfig>, store: &LogStore, health: &Stora
             node_id: metrics.vote.leader_id.voted_for,
             committed: metrics.vote.committed,
         },
-        last_log: metrics.last_log_index,
-        committed: metrics.local_committed.as_ref().map(position),
-        applied: metrics.last_applied.as_ref().map(position),
+        last_log: None,
+        committed: None,
+        applied: None,
         snapshot: metrics.snapshot.as_ref().map(position),
         purged: metrics.purged.as_ref().map(position),
         voters,
@@ -176,16 +234,12 @@ fn status_of(metrics: &RaftMetrics<TypeConfig>, store: &LogStore, health: &Stora
         removed: removed_ids(membership),
         silent: BTreeSet::new(),
         is_joint: membership.get_joint_config().len() > 1,
-        matched: metrics
-            .replication
-            .iter()
-            .flatten()
-            .filter(|(id, _)| **id != REMOVED)
-            .map(|(id, log_id)| (*id, log_id.as_ref().map(|log_id| log_id.index)))
-            .collect(),
+        matched: BTreeMap::new(),
         disk_full: *health == StorageHealth::Full,
         running: stopped.is_none() && fatal.is_none(),
         fatal,
         notices: Vec::new(),
-    }
+    };
+    note_progress(&mut status, metrics);
+    status
 }

@@ -60,12 +60,15 @@ pub(super) struct Job {
     pub(super) done: Done,
 }
 
+/// A job, and the hint that goes before it.
+type Queued = (Option<Change>, Job);
+
 pub(super) fn closed() -> io::Error {
     io::Error::other("the log store is closed")
 }
 
 pub(super) struct Writer {
-    jobs: Mutex<Option<mpsc::Sender<Job>>>,
+    jobs: Mutex<Option<mpsc::Sender<Queued>>>,
     /// Goes before the next job. Queued by itself it would wake the writer for nothing.
     hint: Mutex<Option<Change>>,
     /// Becomes true when the loop has let go of the disk.
@@ -134,7 +137,7 @@ impl Writer {
         self.health.send_replace(StorageHealth::Failed(reason));
     }
 
-    fn jobs(&self) -> io::Result<mpsc::Sender<Job>> {
+    fn jobs(&self) -> io::Result<mpsc::Sender<Queued>> {
         let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         jobs.clone().ok_or_else(closed)
     }
@@ -143,8 +146,10 @@ impl Writer {
     pub(super) async fn submit(&self, job: Job) -> io::Result<()> {
         #[cfg(test)]
         let job = self.held_back(job);
-        self.queue_hint();
-        self.jobs()?.send(job).await.map_err(|_| closed())
+        let jobs = self.jobs()?;
+        let place = jobs.reserve().await.map_err(|_| closed())?;
+        place.send((self.take_hint(), job));
+        Ok(())
     }
 
     #[cfg(test)]
@@ -163,19 +168,16 @@ impl Writer {
         *self.hint.lock().unwrap_or_else(PoisonError::into_inner) = Some(change);
     }
 
-    fn queue_hint(&self) {
-        let mut hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Some(change), Ok(jobs)) = (hint.take(), self.jobs()) {
-            // Left out when the queue is full.
-            drop(jobs.try_send(Job {
-                change,
-                done: Done::Nobody,
-            }));
-        }
+    fn take_hint(&self) -> Option<Change> {
+        self.hint.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     pub(super) async fn close(&self) {
-        self.queue_hint();
+        if let (Some(change), Ok(jobs)) = (self.take_hint(), self.jobs()) {
+            let done = Done::Nobody;
+            // Left out when the queue is full.
+            drop(jobs.try_send((None, Job { change, done })));
+        }
         drop(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).take());
         let mut ended = self.ended.clone();
         // An error means that the loop is gone, which is what is waited for.
@@ -185,7 +187,7 @@ impl Writer {
 
 struct WriterLoop<D> {
     disk: D,
-    queue: mpsc::Receiver<Job>,
+    queue: mpsc::Receiver<Queued>,
     health: watch::Sender<StorageHealth>,
 }
 
@@ -222,7 +224,8 @@ impl<D: Disk> WriterLoop<D> {
         };
         let mut next = Some(first);
         let mut taken = 0;
-        while let Some(job) = next {
+        while let Some((hint, job)) = next {
+            changes.extend(hint);
             changes.push(job.change);
             waiting.push(job.done);
             taken += 1;

@@ -63,6 +63,21 @@ async fn a_command_above_the_limit_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_leads_again_without_waiting_for_its_timer() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = configs(1, Some(directory.path())).remove(0);
+    config.timers.election_min = std::time::Duration::from_secs(3600);
+    config.timers.election_max = std::time::Duration::from_secs(7200);
+    let mut replica = Replica::new(config);
+    for before in 0..2 {
+        let log = replica.start().await;
+        wait_for(log, "it leads", |status| status.is_leader()).await;
+        assert_eq!(log.propose(command("a")).await.unwrap().outcome, before);
+        replica.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restart_from_disk_applies_what_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let mut replica = one(Some(directory.path())).await;
