@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{RequestHead, write_chunk};
+use crate::codec::{RequestHead, put_text, write_chunk};
 use crate::percent::{self, MalformedEscape};
 use crate::upid::{EMPTY_UPID, Upid};
 
@@ -16,9 +16,8 @@ const USER_AGENT_PREFIX: &str = "libprocess/";
 
 /// Writes the request that carries a message, byte for byte as Mesos does. `from` is the text of the sender's UPID.
 pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut BytesMut) {
-    let host = to.address.to_string();
-    let fixed = 128;
-    out.reserve(fixed + to.id.len() + name.len() + 2 * from.len() + host.len() + body.len());
+    let fixed = 176;
+    out.reserve(fixed + to.id.len() + name.len() + 2 * from.len() + body.len());
     for part in [
         "POST /",
         &to.id,
@@ -31,9 +30,10 @@ pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut 
     for part in ["User-Agent: libprocess/", from, "\r\nLibprocess-From: ", from] {
         out.put_slice(part.as_bytes());
     }
-    for part in ["\r\nConnection: Keep-Alive\r\nHost: ", &host, "\r\n"] {
-        out.put_slice(part.as_bytes());
-    }
+    put_text(
+        format_args!("\r\nConnection: Keep-Alive\r\nHost: {}\r\n", to.address),
+        out,
+    );
     if body.is_empty() {
         out.put_slice(b"\r\n");
         return;

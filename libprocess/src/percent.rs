@@ -2,6 +2,7 @@
 //!
 //! Must never be lenient: a malformed escape is an error, because Mesos answers it with an error.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// A `%` that is not followed by two hexadecimal digits. Its text is Mesos's, verbatim.
@@ -16,9 +17,18 @@ pub struct MalformedEscape {
 
 /// Decodes `%XX` and `+` (a blank). Bytes that are not UTF-8 after decoding are replaced by U+FFFD.
 pub fn decode(text: &str) -> Result<String, MalformedEscape> {
-    if !text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
-        return Ok(text.to_owned());
+    decoded(text).map(Cow::into_owned)
+}
+
+/// The same, without a copy where there is nothing to decode.
+pub fn decoded(text: &str) -> Result<Cow<'_, str>, MalformedEscape> {
+    match text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
+        true => decode_escapes(text).map(Cow::Owned),
+        false => Ok(Cow::Borrowed(text)),
     }
+}
+
+fn decode_escapes(text: &str) -> Result<String, MalformedEscape> {
     let bytes = text.as_bytes();
     let mut decoded = Vec::with_capacity(bytes.len());
     let mut at = 0;

@@ -8,6 +8,8 @@ use std::{fmt, io};
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::mpsc;
 
+use crate::codec::put_text;
+
 /// Content type of every error text.
 const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
 
@@ -144,11 +146,10 @@ impl HttpResponse {
 
     /// Writes the head up to, but not including, the fields of the connection and the body length.
     pub(crate) fn write_head(&self, date: &str, out: &mut BytesMut) {
-        out.put_slice(b"HTTP/1.1 ");
-        out.put_slice(self.status.to_string().as_bytes());
-        out.put_u8(b' ');
-        out.put_slice(reason(self.status).as_bytes());
-        out.put_slice(b"\r\n");
+        put_text(
+            format_args!("HTTP/1.1 {} {}\r\n", self.status, reason(self.status)),
+            out,
+        );
         write_field("Date", date, out);
         for (name, value) in &self.headers {
             write_field(name, value, out);

@@ -91,8 +91,8 @@ impl<T> Routes<T> {
         if first.is_empty() && inner.is_empty() {
             return (Cow::Borrowed(&self.delegate), "");
         }
-        match percent::decode(first) {
-            Ok(actor) if self.actors.contains(&actor) => (Cow::Owned(actor), inner),
+        match percent::decoded(first) {
+            Ok(actor) if self.actors.contains(&*actor) => (Cow::Owned(actor.into_owned()), inner),
             _ => (Cow::Borrowed(&self.delegate), path),
         }
     }

@@ -4,7 +4,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::Malformed;
+use super::{Malformed, put_text};
 
 /// Longest line with a chunk's length and extensions, in bytes; nothing sensible comes near it.
 const SIZE_LINE_BYTES_MAX: usize = 4 * 1024;
@@ -171,7 +171,7 @@ fn parse_size(line: &[u8]) -> Result<u64, Malformed> {
 /// Writes `data`, which must not be empty, as one chunk with a lower-case hexadecimal length.
 pub(crate) fn write_chunk(data: &[u8], out: &mut BytesMut) {
     out.reserve(data.len() + 20);
-    out.put_slice(format!("{:x}\r\n", data.len()).as_bytes());
+    put_text(format_args!("{:x}\r\n", data.len()), out);
     out.put_slice(data);
     out.put_slice(b"\r\n");
 }

@@ -120,3 +120,9 @@ fn parse_content_length(value: &str) -> Result<u64, Malformed> {
 pub(crate) fn has_token(value: Option<&str>, token: &str) -> bool {
     value.is_some_and(|value| value.split(',').any(|other| other.trim().eq_ignore_ascii_case(token)))
 }
+
+/// Appends formatted text, without memory of its own.
+pub(crate) fn put_text(text: std::fmt::Arguments<'_>, out: &mut bytes::BytesMut) {
+    std::fmt::Write::write_fmt(out, text)
+        .expect("the buffer grows as needed, and numbers and addresses can be written");
+}
