@@ -8,7 +8,7 @@ mod fields;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-pub use self::fields::{Field, Unreadable, Value, fields};
+pub use self::fields::{Field, Unreadable, Value, fields, put_delimited};
 use crate::json::JsonMessage;
 use crate::table::{EnumTable, Kind, MAX_MESSAGE_DEPTH, MessageTable, Shape};
 

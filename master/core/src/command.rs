@@ -491,10 +491,19 @@ impl Command {
 
     /// Shapes: one version byte, then postcard.
     pub fn encode(&self) -> Bytes {
-        let buffer = postcard::to_extend(self, vec![FORMAT_VERSION]).expect(
-            "a command is made of integers, texts, bytes and lists of known length, which postcard always encodes",
-        );
-        Bytes::from(buffer)
+        self.encode_behind(&[])
+    }
+
+    /// The same behind a header, in one piece of memory without room to spare: the log keeps it for long.
+    pub fn encode_behind(&self, header: &[u8]) -> Bytes {
+        const ALWAYS: &str =
+            "a command is made of integers, texts, bytes and lists of known length, which postcard always encodes";
+        let size = postcard::ser_flavors::Size::default();
+        let length: usize = postcard::serialize_with_flavor(self, size).expect(ALWAYS);
+        let mut bytes = Vec::with_capacity(header.len() + 1 + length);
+        bytes.extend_from_slice(header);
+        bytes.push(FORMAT_VERSION);
+        Bytes::from(postcard::to_extend(self, bytes).expect(ALWAYS))
     }
 
     /// Total: any bytes give a command or an error.

@@ -211,6 +211,8 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 for completion in completions.drain(..) {
                     completed(&context, &mut state, &mut retired, completion);
                 }
+                // Before the next call is looked at: a refused leadership sends it on.
+                leader::publish(&context, state.takes_calls());
             }
             () = reached(deadline) => {
                 let now = Instant::now();
@@ -248,9 +250,7 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
     let is_first_of = |term: &u64| completion.id() == ProposalId { term: *term, number: 0 };
     match (&mut *state, &completion) {
         (State::Leading(leadership), _) if completion.id().term == leadership.term() => {
-            leadership.completion(completion);
-            // Before the next call is looked at: a refused leadership sends it on.
-            leader::publish(context, state.takes_calls());
+            leadership.completion(completion)
         }
         (State::Importing { term }, Completion::Confirmed(_)) if is_first_of(term) => *state = announce(context, *term),
         (State::Announcing { term, .. } | State::Importing { term }, Completion::Failed(_, error))

@@ -37,15 +37,19 @@ pub(crate) struct LoggedEvent {
     pub(crate) event: Event,
     /// The cluster's clock at its command.
     pub(crate) at: Timestamp,
+    /// What it counts for.
+    bytes: usize,
     json: OnceLock<Bytes>,
     protobuf: OnceLock<Bytes>,
 }
 
 impl LoggedEvent {
     pub(crate) fn new(position: EventPosition, event: Event) -> LoggedEvent {
+        let parts = event.bytes_estimate().saturating_mul(ENCODINGS_FACTOR);
         LoggedEvent {
             position,
             event,
+            bytes: EVENT_OVERHEAD_BYTES.saturating_add(parts),
             at: Timestamp::default(),
             json: OnceLock::new(),
             protobuf: OnceLock::new(),
@@ -63,11 +67,6 @@ impl LoggedEvent {
             MediaType::Protobuf => &self.protobuf,
         };
         record.get_or_init(encode).clone()
-    }
-
-    fn bytes(&self) -> usize {
-        let parts = self.event.bytes_estimate().saturating_mul(ENCODINGS_FACTOR);
-        EVENT_OVERHEAD_BYTES.saturating_add(parts)
     }
 }
 
@@ -122,13 +121,13 @@ impl EventLog {
         let upto = EventPosition::behind(index);
         let mut recent = self.recent();
         for event in events {
-            recent.bytes += event.bytes();
+            recent.bytes += event.bytes;
             recent.events.push_back(Arc::new(event));
         }
         recent.upto = upto;
         while recent.bytes > self.bytes_max {
             let Some(oldest) = recent.events.pop_front() else { break };
-            recent.bytes -= oldest.bytes();
+            recent.bytes -= oldest.bytes;
             recent.from = oldest.position;
         }
         drop(recent);
@@ -244,7 +243,7 @@ mod tests {
 
     #[test]
     fn old_events_make_room_and_a_reader_that_misses_them_is_told() {
-        let cost = event(1, 1).bytes();
+        let cost = event(1, 1).bytes;
         let log = EventLog::new(3 * cost);
         log.append((1..=4).map(|index| event(index, 1)), 4);
         assert_eq!(log.read(at("1.0"), 9).unwrap_err(), Forgotten);

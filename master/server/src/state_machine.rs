@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use master_core::registry::{Position, SnapshotError};
 use master_core::version::{ClusterVersion, TooOld};
 use master_core::{Applied, Command, CommandKind, Event, Outcome, Registry, Rejection};
@@ -36,12 +36,7 @@ const HEADER_BYTES: usize = 16;
 
 /// A command as the log carries it.
 pub(crate) fn encode(id: ProposalId, command: &Command) -> Bytes {
-    let body = command.encode();
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len());
-    bytes.put_u64(id.term);
-    bytes.put_u64(id.number);
-    bytes.put_slice(&body);
-    bytes.freeze()
+    command.encode_behind([id.term, id.number].map(u64::to_be_bytes).as_flattened())
 }
 
 /// The same, proposed by nobody: for programs that prepare the log of a master.

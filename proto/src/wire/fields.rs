@@ -1,5 +1,7 @@
 //! The fields of an encoded message, read in place: for a look at a few of many, without building the message.
 
+use prost::encoding::{WireType, encode_key, encode_varint};
+
 /// What a field holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
@@ -37,6 +39,14 @@ pub fn fields(mut message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, Unre
             Ok(field)
         })
     })
+}
+
+/// Appends a field that holds a text, bytes or a message that is encoded already.
+#[inline]
+pub fn put_delimited(number: u32, content: &[u8], message: &mut Vec<u8>) {
+    encode_key(number, WireType::LengthDelimited, message);
+    encode_varint(content.len() as u64, message);
+    message.extend_from_slice(content);
 }
 
 #[inline]

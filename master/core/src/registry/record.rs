@@ -54,9 +54,12 @@ impl Record {
 
     /// Hash of the canonical encoding.
     pub(crate) fn hash(&self) -> u128 {
-        /// Room for nearly every task, so that the buffer does not grow.
-        const USUAL_BYTES: usize = 1024;
-        self.hash_in(&mut Vec::with_capacity(USUAL_BYTES))
+        /// Room for nearly every task.
+        const USUAL_BYTES: usize = 512;
+        match postcard::to_slice(self, &mut [0; USUAL_BYTES]) {
+            Ok(bytes) => xxh3_128(bytes),
+            Err(_) => self.hash_in(&mut Vec::with_capacity(4 * USUAL_BYTES)),
+        }
     }
 
     /// The same, in memory that is used again.

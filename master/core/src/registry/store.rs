@@ -316,7 +316,7 @@ impl Registry {
     }
 
     /// A new task that needs the same as its neighbour in the framework shares the neighbour's list: most do.
-    fn share_resources(&self, task: &mut Task) {
+    pub(crate) fn share_resources(&self, task: &mut Task) {
         if Arc::strong_count(&task.resources) == 1
             && let Some(neighbour) = self.tasks.neighbour(task)
             && neighbour.resources == task.resources

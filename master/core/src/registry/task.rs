@@ -258,13 +258,14 @@ impl Task {
         }
     }
 
-    /// A task that is about to be launched: staging, no status yet. Errors: resources that make no sense.
+    /// A task that is about to be launched: staging, no status yet. The resources in `info` are not looked at.
     pub(crate) fn launching(
         framework_id: FrameworkId,
         agent_id: AgentId,
         info: &TaskInfo,
+        resources: Arc<Resources>,
         launched_at: Timestamp,
-    ) -> Result<Self, String> {
+    ) -> Self {
         let details = v1::Task {
             labels: info.labels.clone(),
             discovery: info.discovery.clone(),
@@ -279,7 +280,7 @@ impl Task {
                 .and_then(|command| command.user.clone()),
             ..v1::Task::default()
         };
-        Ok(Self {
+        Self {
             id: TaskId::from(&info.task_id),
             framework_id,
             agent_id,
@@ -289,7 +290,7 @@ impl Task {
                 .map(|executor| ExecutorId::from(&executor.executor_id)),
             name: Arc::from(info.name.as_str()),
             state: TaskState::TaskStaging,
-            resources: Arc::new(Resources::from_proto(&info.resources).map_err(|error| error.to_string())?),
+            resources,
             status_update_state: None,
             status_update_uuid: None,
             statuses: Vec::new(),
@@ -297,7 +298,7 @@ impl Task {
             launch: None,
             kill: None,
             launched_at,
-        })
+        }
     }
 
     /// A task as its agent reports it. Errors: what of it makes no sense.

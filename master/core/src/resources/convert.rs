@@ -20,15 +20,12 @@ impl Resources {
         let mut last_role: Option<Arc<str>> = None;
         for resource in resources {
             check(resource)?;
-            let mut entry = entry_from_checked(resource);
-            if let Some(role) = &entry.kind.allocation {
-                // One list is nearly always allocated to one role: keep its text once.
-                match &last_role {
-                    Some(last) if last == role => entry.kind.allocation = Some(last.clone()),
-                    _ => last_role = Some(role.clone()),
-                }
+            // One list is nearly always allocated to one role: keep its text once.
+            let role = resource.allocation_info.as_ref().and_then(|info| info.role.as_deref());
+            if last_role.as_deref() != role {
+                last_role = role.map(Arc::from);
             }
-            all.add_entry(&entry);
+            all.add_entry(&entry_from_checked(resource, last_role.clone()));
         }
         all.entries.shrink_to_fit();
         Ok(all)
@@ -99,7 +96,7 @@ fn copies(entry: &Entry) -> usize {
     }
 }
 
-fn entry_from_checked(resource: &v1::Resource) -> Entry {
+fn entry_from_checked(resource: &v1::Resource, allocation: Option<Arc<str>>) -> Entry {
     let mut detail = Detail {
         reservations: reservations_from_proto(resource),
         revocable: resource.revocable.is_some(),
@@ -129,11 +126,7 @@ fn entry_from_checked(resource: &v1::Resource) -> Entry {
     };
     let kind = Kind {
         name: Name::from_text(&resource.name),
-        allocation: resource
-            .allocation_info
-            .as_ref()
-            .and_then(|info| info.role.as_deref())
-            .map(Arc::from),
+        allocation,
         detail: (!detail.is_plain()).then(|| Arc::new(detail)),
     };
     Entry { kind, value }

@@ -153,6 +153,15 @@ impl Kind {
         self.name.as_str()
     }
 
+    /// The same, allocated to nobody.
+    pub(crate) fn unallocated(&self) -> Kind {
+        Kind {
+            name: self.name.clone(),
+            allocation: None,
+            detail: self.detail.clone(),
+        }
+    }
+
     /// The role this resource is allocated to, if it is.
     pub fn allocation_role(&self) -> Option<&str> {
         self.allocation.as_deref()

@@ -146,6 +146,16 @@ impl Resources {
         }
     }
 
+    /// Adds what nobody else can have at the same time, allocated to nobody.
+    pub(crate) fn add_exclusive(&mut self, other: &Resources) {
+        for entry in other.entries.iter().filter(|entry| !entry.kind.is_shared()) {
+            self.add_entry(&Entry {
+                kind: entry.kind.unallocated(),
+                value: entry.value.clone(),
+            });
+        }
+    }
+
     /// Takes `other` away. False, and nothing is changed, when it is not contained.
     #[must_use = "false means that nothing was taken away"]
     pub fn subtract(&mut self, other: &Resources) -> bool {

@@ -8,7 +8,7 @@ use proto::v1::{self, agent_info};
 
 /// Checks one task; the first rule that fails wins, in Mesos's order. Returns its resources.
 pub(super) fn task(task: &v1::TaskInfo, place: Place<'_>) -> Result<Resources, String> {
-    Resources::from_proto(&task.resources).map_err(|error| error.0)?;
+    let resources = Resources::from_proto(&task.resources).map_err(|error| error.0)?;
     id_text(&task.task_id.value)?;
     unique(task, place)?;
     if task.agent_id.value != place.agent_id.as_str() {
@@ -37,7 +37,7 @@ pub(super) fn task(task: &v1::TaskInfo, place: Place<'_>) -> Result<Resources, S
     if let Some(check) = &task.health_check {
         checks::health_check(check).map_err(|why| format!("Task uses invalid health check: {why}"))?;
     }
-    let resources = task_resources(&task.resources)?;
+    task_resources(&task.resources, &resources)?;
     if let Some(info) = &task.command {
         command(info).map_err(|why| format!("Task's `CommandInfo` is invalid: {why}"))?;
     }

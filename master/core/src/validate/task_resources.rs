@@ -4,17 +4,15 @@ use crate::resources::{Resources, Value};
 use proto::v1;
 use std::collections::BTreeSet;
 
-/// Takes task resources from the wire. The texts of single resources go out as they are.
-pub(super) fn task_resources(resources: &[v1::Resource]) -> Result<Resources, String> {
-    let parsed = Resources::from_proto(resources).map_err(|error| error.0)?;
-    if resources.is_empty() {
+/// Checks the resources of a task, as `written` and as `parsed`.
+pub(super) fn task_resources(written: &[v1::Resource], parsed: &Resources) -> Result<(), String> {
+    if written.is_empty() {
         return Err("Task uses no resources".into());
     }
-    whole_gpus(&parsed).map_err(|why| format!("Task uses invalid resources: {why}"))?;
-    one_role(&parsed).map_err(|why| format!("Invalid task resources: {why}"))?;
-    unique_volumes(&parsed).map_err(|why| format!("Task uses duplicate persistence ID: {why}"))?;
-    not_mixed(&parsed).map_err(|why| format!("Task mixes revocable and non-revocable resources: {why}"))?;
-    Ok(parsed)
+    whole_gpus(parsed).map_err(|why| format!("Task uses invalid resources: {why}"))?;
+    one_role(parsed).map_err(|why| format!("Invalid task resources: {why}"))?;
+    unique_volumes(parsed).map_err(|why| format!("Task uses duplicate persistence ID: {why}"))?;
+    not_mixed(parsed).map_err(|why| format!("Task mixes revocable and non-revocable resources: {why}"))
 }
 
 /// Takes executor resources from the wire; none is fine.
@@ -40,8 +38,10 @@ fn whole_gpus(resources: &Resources) -> Result<(), String> {
 
 /// All of it must be allocated to one role.
 pub(super) fn one_role(resources: &Resources) -> Result<(), String> {
-    let roles: Vec<_> = resources.allocation_roles().into_iter().collect();
-    if let [first, second, ..] = roles.as_slice() {
+    let roles = || resources.iter().filter_map(|entry| entry.kind().allocation_role());
+    if let Some(first) = roles().min()
+        && let Some(second) = roles().filter(|role| *role != first).min()
+    {
         return Err(format!(
             "The resources have multiple allocation roles ('{first}' and '{second}') but only one allocation role is allowed"
         ));

@@ -172,7 +172,6 @@ impl Edge {
     /// What schedulers do not need is boxed, here and below: each of their calls copies the whole future, and a connection holds
     /// up to a thousand.
     async fn answer(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
-        let path = self.routes.rewrite(&request.path).into_owned();
         match route {
             Route::Health => return HttpResponse::new(200),
             Route::Version => return legacy::version(&request),
@@ -195,17 +194,19 @@ impl Edge {
             Route::OfferConstraintsDebug => {
                 return Box::pin(legacy::offer_constraints_debug(&self.context, caller, &request)).await;
             }
-            Route::Redirect => return redirect::redirect(&self.context, &path, &request).await,
+            Route::Redirect => {
+                return redirect::redirect(&self.context, &self.routes.rewrite(&request.path), &request).await;
+            }
             Route::Page | Route::PageAction => return Box::pin(self.page(route, request, caller)).await,
             _ => {}
         }
-        self.ask_leader(route, &path, request, caller).await
+        self.ask_leader(route, request, caller).await
     }
 
     async fn page(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         let response = match self.web.answer_here(&request, caller).await {
             Some(response) => response,
-            None => self.ask_leader(route, &request.path, request.clone(), caller).await,
+            None => self.ask_leader(route, request.clone(), caller).await,
         };
         self.web.finish(response, &request).await
     }
@@ -213,7 +214,7 @@ impl Edge {
     /// Redirects to the leader, or hands the request to it, or carries it out when that is this replica. While nobody leads, or
     /// leadership moves under the request, it is held for `follower_wait`: only then it is refused, and nothing has happened. A request
     /// that another replica has handed on is held there, not here.
-    async fn ask_leader(&self, route: Route, path: &str, request: HttpRequest, caller: &Caller) -> HttpResponse {
+    async fn ask_leader(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         let is_forwarded = proxy::is_forwarded(&request);
         let patience = if is_forwarded {
             Duration::ZERO
@@ -242,7 +243,7 @@ impl Edge {
                 _ if is_forwarded => {}
                 (LeaderView::Unknown, _) => return HttpResponse::text(503, "No leader elected"),
                 (LeaderView::Elsewhere { address, .. }, None) => {
-                    return redirect::to(address, path, request.query.as_deref());
+                    return redirect::to(address, &self.routes.rewrite(&request.path), request.query.as_deref());
                 }
                 (LeaderView::Elsewhere { address, .. }, Some(forwarder)) => {
                     if let Some(response) = Box::pin(forwarder.forward(address, &request, leader.clone())).await {

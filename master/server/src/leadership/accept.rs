@@ -385,7 +385,9 @@ impl Leadership {
         let mut unused: Resources = tasks.iter().map(|(_, resources)| resources).sum();
         let missing = unused.take_available(&used);
         let unoffered = self.allocator.allocated(framework_id, agent_id, &used);
-        self.recover_offered(framework_id, agent_id, &unused, None);
+        if !unused.is_empty() {
+            self.recover_offered(framework_id, agent_id, &unused, None);
+        }
         if !missing.is_empty() || !unoffered.is_empty() {
             // The registry counts more than was asked for, or the agent was counted anew while the launch was on its way:
             // the registry's books are the ones that hold.

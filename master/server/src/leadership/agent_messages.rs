@@ -3,6 +3,7 @@
 use libprocess::{Message, Upid};
 use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateAgent, UpdateTaskStatus};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
+use master_core::registry::uuid_bytes;
 use master_core::{CommandKind, Encoded};
 use planted::{Bug, is_planted};
 use proto::internal::{
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use super::Leadership;
 use super::proposals::Pending;
+use super::state::proposals::UpdateKey;
 use super::stream::event;
 use crate::metrics::Event as Counted;
 
@@ -87,18 +89,12 @@ impl Leadership {
         };
         let framework_id = FrameworkId::from(&message.update.framework_id);
         let task_id = TaskId::from(&message.update.status.task_id);
-        let uuid = message
-            .update
-            .uuid
-            .as_ref()
-            .map(|uuid| uuid.to_vec())
-            .unwrap_or_default();
-        if uuid.len() != 16 {
+        let Some(uuid) = uuid_bytes(message.update.uuid.as_deref()).map(Uuid::from_bytes) else {
             tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update without uuid");
             self.context.metrics.dropped_message();
             self.context.metrics.event(Counted::StatusUpdateInvalid);
             return;
-        }
+        };
         if !self.agents.contains(&agent_id) {
             // The agent sends it again once it is registered with this leadership.
             tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update of an agent that is not back");
@@ -111,24 +107,26 @@ impl Leadership {
             return;
         }
         let subscriber = self.frameworks.subscriber(&framework_id);
-        if subscriber.is_some_and(|it| Uuid::from_slice(&uuid).is_ok_and(|uuid| it.holds(&uuid))) {
+        if subscriber.is_some_and(|it| it.holds(&uuid)) {
             // Committed, and about to be told: the repetition would be written to the log for nothing.
             return;
         }
-        if !self.proposals.begin_update(&framework_id, &task_id, &uuid) {
+        let key = UpdateKey {
+            uuid: uuid.as_u128(),
+            framework_id,
+            task_id,
+        };
+        if !self.proposals.begin_update(&key) {
             return;
         }
         if is_planted(Bug::UpdateBeforeCommit) {
-            self.forward_status(&framework_id, message.update.clone());
+            self.forward_status(&key.framework_id, message.update.clone());
         }
         let command = UpdateTaskStatus {
             agent_id,
             update: Encoded::new(&message.update),
         };
-        self.propose(
-            CommandKind::UpdateTaskStatus(command),
-            Pending::StatusUpdate(framework_id, task_id, uuid),
-        );
+        self.propose(CommandKind::UpdateTaskStatus(command), Pending::StatusUpdate(key));
     }
 
     fn exited_executor(&mut self, message: &ExitedExecutorMessage) {

@@ -123,9 +123,11 @@ impl Leadership {
 
     /// Sends a message from another actor than the master.
     pub(super) fn send_as<M: prost::Message + prost::Name>(&self, actor: &str, pid: &Upid, message: &M) {
-        self.context
-            .links
-            .send(actor, pid, &M::full_name(), message.encode_to_vec().into());
+        self.send_encoded::<M>(actor, pid, message.encode_to_vec());
+    }
+
+    pub(super) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
+        self.context.links.send(actor, pid, &M::full_name(), body.into());
     }
 
     pub(super) fn ping_due(&mut self, agent_id: &AgentId, generation: u64, now: Instant) {

@@ -30,8 +30,8 @@ impl Leadership {
             effects,
             events: _,
         } = applied;
-        if let Some(Pending::StatusUpdate(framework_id, task_id, uuid)) = &pending {
-            self.proposals.end_update(framework_id, task_id, uuid);
+        if let Some(Pending::StatusUpdate(update)) = &pending {
+            self.proposals.end_update(update);
         }
         match (&pending, &outcome) {
             (
@@ -338,21 +338,19 @@ impl Leadership {
         // All were taken by one command.
         let launched_at = launch.tasks.iter().map(|task| task.launched_at).max();
         let keys = &self.context.config.secrets_keys;
-        let tasks = launch
-            .tasks
-            .iter()
-            .filter_map(|task| task.launch.as_ref())
-            .map(|payload| keys.open(&launch.framework_id, &payload.task));
+        let payloads = launch.tasks.iter().filter_map(|task| task.launch.as_ref());
+        let tasks = payloads.map(|payload| &payload.task);
+        let open = |task| keys.open(&launch.framework_id, task);
         let circumstances = Circumstances {
             launched_at: launched_at.filter(|_| agent.deduplicates_launches),
-            framework: framework.info.message().as_ref().clone(),
+            framework: framework.info.clone(),
             pid: self.pid_for_agents(&launch.framework_id),
             version: agent.resource_version,
             launch_executor: launch.launch_executor,
             knows_refinement: agent.has_capability(Capability::ReservationRefinement),
         };
         let send = |checked: Result<Launch, String>| match checked {
-            Ok(checked) => self.send_launch(pid, &checked),
+            Ok(checked) => self.send_launch(pid, checked),
             // A key is missing, or validation has let something through that would end the agent.
             Err(problem) => tracing::error!(
                 framework_id = %launch.framework_id,
@@ -363,11 +361,18 @@ impl Leadership {
         };
         match &launch.group {
             Some(executor) => {
-                let tasks: Result<Vec<TaskInfo>, String> = tasks.collect();
+                let tasks: Result<Vec<TaskInfo>, String> = tasks.map(open).collect();
                 let executor = keys.open(&launch.framework_id, executor);
                 send(executor.and_then(|executor| Launch::group(&circumstances, executor, tasks?)));
             }
-            None => tasks.map(|task| Launch::task(&circumstances, task?)).for_each(send),
+            None => {
+                for task in tasks {
+                    send(match Launch::as_stored(&circumstances, task) {
+                        Some(as_stored) => Ok(as_stored),
+                        None => open(task).and_then(|task| Launch::task(&circumstances, task)),
+                    });
+                }
+            }
         }
     }
 

@@ -4,9 +4,11 @@
 //! a resource is allocated to nobody, and when versions of resources are sent but not all. Nothing else in this master can
 //! make a [`Launch`], and nothing but a `Launch` is sent.
 
+mod as_stored;
+
 use libprocess::Upid;
-use master_core::Timestamp;
 use master_core::resources::downgrade_resource;
+use master_core::{Decoded, Timestamp};
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::{ExecutorInfo, FrameworkInfo, Resource, TaskGroupInfo, TaskInfo, Uuid};
 
@@ -19,13 +21,15 @@ pub(super) struct Launch(Message);
 #[derive(Debug, PartialEq)]
 enum Message {
     Task(Box<RunTaskMessage>),
+    /// The same, encoded.
+    EncodedTask(Vec<u8>),
     Group(Box<RunTaskGroupMessage>),
 }
 
 /// What every launch of one batch has in common.
 #[derive(Clone, Debug)]
 pub(super) struct Circumstances {
-    pub(super) framework: FrameworkInfo,
+    pub(super) framework: Decoded<FrameworkInfo>,
     /// Where executors may write to the framework.
     pub(super) pid: String,
     /// Version of the agent's own resources.
@@ -51,7 +55,7 @@ impl Launch {
         of.write_for_agent(resources_of(&mut task))?;
         Ok(Launch(Message::Task(Box::new(RunTaskMessage {
             framework_id: None,
-            framework: of.framework.clone(),
+            framework: FrameworkInfo::clone(&of.framework),
             task,
             pid: Some(of.pid.clone()),
             resource_version_uuids: versions,
@@ -74,7 +78,7 @@ impl Launch {
                 .chain(tasks.iter_mut().flat_map(resources_of)),
         )?;
         Ok(Launch(Message::Group(Box::new(RunTaskGroupMessage {
-            framework: of.framework.clone(),
+            framework: FrameworkInfo::clone(&of.framework),
             executor,
             task_group: TaskGroupInfo { tasks },
             resource_version_uuids: versions,
@@ -87,7 +91,7 @@ impl Launch {
 impl Circumstances {
     /// Checks what holds for every launch; returns the versions to send with it.
     fn checked(&self, used: &[&Resource]) -> Result<Vec<ResourceVersionUuid>, String> {
-        if self.framework.id.as_ref().is_none_or(|id| id.value.is_empty()) {
+        if !self.names_framework() {
             return Err(format!("framework '{}' has no id", self.framework.name));
         }
         let has_role = |resource: &Resource| {
@@ -103,13 +107,21 @@ impl Circumstances {
             // The versions of providers are not known here; without any list the agent checks none.
             return Ok(Vec::new());
         }
+        Ok(self.own_versions())
+    }
+
+    fn names_framework(&self) -> bool {
+        self.framework.id.as_ref().is_some_and(|id| !id.value.is_empty())
+    }
+
+    fn own_versions(&self) -> Vec<ResourceVersionUuid> {
         let own = self.version.map(|version| ResourceVersionUuid {
             resource_provider_id: None,
             uuid: Uuid {
                 value: version.to_vec().into(),
             },
         });
-        Ok(own.into_iter().collect())
+        own.into_iter().collect()
     }
 
     /// Puts resources into a format that the agent knows. Errors: there is none.
@@ -138,16 +150,19 @@ fn resources<'a>(
 }
 
 impl Leadership {
-    pub(super) fn send_launch(&self, pid: &Upid, launch: &Launch) {
-        match &launch.0 {
-            Message::Task(message) => self.send_to_pid(pid, &**message),
-            Message::Group(message) => self.send_to_pid(pid, &**message),
+    pub(super) fn send_launch(&self, pid: &Upid, launch: Launch) {
+        match launch.0 {
+            Message::Task(message) => self.send_to_pid(pid, &*message),
+            Message::EncodedTask(body) => self.send_encoded::<RunTaskMessage>(self.names.known_to(pid), pid, body),
+            Message::Group(message) => self.send_to_pid(pid, &*message),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use master_core::Encoded;
+    use prost::Message as _;
     use proto::ext::resource::scalar;
     use proto::v1::resource::{ReservationInfo, reservation_info};
     use proto::v1::{CommandInfo, ExecutorId, FrameworkId, ResourceProviderId, TaskId};
@@ -156,10 +171,10 @@ mod tests {
 
     fn circumstances() -> Circumstances {
         Circumstances {
-            framework: FrameworkInfo {
+            framework: Decoded::new(FrameworkInfo {
                 id: Some(FrameworkId { value: "f".to_owned() }),
                 ..FrameworkInfo::default()
-            },
+            }),
             pid: "@0.0.0.0:0".to_owned(),
             version: Some([7; 16]),
             launch_executor: true,
@@ -192,6 +207,7 @@ mod tests {
     fn versions(launch: &Launch) -> usize {
         match &launch.0 {
             Message::Task(message) => message.resource_version_uuids.len(),
+            Message::EncodedTask(_) => panic!("not decoded"),
             Message::Group(message) => message.resource_version_uuids.len(),
         }
     }
@@ -306,13 +322,64 @@ mod tests {
     #[test]
     fn a_framework_without_id_starts_nothing() {
         let nameless = Circumstances {
-            framework: FrameworkInfo {
+            framework: Decoded::new(FrameworkInfo {
                 name: "nameless".to_owned(),
                 ..FrameworkInfo::default()
-            },
+            }),
             ..circumstances()
         };
         let refused = Launch::task(&nameless, task()).unwrap_err();
         assert_eq!(refused, "framework 'nameless' has no id");
+        assert_eq!(Launch::as_stored(&nameless, &Encoded::new(&task())), None);
+    }
+
+    #[test]
+    fn a_task_that_is_sent_as_stored_gives_the_same_bytes() {
+        let long = TaskInfo {
+            data: Some(vec![7; 30_000].into()),
+            resources: vec![allocated("cpus"), allocated("mem")],
+            ..task()
+        };
+        let older_agent = Circumstances {
+            version: None,
+            launched_at: None,
+            launch_executor: false,
+            ..circumstances()
+        };
+        for of in [circumstances(), older_agent] {
+            for task in [task(), long.clone()] {
+                let Ok(Launch(Message::Task(expected))) = Launch::task(&of, task.clone()) else {
+                    panic!("no task");
+                };
+                let expected = Message::EncodedTask(expected.encode_to_vec());
+                assert_eq!(Launch::as_stored(&of, &Encoded::new(&task)), Some(Launch(expected)));
+            }
+        }
+    }
+
+    #[test]
+    fn what_needs_a_closer_look_is_not_sent_as_stored() {
+        let changes: [fn(&mut TaskInfo); 6] = [
+            |task| task.command = None,
+            |task| task.executor = Some(executor()),
+            |task| task.resources.push(scalar("mem", 1.0)),
+            |task| task.resources[0].allocation_info = Some(Default::default()),
+            |task| task.resources[0].provider_id = Some(ResourceProviderId { value: "p".to_owned() }),
+            |task| task.data = Some("mesoraft-encrypted:key:value".into()),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let mut task = task();
+            change(&mut task);
+            assert_eq!(
+                Launch::as_stored(&circumstances(), &Encoded::new(&task)),
+                None,
+                "{number}"
+            );
+        }
+        let older_format = Circumstances {
+            knows_refinement: false,
+            ..circumstances()
+        };
+        assert_eq!(Launch::as_stored(&older_format, &Encoded::new(&task())), None);
     }
 }

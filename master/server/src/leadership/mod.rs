@@ -59,7 +59,7 @@ use std::time::Duration;
 use credentials::sessions::Sessions;
 use libprocess::{Exited, Message};
 use master_core::Registry;
-use master_core::allocator::{Allocator, AllocatorConfig, Requested};
+use master_core::allocator::{Allocator, AllocatorConfig};
 use planted::{Bug, is_planted};
 use replicated_log::ProposeError;
 use tokio::time::Instant;
@@ -294,18 +294,6 @@ impl Leadership {
     pub(crate) fn end_turn(&mut self) {
         self.ask_for_confirmation();
         self.allocate_requested();
-    }
-
-    /// Offers what the last inputs made available.
-    fn allocate_requested(&mut self) {
-        self.recount_agents();
-        let Some(due) = self.note_requested_runs() else { return };
-        match self.allocator.take_requested() {
-            Requested::Nothing => {}
-            Requested::Agents(agents) => self.allocate(Some(&agents), due),
-            Requested::AllAgents => self.allocate(None, due),
-        }
-        self.context.metrics.allocation_runs.set_requests(0);
     }
 
     /// Tells the metrics how many requests wait for a run of the allocator; returns since when, if any do.

@@ -44,7 +44,7 @@ fn term_of(actor: &str) -> Option<u64> {
 /// makes its address of the pid that it detects.
 pub(crate) fn without_term(path: &str) -> Option<String> {
     let (actor, rest) = path.strip_prefix('/')?.split_once('/')?;
-    let actor = libprocess::percent::decode(actor).ok()?;
+    let actor = libprocess::percent::decoded(actor).ok()?;
     term_of(&actor).map(|_| format!("/{PLAIN}/{rest}"))
 }
 

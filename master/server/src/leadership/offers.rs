@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use libprocess::Upid;
-use master_core::allocator::refuse_duration;
+use master_core::allocator::{Requested, refuse_duration};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
 use proto::v1::framework_info::capability::Type as Capability;
@@ -20,18 +20,45 @@ use super::timers::Timer;
 /// So many waiting messages keep the actor busy for a tenth of a second, if they are reports of agents.
 const LONG_LINE: usize = 1_000;
 
+/// While they do, one of so many is offered at once.
+const OFFERED_ONE_OF: usize = 8;
+
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
-        // This run offers again what was declined. Agents that wait to be taken back come first: until then their tasks cannot be killed.
-        let last_run = due - self.context.config.allocation_interval;
-        let agents_wait =
-            self.roll_call.agents_keep_coming(last_run) && self.context.mailbox.messages_waiting() >= LONG_LINE;
-        if !agents_wait {
+        // This run offers again what was declined.
+        if !self.agents_wait(due) {
             self.allocate(None, due);
         }
         self.make_inverse_offers(now);
         self.timers
             .at(now + self.context.config.allocation_interval, Timer::Allocate);
+    }
+
+    /// Agents that wait to be taken back come before offers: until then their tasks cannot be killed, nor report.
+    fn agents_wait(&self, now: Instant) -> bool {
+        let lately = now - self.context.config.allocation_interval;
+        self.context.mailbox.messages_waiting() >= LONG_LINE && self.roll_call.agents_keep_coming(lately)
+    }
+
+    /// Offers what the last inputs made available.
+    pub(super) fn allocate_requested(&mut self) {
+        self.recount_agents();
+        if self.roll_call.has_unoffered() && !self.agents_wait(Instant::now()) {
+            let agents = self.roll_call.take_unoffered();
+            self.allocate(Some(&agents), Instant::now());
+        }
+        let Some(due) = self.note_requested_runs() else { return };
+        match self.allocator.take_requested() {
+            Requested::Nothing => {}
+            Requested::Agents(agents) if self.agents_wait(due) => {
+                let some: BTreeSet<AgentId> = agents.iter().step_by(OFFERED_ONE_OF).cloned().collect();
+                self.roll_call.offer_later(agents.difference(&some).cloned());
+                self.allocate(Some(&some), due);
+            }
+            Requested::Agents(agents) => self.allocate(Some(&agents), due),
+            Requested::AllAgents => self.allocate(None, due),
+        }
+        self.context.metrics.allocation_runs.set_requests(0);
     }
 
     /// One run of the allocator, which was `due` at that moment.
@@ -257,6 +284,7 @@ mod tests {
     use super::*;
     use crate::actor::Input;
     use crate::leadership::fixture::{Led, Listening, admitted, master, reregistration};
+    use crate::leadership::stream::MediaType;
 
     #[tokio::test]
     async fn a_periodic_run_is_left_out_only_while_agents_come_back_in_a_long_line() {
@@ -289,6 +317,41 @@ mod tests {
         led.leadership.message(&reports[1]);
         led.confirm(2);
         assert!(allocates(&mut led, start), "all are back");
+        master.shutdown(false).await;
+    }
+
+    #[tokio::test]
+    async fn while_agents_come_back_in_a_long_line_some_are_offered_at_once_and_the_rest_afterwards() {
+        let (mut log, mut agents, mut reports) = (Fixture::new(), Vec::new(), Vec::new());
+        let framework_id = log.framework(&[]);
+        for _ in 0..=2 * OFFERED_ONE_OF {
+            let agent = Listening::start().await;
+            let id = admitted(&mut log, &agent, understanding(0));
+            reports.push(reregistration(&id, &agent.pid));
+            agents.push(agent);
+        }
+        let master = master().await;
+        let context = master.context();
+        let mut led = Led::new(context, log);
+        let _events = led.events_of(&framework_id, MediaType::Protobuf);
+        led.leadership.framework_to_allocator(&framework_id);
+        led.leadership.allocate_requested();
+        let come_back = |led: &mut Led, reports: &[libprocess::Message], before: u64| {
+            for (number, report) in (before + 1..).zip(reports) {
+                led.leadership.message(report);
+                led.confirm(number);
+            }
+            led.leadership.allocate_requested();
+            led.leadership.offers.ids_where(|_| true).len()
+        };
+
+        for _ in 0..LONG_LINE {
+            let sent = context.mailbox.send(Input::Message(reports[0].clone()));
+            unconstrained(sent).now_or_never().unwrap().unwrap();
+        }
+        let (first, last) = reports.split_at(2 * OFFERED_ONE_OF);
+        assert_eq!(come_back(&mut led, first, 0), 2);
+        assert_eq!(come_back(&mut led, last, first.len() as u64), reports.len());
         master.shutdown(false).await;
     }
 }

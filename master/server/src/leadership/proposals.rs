@@ -63,8 +63,8 @@ pub(crate) enum Pending {
     Reregister(Box<super::registration::Reregistering>),
     /// MarkAgentUnreachable.
     Unreachable(AgentId),
-    /// A status update, by its key.
-    StatusUpdate(FrameworkId, TaskId, Vec<u8>),
+    /// UpdateTaskStatus.
+    StatusUpdate(super::state::proposals::UpdateKey),
     /// Nobody waits.
     Nobody,
 }
@@ -281,9 +281,9 @@ impl Leadership {
                 self.agents.end_registration(&reregistering.pid);
             }
             Pending::Unreachable(agent_id) => self.unreachable_not_marked(&agent_id),
-            Pending::StatusUpdate(framework_id, task_id, uuid) => {
+            Pending::StatusUpdate(update) => {
                 // The agent sends it again.
-                self.proposals.end_update(&framework_id, &task_id, &uuid);
+                self.proposals.end_update(&update);
             }
             Pending::Nobody => {}
         }

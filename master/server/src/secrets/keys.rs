@@ -9,17 +9,25 @@
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
+use memchr::memmem::Finder;
 use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "mesoraft-encrypted:";
 pub(super) const NONCE_BYTES: usize = 24;
 /// Room for many more keys than anybody needs at once.
 const FILE_BYTES_MAX: u64 = 16 << 10;
+
+/// False if an encoded message certainly holds no encrypted value.
+pub(crate) fn may_be_encrypted(message: &[u8]) -> bool {
+    static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PREFIX));
+    FINDER.find(message).is_some()
+}
 
 /// The keys with which a master encrypts the secrets of tasks, the preferred one first; none by default.
 #[derive(Clone, Debug, Default)]

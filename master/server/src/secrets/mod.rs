@@ -17,6 +17,7 @@ use seams::Seams;
 
 use self::fields::HasSecrets;
 pub use self::keys::SecretsKeys;
+pub(crate) use self::keys::may_be_encrypted;
 use self::keys::{Key, NONCE_BYTES};
 use crate::actor::Context;
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use planted::{Bug, is_planted};
+use prost::Message;
 use proto::v1::task_status::Reason;
 use proto::v1::{ExecutorInfo, TaskInfo, TaskState};
+use proto::wire::fields;
 
 use super::Changes;
 use super::changes::told_state;
@@ -21,7 +23,7 @@ use crate::resources::Resources;
 struct Candidate {
     task: Task,
     payload: Encoded<TaskInfo>,
-    executor: Option<ExecutorInfo>,
+    executor: Option<Box<ExecutorInfo>>,
 }
 
 /// What is told of a task that is not launched.
@@ -41,13 +43,7 @@ struct Launched {
 
 impl Registry {
     pub(super) fn launch_tasks(&mut self, command: &LaunchTasks, changes: &mut Changes) -> Result<Outcome, Rejection> {
-        if self.framework(&command.framework_id).is_none() {
-            return Err(Rejection::UnknownFramework(command.framework_id.clone()));
-        }
-        let mut candidates = Vec::with_capacity(command.tasks.len());
-        for payload in &command.tasks {
-            candidates.push(self.candidate(command, payload, changes)?);
-        }
+        let candidates = self.candidates(command, changes)?;
         let mut launched = Launched::default();
         match &command.group {
             Some(executor) => self.launch_group(command, candidates, executor, &mut launched, changes)?,
@@ -69,29 +65,32 @@ impl Registry {
         })
     }
 
-    fn candidate(
-        &self,
-        command: &LaunchTasks,
-        payload: &Encoded<TaskInfo>,
-        changes: &Changes,
-    ) -> Result<Candidate, Rejection> {
-        let malformed = |why: String| Rejection::Malformed { what: "task", why };
-        let info = payload.decode().map_err(|error| malformed(error.to_string()))?;
+    fn candidates(&self, command: &LaunchTasks, changes: &Changes) -> Result<Vec<Candidate>, Rejection> {
         // Ids are shared with the framework's and the agent's own records.
-        let framework_id = self
-            .framework(&command.framework_id)
-            .map_or(&command.framework_id, |framework| &framework.id)
-            .clone();
-        let agent_id = self
-            .agent(&command.agent_id)
-            .map_or(&command.agent_id, |agent| &agent.id)
-            .clone();
-        let task = Task::launching(framework_id, agent_id, &info, changes.now).map_err(malformed)?;
-        Ok(Candidate {
-            task,
-            payload: payload.clone(),
-            executor: info.executor,
-        })
+        let Some(framework_id) = self.framework(&command.framework_id).map(|framework| &framework.id) else {
+            return Err(Rejection::UnknownFramework(command.framework_id.clone()));
+        };
+        let agent_id = self.agent(&command.agent_id).map_or(&command.agent_id, |it| &it.id);
+        let malformed = |why: String| Rejection::Malformed { what: "task", why };
+        let mut candidates: Vec<Candidate> = Vec::with_capacity(command.tasks.len());
+        for payload in &command.tasks {
+            let twin = candidates.last().and_then(|last| {
+                let info = without_same_resources(payload, &last.payload)?;
+                Some((info, last.task.resources.clone()))
+            });
+            let (info, resources) = match twin {
+                Some(twin) => twin,
+                None => with_resources(payload).map_err(malformed)?,
+            };
+            let mut task = Task::launching(framework_id.clone(), agent_id.clone(), &info, resources, changes.now);
+            self.share_resources(&mut task);
+            candidates.push(Candidate {
+                task,
+                payload: payload.clone(),
+                executor: info.executor.map(Box::new),
+            });
+        }
+        Ok(candidates)
     }
 
     fn launch_one(
@@ -103,7 +102,7 @@ impl Registry {
     ) {
         let new_executor = candidate
             .executor
-            .as_ref()
+            .as_deref()
             .filter(|executor| !self.runs(command, executor));
         let checked = self
             .check_id(&candidate.task)
@@ -309,16 +308,41 @@ impl Registry {
     }
 }
 
+/// Errors: what of it makes no sense.
+fn with_resources(payload: &Encoded<TaskInfo>) -> Result<(TaskInfo, Arc<Resources>), String> {
+    let info = payload.decode().map_err(|error| error.to_string())?;
+    let resources = Resources::from_proto(&info.resources).map_err(|error| error.to_string())?;
+    Ok((info, Arc::new(resources)))
+}
+
+/// A task without its resources, if they are those of another. Most tasks of a launch are alike in that, and their resources are most
+/// of the work of decoding them.
+fn without_same_resources(payload: &Encoded<TaskInfo>, other: &Encoded<TaskInfo>) -> Option<TaskInfo> {
+    const RESOURCES: u32 = 4;
+    let mut others = fields(other.as_bytes()).filter(|field| !field.is_ok_and(|field| field.number != RESOURCES));
+    let mut info = TaskInfo::default();
+    for field in fields(payload.as_bytes()) {
+        let field = field.ok()?;
+        if field.number != RESOURCES {
+            info.merge(field.encoded).ok()?;
+        } else if others.next()?.ok()?.encoded != field.encoded {
+            return None;
+        }
+    }
+    others.next().is_none().then_some(info)
+}
+
 /// Allocation roles do not matter for room, nor does who else holds a shared volume.
 fn fits(agent: &Agent, wanted: &Resources) -> bool {
-    let wanted = wanted.unallocated();
-    let exclusive = |resources: &Resources| resources.filter(|entry| !entry.kind().is_shared());
-    let mut used = exclusive(&agent.used.unallocated());
-    used.add(&exclusive(&wanted));
-    let shared_are_there = wanted
-        .iter()
-        .filter(|entry| entry.kind().is_shared())
-        .all(|entry| agent.total.iter().any(|have| have.kind() == entry.kind()));
+    let mut used = Resources::new();
+    used.add_exclusive(&agent.used);
+    used.add_exclusive(wanted);
+    let shared_are_there = wanted.iter().filter(|entry| entry.kind().is_shared()).all(|entry| {
+        agent
+            .total
+            .iter()
+            .any(|have| *have.kind() == entry.kind().unallocated())
+    });
     agent.total.contains(&used) && shared_are_there
 }
 

@@ -9,10 +9,11 @@ use super::{forwarded, forwarded_states};
 use crate::command::{KillTask, LaunchTasks, LoseTasks, RemoveExecutor};
 use crate::effect::Effect;
 use crate::encoded::Encoded;
-use crate::fixture::{Fixture, executor_info, launch, status, task_info, task_with_executor, uuid_of};
+use crate::fixture::{Fixture, allocated, executor_info, launch, status, task_info, task_with_executor, uuid_of};
 use crate::ids::{AgentId, FrameworkId};
 use crate::outcome::{Applied, Outcome, Rejection, StatusChange};
 use crate::registry::{COMPLETED_TASKS_PER_FRAMEWORK_MAX, Registry, Task};
+use crate::resources::Resources;
 
 fn cluster() -> (Fixture, FrameworkId, AgentId) {
     let mut fixture = Fixture::new();
@@ -50,6 +51,31 @@ fn refused(applied: &Applied) -> Vec<(TaskState, Reason, String)> {
             .map(|task| (task.state, task.reason, task.message.clone()))
             .collect(),
         other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn each_task_of_a_launch_has_its_own_resources_however_alike_they_are() {
+    let (mut fixture, framework, agent) = cluster();
+    let (cpus, mem, disk) = (allocated("cpus", 0.1), allocated("mem", 32.0), allocated("disk", 5.0));
+    let wanted = [
+        vec![cpus.clone(), mem.clone()],
+        vec![cpus.clone(), mem.clone()],
+        vec![cpus.clone(), mem.clone(), disk],
+        vec![cpus.clone(), mem.clone()],
+        vec![cpus.clone(), allocated("mem", 33.0)],
+        vec![mem, cpus],
+    ];
+    let info = |(number, resources): (usize, &Vec<_>)| TaskInfo {
+        resources: resources.clone(),
+        ..task_info(&agent, &format!("t{number}"), 0.0)
+    };
+    let infos: Vec<TaskInfo> = wanted.iter().enumerate().map(info).collect();
+    fixture.apply(launch(&framework, &agent, infos.clone()));
+    for info in infos {
+        let task = task(&fixture, &framework, &info.task_id.value);
+        assert_eq!(*task.resources, Resources::from_proto(&info.resources).unwrap());
+        assert_eq!(*task.name, info.name);
     }
 }
 

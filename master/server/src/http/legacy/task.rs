@@ -20,14 +20,14 @@ pub(super) fn fetched<'a>(tasks: impl Iterator<Item = &'a Task>) -> impl Iterato
             task.encoded_statuses().len(),
         )
     });
+    // One step for each pointer that is followed: the processor cannot ask for what lies behind one that has not arrived.
+    let tasks = prefetched(tasks, |task| {
+        let status = task.encoded_statuses().last().map(|status| status.as_bytes().len());
+        (ends(task.id.as_str()), ends(&*task.name), status)
+    });
     prefetched(tasks, |task| {
         let status = task.encoded_statuses().last().map(|status| ends(status.as_bytes()));
-        (
-            ends(task.id.as_str()),
-            ends(&*task.name),
-            ends(task.agent_id.as_str()),
-            status,
-        )
+        (ends(task.agent_id.as_str()), status)
     })
 }
 

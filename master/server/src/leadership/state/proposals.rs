@@ -13,6 +13,14 @@ use crate::state_machine::ProposalId;
 /// Proposals of one leadership under way at once; above it calls are answered 503 so that memory stays bounded.
 pub(crate) const PROPOSALS_IN_FLIGHT: usize = 65_536;
 
+/// Names a status update. The uuid comes first: it tells nearly all apart without a look at the texts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct UpdateKey {
+    pub(crate) uuid: u128,
+    pub(crate) framework_id: FrameworkId,
+    pub(crate) task_id: TaskId,
+}
+
 #[derive(Debug)]
 struct Waiting {
     since: Instant,
@@ -30,7 +38,7 @@ pub(crate) struct Proposals {
     /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
     doubtful: BTreeMap<ProposalId, Pending>,
     /// Status updates under way, so that a resent one is not proposed twice.
-    updates: BTreeSet<(FrameworkId, TaskId, Vec<u8>)>,
+    updates: BTreeSet<UpdateKey>,
     /// Of the last command that was proposed.
     latest_time: Timestamp,
 }
@@ -95,15 +103,13 @@ impl Proposals {
     }
 
     /// False if this status update is under way already.
-    pub(crate) fn begin_update(&mut self, framework_id: &FrameworkId, task_id: &TaskId, uuid: &[u8]) -> bool {
-        self.updates
-            .insert((framework_id.clone(), task_id.clone(), uuid.to_vec()))
+    pub(crate) fn begin_update(&mut self, update: &UpdateKey) -> bool {
+        self.updates.insert(update.clone())
     }
 
     /// It is committed, or nothing came of it.
-    pub(crate) fn end_update(&mut self, framework_id: &FrameworkId, task_id: &TaskId, uuid: &[u8]) {
-        self.updates
-            .remove(&(framework_id.clone(), task_id.clone(), uuid.to_vec()));
+    pub(crate) fn end_update(&mut self, update: &UpdateKey) {
+        self.updates.remove(update);
     }
 
     /// Keeps a launch that the log gave up waiting for, until its fate is known.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use master_core::Registry;
 use master_core::command::RecordRecovery;
-use master_core::ids::FrameworkId;
+use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Comeback, Recovery};
 use tokio::time::Instant;
 
@@ -23,6 +23,8 @@ pub(crate) struct RollCall {
     recovery: Recovery,
     missing_frameworks: BTreeSet<FrameworkId>,
     reported: Option<(Instant, Recovery)>,
+    /// Agents whose offers wait until the others have been taken back.
+    unoffered: BTreeSet<AgentId>,
 }
 
 impl RollCall {
@@ -43,6 +45,7 @@ impl RollCall {
             },
             missing_frameworks: registry.frameworks().map(|it| it.id.clone()).collect(),
             reported: None,
+            unoffered: BTreeSet::new(),
         }
     }
 
@@ -67,6 +70,18 @@ impl RollCall {
     pub(crate) fn agents_keep_coming(&self, since: Instant) -> bool {
         let Comeback { back, expected, .. } = self.recovery.agents;
         back < expected && self.latest_agent_at().is_some_and(|at| at >= since)
+    }
+
+    pub(crate) fn offer_later(&mut self, agents: impl Iterator<Item = AgentId>) {
+        self.unoffered.extend(agents);
+    }
+
+    pub(crate) fn has_unoffered(&self) -> bool {
+        !self.unoffered.is_empty()
+    }
+
+    pub(crate) fn take_unoffered(&mut self) -> BTreeSet<AgentId> {
+        std::mem::take(&mut self.unoffered)
     }
 
     /// What to propose now, if the history lags behind.
