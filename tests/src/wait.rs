@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// Between two looks at a condition.
+/// Between two looks at a condition, at least.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// The same where a look costs those who are waited for much of their time.
+/// The same at most, and where a look costs those who are waited for much of their time.
 const LONG_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Asks `condition` until it gives a value, at most for `bound`. The error names `what` was waited for and, if there
@@ -29,6 +29,7 @@ fn wait_every<T>(
 ) -> Result<T> {
     let start = Instant::now();
     loop {
+        let asked_at = Instant::now();
         let last_error = match condition() {
             Ok(Some(value)) => return Ok(value),
             Ok(None) => None,
@@ -40,7 +41,9 @@ fn wait_every<T>(
                 None => bail!("{what}: not within {bound:?}"),
             }
         }
-        std::thread::sleep(interval);
+        // Looks start programs and fetch whole states: without a rest they would take the processors from those who are waited for.
+        let rest = (asked_at.elapsed() * 2).max(start.elapsed() / 20);
+        std::thread::sleep(rest.clamp(interval, LONG_INTERVAL));
     }
 }
 

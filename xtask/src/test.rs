@@ -90,6 +90,9 @@ pub(crate) fn test(arguments: &[String]) -> Result<bool> {
         "expected [{TIDY}] [NAME], not '{}'",
         arguments.join(" ")
     );
+    if names.is_empty() {
+        shell::compile_once();
+    }
     let passed = everything(names.first().copied(), &mut tally);
     let mut untidy = Vec::new();
     if options.contains(&TIDY) {
