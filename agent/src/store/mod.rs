@@ -77,6 +77,8 @@ pub(crate) struct Changes {
     removals: BTreeSet<PathBuf>,
     /// Directories that were to be removed, and have been written to since.
     renewed: BTreeSet<PathBuf>,
+    /// Directories in which others have been made for the records.
+    unsynced: BTreeSet<PathBuf>,
 }
 
 impl Changes {
@@ -96,31 +98,32 @@ impl Changes {
 
     /// Whether there is nothing to do.
     pub(crate) fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.removals.is_empty()
+        self.writes.is_empty() && self.removals.is_empty() && self.unsynced.is_empty()
     }
 
-    /// Removes what stands where new records are to go; whatever is put there afterwards stays.
+    /// Prepares the directories of the records. Others may make their own in them only afterwards: those would be removed, or
+    /// make a new directory pass for one that is durable.
     pub(crate) fn make_way(&mut self) -> Result<(), StoreError> {
         std::mem::take(&mut self.renewed)
             .iter()
-            .try_for_each(|path| remove(path))
+            .try_for_each(|path| remove(path))?;
+        for directory in self.writes.keys().filter_map(|path| path.parent()) {
+            let parents = create_volatile(directory)?;
+            self.unsynced.extend(parents.into_iter().map(Path::to_path_buf));
+        }
+        Ok(())
     }
 
     /// Makes every change durable, removals last: what they hold may be needed until its successor is there.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         self.make_way()?;
-        let writes = std::mem::take(&mut self.writes);
-        let mut unsynced = BTreeSet::new();
-        for directory in writes.keys().filter_map(|path| path.parent()) {
-            unsynced.extend(create_volatile(directory)?);
-        }
-        for (path, content) in &writes {
-            atomic::write(path, content).map_err(StoreError::io("write", path))?;
+        for (path, content) in std::mem::take(&mut self.writes) {
+            atomic::write(&path, &content).map_err(StoreError::io("write", &path))?;
             if let Some(synced) = path.parent() {
-                unsynced.remove(synced);
+                self.unsynced.remove(synced);
             }
         }
-        sync_directories(unsynced)?;
+        sync_directories(std::mem::take(&mut self.unsynced).iter().map(PathBuf::as_path))?;
         std::mem::take(&mut self.removals)
             .iter()
             .try_for_each(|path| remove(path))
@@ -228,6 +231,21 @@ mod tests {
         changes.commit().unwrap();
         assert!(!old.exists());
         assert_eq!(fs::read(&new).unwrap(), b"runs");
+    }
+
+    #[test]
+    fn new_directories_of_records_are_synced_although_a_process_directory_was_made_in_them_first() {
+        let root = tempfile::tempdir().unwrap();
+        let (executors, run) = (root.path().join("executors"), root.path().join("executors/run"));
+        let mut changes = Changes::default();
+        changes.write(run.join("executor"), Bytes::from_static(b"record"));
+        changes.make_way().unwrap();
+        create_volatile(&run.join("processes/first")).unwrap();
+        changes.make_way().unwrap();
+        assert_eq!(changes.unsynced, BTreeSet::from([root.path().to_path_buf(), executors]));
+        changes.commit().unwrap();
+        assert!(changes.is_empty());
+        assert!(run.join("processes/first").is_dir());
     }
 
     #[test]
