@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::cost::Meter;
 use bench::fleet::{start_agents, start_tasks, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::Table;
@@ -168,6 +169,7 @@ fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
     ))?;
     wait_for("a first pod runs", || watch.running("first") == 1)?;
 
+    let meter = Meter::of(stage.cluster.masters.iter().chain([&stage.framework]))?;
     let began = Instant::now();
     let many = maker(
         "apps/v1",
@@ -179,6 +181,7 @@ fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
     stage.control_plane.apply(&many)?;
     let wanted = usize::try_from(arguments.pods)?;
     wait_for("every pod runs", || watch.running("many") == wanted)?;
+    let cost_of_pod = meter.per(arguments.pods.into())?;
     let pods = watch.times("many");
     ensure!(pods.len() == wanted, "{} pods instead of {wanted}", pods.len());
     let (mut to_bound, mut to_running) = (Spread::default(), Spread::default());
@@ -195,7 +198,9 @@ fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
 
     // The same number of tasks without Kubernetes: what of this is the master's.
     let tasks = u64::from(arguments.pods);
+    let meter = Meter::of(&stage.cluster.masters)?;
     let (alone, _launcher) = start_tasks(&runtime, &stage.cluster, &fleet, tasks)?;
+    let cost_of_task = meter.per(tasks)?;
 
     let mut next_pod = Spread::default();
     for trial in 0..arguments.trials {
@@ -240,6 +245,9 @@ fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
         table.row([what.to_owned(), show(time.as_secs_f64() * 1000.0), format!("{rate:.0}")]);
     }
     table.print(&format!("{} at once", arguments.pods));
+    println!(
+        "processor time: {cost_of_pod} a pod in masters and framework, {cost_of_task} a task in the masters alone"
+    );
     drop(watch);
     stage.cluster.passed()
 }
