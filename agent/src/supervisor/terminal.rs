@@ -82,12 +82,9 @@ impl Opened {
             let (own, listeners) = (own.clone(), listeners.clone());
             move || {
                 for stream in socket.incoming().flatten() {
-                    let (own, listeners) = (own.clone(), listeners.clone());
-                    std::thread::spawn(move || {
-                        if let Err(error) = attend(stream, &own, &listeners) {
-                            eprintln!("a connection to the terminal ended: {error}");
-                        }
-                    });
+                    if let Err(error) = attend(stream, &own, &listeners) {
+                        eprintln!("a connection to the terminal ended: {error}");
+                    }
                 }
             }
         });
@@ -134,7 +131,8 @@ fn pass_on(mut own: &File, mut log: File, listeners: &Listeners) {
     }
 }
 
-fn attend(mut stream: UnixStream, mut own: &File, listeners: &Listeners) -> io::Result<()> {
+/// One connection after the other: whoever listens first and then types must not miss the answer.
+fn attend(mut stream: UnixStream, own: &Arc<File>, listeners: &Listeners) -> io::Result<()> {
     let mut purpose = [0];
     stream.read_exact(&mut purpose)?;
     if purpose == [OUTPUT] {
@@ -142,6 +140,16 @@ fn attend(mut stream: UnixStream, mut own: &File, listeners: &Listeners) -> io::
         listeners.lock().unwrap_or_else(PoisonError::into_inner).push(stream);
         return Ok(());
     }
+    let own = own.clone();
+    std::thread::spawn(move || {
+        if let Err(error) = take_input(stream, &own) {
+            eprintln!("input for the terminal ended: {error}");
+        }
+    });
+    Ok(())
+}
+
+fn take_input(mut stream: UnixStream, mut own: &File) -> io::Result<()> {
     loop {
         let mut head = [0; 5];
         match stream.read_exact(&mut head) {

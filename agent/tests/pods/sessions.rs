@@ -114,7 +114,8 @@ async fn a_shell_at_a_terminal_knows_its_size_and_can_be_interrupted() {
 async fn until_heard(listener: &mut ContainerOutput, text: &str) -> String {
     let mut said = String::new();
     while !said.contains(text) {
-        match listener.next().await.unwrap() {
+        let next = tokio::time::timeout(std::time::Duration::from_secs(60), listener.next()).await;
+        match next.unwrap_or_else(|_| panic!("nothing behind {said:?}")).unwrap() {
             Some(SessionEvent::Stdout(bytes)) => said.push_str(&String::from_utf8_lossy(&bytes)),
             other => panic!("{other:?} behind {said:?}"),
         }
