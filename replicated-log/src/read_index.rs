@@ -192,11 +192,8 @@ impl Rounds {
             match questions.next().await {
                 Some(Some(voter)) => drop(confirmed.insert(voter)),
                 Some(None) => {}
-                None => {
-                    return Err(ReadError::Unavailable {
-                        reason: format!("a later term than {} has begun", lead.vote.leader_id.term),
-                    });
-                }
+                // Too many have stored a later vote. The core may not have heard of that yet.
+                None => return Err(ReadError::NotLeader { leader: None }),
             }
         }
         Ok(())

@@ -15,7 +15,8 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Waits until everything that was committed when this was called is applied on this replica, and returns up to
     /// where. A read of this replica's state after that is linearizable. A follower asks the leader.
     ///
-    /// Errors: [`ReadError::Unavailable`] when no quorum confirms the leader, within `read_timeout` at the latest.
+    /// Errors: [`ReadError::Unavailable`] when no quorum confirms the leader, within `read_timeout` at the latest;
+    /// [`ReadError::NotLeader`] when the leader changes meanwhile.
     /// Cancel safety: nothing is left behind.
     pub async fn read_barrier(&self) -> Result<LogPosition, ReadError> {
         if is_planted(Bug::StaleRead) {

@@ -5,10 +5,21 @@ use std::time::Duration;
 
 use crate::support::gated::{Gated, Way};
 use crate::support::{Cluster, command, configs, wait_for};
-use replicated_log::Timers;
+use replicated_log::{ReadError, Timers};
 
 /// Time for everything to happen that can happen at once; costs nothing with a paused clock.
 const MOMENT: Duration = Duration::from_millis(2);
+
+async fn settled_cluster(network: &Gated) -> Cluster {
+    let mut configs = configs(3, None);
+    for config in &mut configs {
+        config.timers = Timers::LAN;
+    }
+    let cluster = Cluster::on(network, configs).await;
+    cluster.propose("before").await;
+    cluster.settled().await;
+    cluster
+}
 
 /// The reply to a request with entries comes late, after a later request without entries has been sent, and been lost.
 /// Both end at the same entry; openraft takes the reply for one to both, and the leader for confirmed after the read
@@ -16,13 +27,7 @@ const MOMENT: Duration = Duration::from_millis(2);
 #[tokio::test(start_paused = true)]
 async fn late_replies_confirm_no_leader_that_was_replaced() {
     let network = Gated::default();
-    let mut configs = configs(3, None);
-    for config in &mut configs {
-        config.timers = Timers::LAN;
-    }
-    let cluster = Cluster::on(&network, configs).await;
-    cluster.propose("before").await;
-    cluster.settled().await;
+    let cluster = settled_cluster(&network).await;
     let old = cluster.leader().await;
     let log = cluster.replica(old).log().clone();
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
@@ -88,4 +93,29 @@ async fn late_replies_confirm_no_leader_that_was_replaced() {
     }
     assert!(crate::support::read(cluster.replica(old).log()).await >= applied.position);
     assert_eq!(cluster.settled().await, ["before", "late", "newer"]);
+}
+
+/// As in a hand-over. "Unavailable" would have the reader give up, while the next leader is ready.
+#[tokio::test(start_paused = true)]
+async fn a_read_that_meets_a_later_term_is_sent_on() {
+    let network = Gated::default();
+    let cluster = settled_cluster(&network).await;
+    let old = cluster.leader().await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
+    for other in &others {
+        network.hold(Way::Requests(old, *other), true);
+        network.hold(Way::Requests(*other, old), true);
+    }
+    for other in &others {
+        let elected = |status: &replicated_log::Status| status.leader.is_some_and(|leader| leader != old);
+        wait_for(cluster.replica(*other).log(), "another leads", elected).await;
+    }
+    let log = cluster.replica(old).log().clone();
+    let read = tokio::spawn(async move { log.read_barrier().await });
+    tokio::time::sleep(MOMENT).await;
+    assert!(!read.is_finished(), "it believes that it leads, and asks");
+    for other in &others {
+        network.hold(Way::Requests(old, *other), false);
+    }
+    assert_eq!(read.await.unwrap(), Err(ReadError::NotLeader { leader: None }));
 }
