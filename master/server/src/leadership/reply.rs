@@ -1,5 +1,6 @@
 //! Who waits for an answer while a command is on its way through the log.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use libprocess::HttpResponse;
@@ -23,8 +24,14 @@ impl From<HttpResponse> for Answer {
 }
 
 /// The caller of one request; dropping it unanswered tells the caller that the outcome is unknown.
-#[derive(Debug)]
 pub(crate) struct Reply(Option<oneshot::Sender<Answer>>);
+
+// Operators read this in the log, where the state of a channel tells them nothing.
+impl fmt::Debug for Reply {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Reply")
+    }
+}
 
 impl Reply {
     /// A reply and the end the HTTP handler waits on.
