@@ -62,7 +62,7 @@ impl<T> Routes<T> {
     /// slash (`/state/` has the rest `/`).
     pub fn lookup<'p>(&self, path: &'p str) -> Option<(&T, &'p str)> {
         let (actor, inner) = self.split(path);
-        let routes = self.by_actor.get(actor.as_ref())?;
+        let routes = self.by_actor.get(actor)?;
         let mut end = inner.len();
         loop {
             if let Some(handler) = routes.get(&inner[..end]) {
@@ -76,7 +76,7 @@ impl<T> Routes<T> {
     /// show it. The root becomes the delegate's name alone.
     pub fn rewrite<'p>(&self, path: &'p str) -> Cow<'p, str> {
         match self.split(path) {
-            (Cow::Borrowed(actor), inner) if actor == self.delegate && inner.len() == path.len() => {
+            (actor, inner) if actor == self.delegate && inner.len() == path.len() => {
                 Cow::Owned(format!("/{}{path}", self.delegate))
             }
             (_, "") if path == "/" => Cow::Owned(format!("/{}", self.delegate)),
@@ -85,15 +85,15 @@ impl<T> Routes<T> {
     }
 
     /// Actor and path within it. `inner` is the whole path if the delegate gets it unnamed.
-    fn split<'s, 'p>(&'s self, path: &'p str) -> (Cow<'s, str>, &'p str) {
+    fn split<'p>(&self, path: &'p str) -> (&str, &'p str) {
         let without_slash = path.strip_prefix('/').unwrap_or(path);
         let (first, inner) = without_slash.split_at(without_slash.find('/').unwrap_or(without_slash.len()));
         if first.is_empty() && inner.is_empty() {
-            return (Cow::Borrowed(&self.delegate), "");
+            return (&self.delegate, "");
         }
-        match percent::decoded(first) {
-            Ok(actor) if self.actors.contains(&*actor) => (Cow::Owned(actor.into_owned()), inner),
-            _ => (Cow::Borrowed(&self.delegate), path),
+        match percent::decoded(first).ok().and_then(|actor| self.actors.get(&*actor)) {
+            Some(actor) => (actor, inner),
+            None => (&self.delegate, path),
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use tracing::error;
 
 use super::connection::{Connection, Next};
+use crate::codec::put_text;
 use crate::response::BodyWriter;
 
 /// Longest body that is sent with its length.
@@ -149,9 +150,7 @@ impl Connection {
             match chunks.recv().await {
                 Some(Some(chunk)) if chunk.is_empty() => {}
                 Some(Some(chunk)) => {
-                    self.transport
-                        .output
-                        .put_slice(format!("{:x}\r\n", chunk.len()).as_bytes());
+                    put_text(format_args!("{:x}\r\n", chunk.len()), &mut self.transport.output);
                     self.transport.put_body(chunk);
                     self.transport.flush(self.limits.write_stall_timeout).await;
                     self.transport.output.put_slice(b"\r\n");

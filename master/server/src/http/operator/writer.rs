@@ -1,9 +1,9 @@
 //! Writes answers piece by piece in either encoding, so that a large state never exists twice in memory.
 
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::json::JsonMessage;
 use proto::v1::master::{Response, response};
+use proto::wire::put_delimited;
 
 use crate::leadership::stream::MediaType;
 
@@ -82,9 +82,7 @@ impl Writer {
                     is_first: true,
                 };
                 fill(&mut inner);
-                encode_key(tag, WireType::LengthDelimited, &mut self.out);
-                encode_varint(inner.out.len() as u64, &mut self.out);
-                self.out.append(&mut inner.out);
+                put_delimited(tag, &inner.out, &mut self.out);
             }
         }
     }
