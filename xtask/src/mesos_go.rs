@@ -26,8 +26,10 @@ pub(crate) fn build() -> Result<PathBuf> {
     let folder = shell::target().join("clients/mesos-go");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let mut command = Command::new("go");
+    // The flags of `tests/kube/build.sh`, so that most of the standard library is compiled once. Unlike there cgo stays: msh needs it.
     command
-        .args(["build", "-trimpath", "-o"])
+        .env("GOGC", "400")
+        .args(["build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-w", "-o"])
         .arg(&folder)
         .arg("./durable")
         .args(COMMANDS.map(|name| format!("github.com/mesos/mesos-go/api/{name}")))

@@ -175,7 +175,8 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
         (!program.is_named(LONGEST), heavy)
     });
-    let compilations = [simulate::compilation(), fuzz::compilation()?];
+    // The fuzzer first: it ends with one crate on one processor, and the clusters have a use for the other.
+    let compilations = [fuzz::compilation()?, simulate::compilation()];
     let mut passed = while_compiling(&compilations, || {
         Ok(without_clusters(others, tally)? & programs::run(of_clusters, &clusters, tally)?)
     })?;
