@@ -24,15 +24,15 @@ use crate::network::proto::{self, StatusReply};
 use crate::network::{LEADER_ADDRESS, reason};
 
 /// For how long opening a connection may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// For how long a question may take, connecting included.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 /// For how long a change may take: longer than the leader itself waits, so that it is the leader who says what happened.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// For how long a leader is looked for: an election or two.
-const FIND_PATIENCE: Duration = Duration::from_secs(5);
+const FIND_PATIENCE: Duration = Duration::from_secs(8);
 /// For how long the new leader of a transfer may take until it says that it leads.
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(5);
+const TRANSFER_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// How many times a change is sent on to the leader that a refusal names.

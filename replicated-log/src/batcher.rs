@@ -17,9 +17,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::NodeId;
-use crate::counters::{Counters, Event};
+use crate::counters::Event;
 use crate::error::{ProposeError, QueueFull};
 use crate::log::Raft;
+use crate::network::Peers;
 use crate::status::Status;
 use crate::type_config::CommandGroup;
 use crate::waiting::{Reply, Waiting};
@@ -28,6 +29,8 @@ use crate::waiting::{Reply, Waiting};
 const GROUP_COMMANDS_MAX: usize = 1024;
 /// Bytes of one entry, unless a single command has more: one entry must not hold up heartbeats.
 const GROUP_BYTES_MAX: usize = 1 << 20;
+/// The same on a link so slow that full entries would not be committed before their proposers time out.
+const GROUP_BYTES_MIN: usize = 16 << 10;
 /// Bytes of one command at most; what a peer accepts in one message is a multiple of this.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// Proposals waiting for the entry before theirs: half a second of work under full load.
@@ -36,7 +39,7 @@ const QUEUE_PROPOSALS_MAX: usize = 65_536;
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 /// Longest pause before a write is offered again to a leader that no quorum has confirmed yet.
 const LEASE_RETRY: Duration = Duration::from_millis(2);
-/// For how long that is tried.
+/// For how long that is tried. This and the next two grow with the measured round trips and syncs.
 const LEASE_PATIENCE: Duration = Duration::from_secs(1);
 /// For how long the new leader may take to commit what this replica had under way when it stopped leading.
 const STEPPED_DOWN_PATIENCE: Duration = Duration::from_secs(1);
@@ -52,9 +55,9 @@ pub(crate) struct Pause(Arc<Mutex<()>>);
 impl Pause {
     /// Waits until the entry under way is applied; none is begun until the guard is dropped. `None` when the entry
     /// takes longer than a hand-over may wait.
-    pub(crate) async fn between_entries(&self) -> Option<OwnedMutexGuard<()>> {
+    pub(crate) async fn between_entries(&self, step_time: Duration) -> Option<OwnedMutexGuard<()>> {
         let waiting = Arc::clone(&self.0).lock_owned();
-        tokio::time::timeout(PAUSE_PATIENCE, waiting).await.ok()
+        tokio::time::timeout(PAUSE_PATIENCE + 2 * step_time, waiting).await.ok()
     }
 }
 
@@ -119,6 +122,8 @@ pub(crate) struct Batcher {
     taken: VecDeque<Proposal>,
     waiting: Arc<Waiting>,
     next_group: u64,
+    /// The current limit of a group.
+    group_bytes: usize,
     committer: Committer,
     pause: Pause,
 }
@@ -128,7 +133,7 @@ struct Committer {
     raft: Raft,
     status: watch::Receiver<Status>,
     timeout: Duration,
-    counters: Counters,
+    peers: Peers,
 }
 
 /// A queue and the batcher that works on it.
@@ -138,7 +143,7 @@ pub(crate) fn batcher(
     status: watch::Receiver<Status>,
     timeout: Duration,
     pause: Pause,
-    counters: Counters,
+    peers: Peers,
 ) -> (Proposer, Batcher) {
     let (sender, queue) = mpsc::channel(QUEUE_PROPOSALS_MAX);
     let bytes = Arc::new(AtomicUsize::new(0));
@@ -153,11 +158,12 @@ pub(crate) fn batcher(
         taken: VecDeque::new(),
         waiting,
         next_group: 0,
+        group_bytes: GROUP_BYTES_MAX,
         committer: Committer {
             raft,
             status,
             timeout,
-            counters,
+            peers,
         },
         pause,
     };
@@ -176,11 +182,13 @@ impl Batcher {
             self.next_group += 1;
             self.waiting.insert(group, replies);
             let command_group = CommandGroup::new(self.waiting.origin(), group, commands);
+            let (began, bytes) = (Instant::now(), command_group.bytes());
             let failed = match stop.run_until_cancelled(self.committer.commit(command_group)).await {
                 Some(Ok(())) => None,
                 Some(Err(error)) => Some(error),
                 None => Some(ProposeError::Unknown),
             };
+            self.group_bytes = next_limit(self.group_bytes, bytes, began.elapsed(), self.committer.timeout);
             // After a success apply has answered them all and none is left.
             for reply in self.waiting.take(group) {
                 reply(Err(failed.clone().unwrap_or(ProposeError::Unknown)));
@@ -211,7 +219,7 @@ impl Batcher {
             let Some(proposal) = self.taken.pop_front().or_else(|| self.queue.try_recv().ok()) else {
                 break;
             };
-            if !commands.is_empty() && bytes + proposal.command.len() > GROUP_BYTES_MAX {
+            if !commands.is_empty() && bytes + proposal.command.len() > self.group_bytes {
                 self.taken.push_front(proposal);
                 break;
             }
@@ -224,39 +232,31 @@ impl Batcher {
     }
 }
 
+/// The limit of the next group, after one of `bytes` took `time`. A proposer waits for the group ahead and for its own, and both
+/// have to fit into its timeout.
+fn next_limit(limit: usize, bytes: usize, time: Duration, timeout: Duration) -> usize {
+    let next = if time > timeout / 4 {
+        bytes.min(limit) / 2
+    } else {
+        limit * 2
+    };
+    next.clamp(GROUP_BYTES_MIN, GROUP_BYTES_MAX)
+}
+
 impl Committer {
     /// Offers the group until it is applied or its fate is decided.
     async fn commit(&self, group: CommandGroup) -> Result<(), ProposeError> {
         let start = Instant::now();
         let mut lease_is_lost = false;
         loop {
-            let written = tokio::select! {
-                biased;
-                written = self.raft.client_write(group.clone()) => written,
-                () = tokio::time::sleep(self.timeout) => return Err(ProposeError::Unknown),
-                () = self.stepped_down() => return Err(ProposeError::Unknown),
-            };
-            let refused = match written {
-                Ok(_) => return Ok(()),
-                Err(RaftError::Fatal(fatal)) => {
-                    return Err(ProposeError::Fatal {
-                        reason: fatal.to_string(),
-                    });
-                }
-                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => forward,
-                Err(RaftError::APIError(_)) => return Err(ProposeError::Unknown),
-            };
-            // The core says so before it appends anything, so offering the same group again cannot apply it twice.
-            if refused.reason != ForwardReason::LeaseExpired {
-                return Err(ProposeError::NotLeader {
-                    leader: self.leader_hint(refused.leader_id),
-                });
+            if self.offer(&group).await? {
+                return Ok(());
             }
             if !lease_is_lost {
                 lease_is_lost = true;
-                self.counters.count(Event::LeasesLost);
+                self.peers.store().counters().count(Event::LeasesLost);
             }
-            if start.elapsed() > LEASE_PATIENCE {
+            if start.elapsed() > LEASE_PATIENCE + 2 * self.peers.step_time() {
                 return Err(ProposeError::Unavailable {
                     reason: "no quorum confirms this leader".into(),
                 });
@@ -267,6 +267,37 @@ impl Committer {
             let confirmed = metrics.wait_until(|metrics| metrics.last_quorum_acked != acknowledged);
             // Either way the core is asked again, and says what is wrong.
             drop(tokio::time::timeout(LEASE_RETRY, confirmed).await);
+        }
+    }
+
+    /// Returns whether the group was applied. If not, no quorum confirms this leader and nothing was appended, so offering it again
+    /// cannot apply it twice.
+    async fn offer(&self, group: &CommandGroup) -> Result<bool, ProposeError> {
+        {
+            // The core's lease would last for seconds more, and leave the outcome unknown.
+            let status = self.status.borrow();
+            if status.is_leader() && !self.peers.links().has_quorum(&status) {
+                return Ok(false);
+            }
+        }
+        let written = tokio::select! {
+            biased;
+            written = self.raft.client_write(group.clone()) => written,
+            () = tokio::time::sleep(self.timeout) => return Err(ProposeError::Unknown),
+            () = self.stepped_down() => return Err(ProposeError::Unknown),
+        };
+        match written {
+            Ok(_) => Ok(true),
+            Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal {
+                reason: fatal.to_string(),
+            }),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refused))) => match refused.reason {
+                ForwardReason::LeaseExpired => Ok(false),
+                _ => Err(ProposeError::NotLeader {
+                    leader: self.leader_hint(refused.leader_id),
+                }),
+            },
+            Err(RaftError::APIError(_)) => Err(ProposeError::Unknown),
         }
     }
 
@@ -284,6 +315,28 @@ impl Committer {
         if status.wait_for(|status| !status.is_leader()).await.is_err() {
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(STEPPED_DOWN_PATIENCE).await;
+        tokio::time::sleep(STEPPED_DOWN_PATIENCE + 4 * self.peers.step_time()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_shrink_until_a_slow_link_commits_them_in_time_and_grow_back() {
+        let timeout = Duration::from_secs(10);
+        let limit_at = |mut limit: usize, bytes_per_second: f64| {
+            let mut longest = Duration::ZERO;
+            for round in 0..20 {
+                let time = Duration::from_secs_f64(limit as f64 / bytes_per_second);
+                longest = if round < 10 { time } else { longest.max(time) };
+                limit = next_limit(limit, limit, time, timeout);
+            }
+            assert!(2 * longest <= timeout, "{longest:?}");
+            limit
+        };
+        let slow = limit_at(GROUP_BYTES_MAX, 40e3);
+        assert_eq!(limit_at(slow, 100e6), GROUP_BYTES_MAX);
     }
 }

@@ -10,28 +10,29 @@ use crate::error::ConfigError;
 use crate::log_store::MemoryStore;
 use crate::versions::Support;
 
-/// How fast the replicas notice that the leader is silent.
+/// How fast the replicas notice that the leader is silent, at best.
 ///
-/// A follower campaigns after `election_max` plus a fresh draw from `election_min..election_max` without contact.
+/// A leader is replaced when a majority has not heard from it for `election_max + election_min`. Measured round trips, jitter and
+/// sync times are added to that, so the defaults suit any network and disk; longer timers make the replicas tolerate longer pauses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
-    /// Pause between two heartbeats of the leader. Default: 15 ms.
+    /// Interval at which a follower checks on the leader. Default: 15 ms.
     pub heartbeat: Duration,
-    /// Lower bound of the draw. Default: 50 ms.
+    /// The part of the silence that only the follower that asks for an election waits for. Default: 50 ms.
     pub election_min: Duration,
-    /// Upper bound of the draw, and for how long a leader takes writes without hearing from a quorum. Default: 100 ms.
+    /// The part that a majority waits for; no leader is replaced for a shorter silence. Default: 100 ms.
     pub election_max: Duration,
 }
 
 impl Timers {
-    /// For a LAN whose disks answer within some milliseconds.
+    /// The defaults.
     pub const LAN: Timers = Timers {
         heartbeat: Duration::from_millis(15),
         election_min: Duration::from_millis(50),
         election_max: Duration::from_millis(100),
     };
 
-    /// For disks that stall often.
+    /// For machines that often pause for some hundred milliseconds.
     pub const SLOW_DISKS: Timers = Timers {
         heartbeat: Duration::from_millis(30),
         election_min: Duration::from_millis(100),

@@ -40,7 +40,9 @@ use crate::notices::Matter;
 use crate::type_config::Node;
 
 /// For how long one question may take.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for one whose answer needs syncs or a quorum.
+const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// Time between two lines in the log about a founder that has not begun.
@@ -348,7 +350,7 @@ impl Founding {
         let mut round = 0;
         while !waiting.is_empty() {
             let attempts = waiting.iter().map(|(peer, address)| async move {
-                match self.context.peers.adopt(address, *peer, id, ASK_TIMEOUT).await {
+                match self.context.peers.adopt(address, *peer, id, DECIDE_TIMEOUT).await {
                     Ok(()) => Some(*peer),
                     Err(error) if round % ROUNDS_PER_LINE == 0 => {
                         tracing::info!(node_id, peer, %error, "a member has not stored the new cluster's id yet");

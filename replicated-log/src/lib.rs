@@ -5,7 +5,7 @@
 //! become entries), `log_store` (what is on disk and when it counts as durable), `state_machine` (committed entries
 //! become calls of [`StateMachine`], through `erased`), `read_index` (why reads are linearizable), `snapshot`,
 //! `network` (peers), `founding` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
-//! other), `takeover` (how a dead leader is replaced within milliseconds), `versions` (members that run different
+//! other), `liveness` (when and by whom a leader is replaced), `versions` (members that run different
 //! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run.
 //!
 //! Promises:
@@ -22,7 +22,6 @@ mod batcher;
 mod codec;
 mod compaction;
 mod config;
-mod contact;
 mod counters;
 mod durable;
 mod erased;
@@ -30,6 +29,7 @@ mod error;
 #[cfg(test)]
 mod fixture;
 mod founding;
+mod liveness;
 mod log;
 mod log_store;
 mod network;
@@ -37,6 +37,7 @@ mod notices;
 mod options;
 mod planted_bugs;
 mod read_index;
+mod recent;
 mod removed;
 mod runtime;
 mod settings;
@@ -44,7 +45,6 @@ mod snapshot;
 mod state_machine;
 mod status;
 mod stopped;
-mod takeover;
 mod type_config;
 mod versions;
 mod waiting;
@@ -56,6 +56,7 @@ pub use config::{Config, Timers};
 pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use log::ReplicatedLog;
+pub use log::health::Health;
 pub use log::roll_call::Presence;
 pub use log_store::MemoryStore;
 pub use state_machine::StateMachine;

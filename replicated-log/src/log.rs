@@ -1,5 +1,6 @@
 //! The handle of a replica: starting, proposing, reading, watching, changing the membership, stopping.
 
+pub(crate) mod health;
 pub(crate) mod membership;
 pub(crate) mod opening;
 mod reading;
@@ -26,7 +27,7 @@ use crate::type_config::TypeConfig;
 use crate::versions::Survey;
 use crate::{Applied, erased};
 
-/// For how long a planned stop waits for the other replica to lead.
+/// For how long a planned stop waits for the other replica to lead, beside the steps of an election.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
@@ -165,7 +166,10 @@ impl<S: StateMachine> ReplicatedLog<S> {
             // An error means that the replica has stopped, and nothing is left to wait for.
             drop(status.wait_for(other_leads).await);
         };
-        if tokio::time::timeout(HAND_OVER_PATIENCE, handed_over).await.is_err() {
+        if tokio::time::timeout(HAND_OVER_PATIENCE + 4 * self.step_time(), handed_over)
+            .await
+            .is_err()
+        {
             tracing::warn!(node_id, "nobody took the leadership over in time");
         }
     }

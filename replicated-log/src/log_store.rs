@@ -18,6 +18,7 @@ mod layout;
 pub(crate) mod memory;
 mod reader;
 pub(crate) mod sled;
+mod sync_times;
 mod writer;
 
 use std::collections::VecDeque;
@@ -27,11 +28,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::LogState;
 use openraft::storage::RaftLogStorage;
 use planted::{Bug, is_planted};
+use tokio::time::Instant;
 
 pub(crate) use self::identity::{ClusterId, ClusterRecord, NodeRecord};
 pub(crate) use self::layout::OpenError;
 pub use self::memory::MemoryStore;
 pub(crate) use self::memory::Mount;
+pub(crate) use self::sync_times::DiskSpeed;
 pub(crate) use self::writer::StorageHealth;
 use self::writer::{Done, Job, Writer};
 use crate::counters::{Counters, Event};
@@ -94,9 +97,11 @@ pub(crate) struct Recovered {
 }
 
 /// What is in memory. Entries have consecutive indexes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     vote: Option<Vote>,
+    /// When it was stored, or read at the start; `None` while the next one is being stored.
+    voted_at: Option<Instant>,
     committed: Option<LogId>,
     purged: Option<LogId>,
     entries: VecDeque<Entry>,
@@ -147,6 +152,7 @@ impl LogStore {
         }
         let state = State {
             vote: recovered.vote,
+            voted_at: Some(Instant::now()),
             committed: recovered.committed,
             purged: recovered.purged,
             entries: recovered
@@ -176,6 +182,47 @@ impl LogStore {
     /// The vote stored before anything else was.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.state().vote
+    }
+
+    /// The vote and when it was stored; the time is now while the next one is being stored.
+    pub(crate) fn vote_and_time(&self) -> (Option<Vote>, Instant) {
+        let state = self.state();
+        (state.vote, state.voted_at.unwrap_or_else(Instant::now))
+    }
+
+    /// Whether this is the stored vote, and no other one is being stored.
+    pub(crate) fn keeps_vote(&self, vote: Option<Vote>) -> bool {
+        let state = self.state();
+        state.vote == vote && state.voted_at.is_some()
+    }
+
+    /// Whether this very entry is in the log, or is the last one purged.
+    pub(crate) fn contains(&self, log_id: LogId) -> bool {
+        let state = self.state();
+        let offset = state.first_index().and_then(|first| log_id.index.checked_sub(first));
+        let entry = offset.and_then(|offset| state.entries.get(usize::try_from(offset).ok()?));
+        entry.map(|entry| entry.log_id).or(state.purged) == Some(log_id)
+    }
+
+    pub(crate) fn disk_speed(&self) -> DiskSpeed {
+        self.0.writer.sync_times().speed()
+    }
+
+    /// Whether [`LogStore::disk_speed`] needs a new sample.
+    pub(crate) fn needs_sample(&self) -> bool {
+        self.0.writer.sync_times().needs_sample()
+    }
+
+    /// Has the committed id written again, only to measure the disk; not if a write is in flight anyway.
+    pub(crate) async fn sample_disk(&self) {
+        let committed = self.state().committed;
+        if committed.is_none() || !self.disk_speed().pending.is_zero() {
+            return;
+        }
+        let (change, done) = (Change::Committed(committed), Done::Nobody);
+        if let Err(error) = self.0.writer.submit(Job { change, done }).await {
+            tracing::debug!(%error, "the disk is not measured");
+        }
     }
 
     /// The cluster this replica belongs to, if it knows one.
@@ -256,13 +303,26 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let change = Change::Vote(*vote);
-        if is_planted(Bug::ForgetVote) {
+        let former = {
+            let mut state = self.state();
+            state.voted_at = None;
+            state.vote
+        };
+        if former.is_some_and(|former| former.leader_id == vote.leader_id) {
+            // The promise is durable already. That its candidate has won is no further promise, and can share a sync with the first
+            // entry of the term: two syncs less for each failover.
+            let done = Done::Deferred;
+            self.0.writer.submit(Job { change, done }).await?;
+        } else if is_planted(Bug::ForgetVote) {
             let done = Done::Nobody;
             self.0.writer.submit(Job { change, done }).await?;
         } else {
             self.write_durably(change).await?;
         }
-        self.state().vote = Some(*vote);
+        {
+            let mut state = self.state();
+            (state.vote, state.voted_at) = (Some(*vote), Some(Instant::now()));
+        }
         self.counters().vote_stored(vote);
         Ok(())
     }
@@ -327,15 +387,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if is_planted(Bug::TruncateTooLittle) {
             return Ok(());
         }
-        // Appends that follow wait in the same queue, so nobody needs to wait for the truncation itself.
-        let change = Change::TruncateFrom(from);
-        self.0
-            .writer
-            .submit(Job {
-                change,
-                done: Done::Nobody,
-            })
-            .await
+        // Snapshots do not go through the queue. One that became durable before the truncation would, after a crash, lie beside a
+        // log that reaches further with entries of an older term, and openraft refuses to start on that.
+        self.write_durably(Change::TruncateFrom(from)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {

@@ -1,20 +1,26 @@
 //! Talking to peers: gRPC over the network seam.
 //!
-//! `client` opens and keeps the connections to other replicas and is what openraft sends through, `server` accepts
+//! `connections` keeps the connections to other replicas, `peers` and `client` (for openraft) send on them, `server` accepts
 //! theirs, `peer_service` and `admin_service` answer, `wire` converts, `identity` refuses replicas of other clusters,
 //! `closable` lets a stopped replica's connections break at once. Nothing here decides about the log.
+
+use std::time::Duration;
 
 mod address_book;
 mod admin_service;
 mod client;
 mod closable;
 mod commits;
+mod connections;
+mod head_start;
 mod identity;
 mod peer_service;
 mod peers;
 pub(crate) mod server;
-mod wire;
+mod snapshot_receiver;
+pub(crate) mod wire;
 
+pub(crate) use self::connections::Lane;
 pub(crate) use self::identity::Refusals;
 pub(crate) use self::peers::{PeerError, Peers};
 pub(crate) use self::wire::parse_log_id;
@@ -47,10 +53,9 @@ pub(crate) fn reason(status: &tonic::Status) -> String {
 /// Metadata of a refused operator's call: where the leader is, as `host:port`.
 pub(crate) const LEADER_ADDRESS: &str = "leader-address";
 
-/// How often an idle connection is probed. A peer that was cut off is found dead by this, not by a retransmission timer.
-const KEEPALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
-/// How long the answer to a probe may take.
-const KEEPALIVE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+/// Interval and timeout of the pings on a connection that may carry much. They are a last resort, because a ping waits behind all that
+/// was sent before it, and TCP carries some 45 kB/s at 300 ms and 2 % loss. The probes on the control lane notice a dead link.
+const BULK_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// Bytes of one stream on their way: several append requests, so that a round trip does not limit throughput.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// Bytes of one connection on their way.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::SnapshotPolicy;
 
-use crate::config::Config;
+use crate::config::{Config, Timers};
 use crate::error::ConfigError;
 
 /// Entries of one append request at most; `APPEND_BYTES_MAX` bounds their size.
@@ -16,19 +16,30 @@ const APPEND_ENTRIES_MAX: u64 = 4096;
 const API_CHANNEL: u64 = 4096;
 /// Entries purged in one go; whole records go anyway.
 const PURGE_BATCH: u64 = 5000;
-/// A state of some GB takes minutes to write, send and load.
-const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+/// A state of some GB takes hours on a slow link. A transfer that has stopped is ended by the probes.
+const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// How far behind, in snapshots, a follower may be before it is sent one although its entries are still there.
 const LAG_SNAPSHOTS: u64 = 4;
+
+/// openraft's timers. It drops the reply to a heartbeat after `heartbeat` and that to a vote after `election_min`, so they have to
+/// cover the longest round trip and some syncs. Elections are begun by `liveness`, and by these timers only if that fails.
+fn core_timers(configured: Timers) -> Timers {
+    Timers {
+        heartbeat: configured.heartbeat.max(Duration::from_millis(1500)),
+        election_min: (2 * configured.election_min).max(Duration::from_secs(3)),
+        election_max: (2 * configured.election_max).max(Duration::from_secs(4)),
+    }
+}
 
 /// openraft's configuration for ours.
 pub(crate) fn raft_options(config: &Config) -> Result<Arc<openraft::Config>, ConfigError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let timers = core_timers(config.timers);
     let options = openraft::Config {
         cluster_name: config.cluster_name.clone(),
-        heartbeat_interval: millis(config.timers.heartbeat),
-        election_timeout_min: millis(config.timers.election_min),
-        election_timeout_max: millis(config.timers.election_max),
+        heartbeat_interval: millis(timers.heartbeat),
+        election_timeout_min: millis(timers.election_min),
+        election_timeout_max: millis(timers.election_max),
         install_snapshot_timeout: millis(INSTALL_SNAPSHOT_TIMEOUT),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),

@@ -47,10 +47,8 @@ const READS_MAX: usize = 4096;
 /// Rounds under way at once. A lone read has one of its own at once; under load, reads gather for the next that may begin.
 const ROUNDS_MAX: usize = 4;
 /// For how long a round may take, in longest election timeouts: a leader that finds no quorum for so long has probably
-/// been replaced.
+/// been replaced. Measured round trips and syncs are added.
 const ROUND_ELECTIONS: u32 = 5;
-/// For how long a voter may take to answer before it is asked again.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause before a voter is asked again that did not answer, or has not heard of this leader yet.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -80,12 +78,12 @@ pub(crate) fn read_index(
     status: watch::Receiver<Status>,
 ) -> (ReadIndex, impl Future<Output = ()> + use<>) {
     let (sender, queue) = mpsc::channel(READS_MAX);
-    let limit = (config.timers.election_max * ROUND_ELECTIONS).min(config.read_timeout);
     let rounds = Rounds {
         raft,
         peers,
         status,
-        limit,
+        limit_min: config.timers.election_max * ROUND_ELECTIONS,
+        limit_max: config.read_timeout,
     };
     (ReadIndex(sender), rounds.run(queue))
 }
@@ -96,7 +94,8 @@ struct Rounds {
     raft: Raft,
     peers: Peers,
     status: watch::Receiver<Status>,
-    limit: Duration,
+    limit_min: Duration,
+    limit_max: Duration,
 }
 
 /// What a replica is to reads at one moment.
@@ -143,14 +142,15 @@ impl Rounds {
     }
 
     async fn round(&self) -> Answer {
-        let confirmed = tokio::time::timeout(self.limit, async {
+        let limit = (self.limit_min + 6 * self.peers.step_time()).min(self.limit_max);
+        let confirmed = tokio::time::timeout(limit, async {
             let lead = self.lead().await?;
             self.confirm(&lead).await?;
             Ok(lead.committed)
         });
         confirmed.await.unwrap_or_else(|_| {
             Err(ReadError::Unavailable {
-                reason: format!("no quorum confirmed the leader within {:?}", self.limit),
+                reason: format!("no quorum confirmed the leader within {limit:.0?}"),
             })
         })
     }
@@ -202,7 +202,7 @@ impl Rounds {
     /// Asks a voter until it says that it has stored this vote; `None` when it has stored a later one.
     async fn holds_to(&self, voter: NodeId, address: &str, vote: Vote) -> Option<NodeId> {
         loop {
-            match self.peers.stored_vote(voter, address, ANSWER_TIMEOUT).await {
+            match self.peers.stored_vote(voter, address, self.limit_max).await {
                 // Whether it knows that the candidate has won does not matter.
                 Ok(Some(stored)) if stored.leader_id == vote.leader_id => return Some(voter),
                 Ok(Some(stored)) if stored.leader_id.term > vote.leader_id.term => return None,

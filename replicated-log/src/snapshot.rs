@@ -18,7 +18,7 @@ use bytes::Bytes;
 use planted::{Bug, is_planted};
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::arrival::install;
+pub(crate) use self::arrival::AppendGate;
 pub(crate) use self::format::FRAME_BYTES;
 use self::place::{Place, Writing};
 use crate::durable;

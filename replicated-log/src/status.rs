@@ -41,7 +41,7 @@ pub struct Status {
     /// This replica's role.
     pub role: Role,
     /// Who leads, as far as this replica knows; `None` also when it has not heard of its leader for five times the
-    /// longest election timeout.
+    /// longest election timeout and some round trips.
     pub leader: Option<NodeId>,
     /// The vote stored here: whom this replica voted for in its term, or who leads in it.
     pub vote: StoredVote,
@@ -61,7 +61,7 @@ pub struct Status {
     pub learners: BTreeMap<NodeId, String>,
     /// Ids that were removed, and cannot come back.
     pub removed: BTreeSet<NodeId>,
-    /// On the leader: members that have answered nothing for five times the longest election timeout.
+    /// On the leader: members that have answered nothing for five times the longest election timeout and some round trips and syncs.
     pub silent: BTreeSet<NodeId>,
     /// Whether the voters are being changed: until that is finished, a quorum of the old ones is needed too.
     pub is_joint: bool,

@@ -12,7 +12,7 @@ openraft::declare_raft_types!(
     /// The one instantiation of openraft in this crate.
     ///
     /// `LeaderId` is openraft's standard form: a replica votes once in a term, so a term has at most one leader (Raft
-    /// §5.2), and the term alone says who proposed an entry. Candidates of one term block each other; `takeover` says
+    /// §5.2), and the term alone says who proposed an entry. Candidates of one term block each other; `liveness::election` says
     /// how that is kept from happening when it matters.
     pub(crate) TypeConfig:
         D = CommandGroup,

@@ -23,7 +23,7 @@ use crate::settings;
 use crate::status::Status;
 
 /// For how long a member may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two rounds, unless the members change before: a member comes back with another program at any time.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -231,10 +231,7 @@ async fn ask(peers: &Peers, now: &Status, node_id: NodeId, address: &str) -> (No
     if node_id == now.node_id {
         return (node_id, Some(peers.versions().own().clone()));
     }
-    let address = peers.book().locate(node_id, address);
-    let reply = peers.identify(&address, ASK_TIMEOUT).await.ok();
-    // Somebody else may have its address by now.
-    let reply = reply.filter(|reply| reply.node_id == node_id && reply.cluster_id == now.cluster_id);
+    let reply = peers.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
     (node_id, reply.map(Support::from))
 }
 

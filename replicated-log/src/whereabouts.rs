@@ -28,7 +28,7 @@ use crate::notices::Matter;
 use crate::status::Status;
 
 /// For how long one question may take.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two looks whether somebody is missing, and before the second round of questions.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Pause between two rounds when they have not helped for a while.

@@ -315,7 +315,7 @@ impl DetectionFlags {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Raft")]
 struct RaftFlags {
-    /// Interval of the leader's heartbeats
+    /// Interval at which a follower checks on the leader
     #[arg(
         long = "raft_heartbeat",
         env = "MESOS_RAFT_HEARTBEAT",
@@ -324,7 +324,7 @@ struct RaftFlags {
     )]
     raft_heartbeat: MesosDuration,
 
-    /// Shortest silence of the leader after which a replica campaigns
+    /// Time added to --raft_election_max before a follower asks for an election
     #[arg(
         long = "raft_election_min",
         env = "MESOS_RAFT_ELECTION_MIN",
@@ -333,7 +333,7 @@ struct RaftFlags {
     )]
     raft_election_min: MesosDuration,
 
-    /// Longest silence of the leader after which a replica campaigns
+    /// Silence that a leader is always allowed; measured round trips and jitter are added
     #[arg(
         long = "raft_election_max",
         env = "MESOS_RAFT_ELECTION_MAX",

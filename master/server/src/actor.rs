@@ -386,7 +386,7 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
         tracing::info!(node_id = context.config.node_id, term = status.term, leader = ?status.leader, "no longer leading");
         if let State::Leading(leadership) = state {
             context.metrics.event(Event::LeadershipEnded);
-            retired.take_in(leadership.retire(), Instant::now());
+            retired.take_in(leadership.retire(), context.log.step_time());
         }
         // Ends every stream cleanly.
         *state = State::Following;

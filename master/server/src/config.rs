@@ -171,11 +171,11 @@ pub struct Config {
     pub audit_log: AuditLog,
     /// `--authentication_v0_timeout`: longest time of one authentication of an agent or v0 driver (15 s).
     pub authentication_v0_timeout: Duration,
-    /// `--raft_heartbeat`: Raft heartbeat interval (15 ms).
+    /// `--raft_heartbeat`: interval at which a follower checks on the leader (15 ms).
     pub raft_heartbeat: Duration,
-    /// `--raft_election_min`: lower bound of the election timeout draw (50 ms).
+    /// `--raft_election_min`: time added to `raft_election_max` before a follower asks for an election (50 ms).
     pub raft_election_min: Duration,
-    /// `--raft_election_max`: upper bound of the draw and length of the leader's lease (100 ms).
+    /// `--raft_election_max`: silence that a leader is always allowed; measured round trips are added (100 ms).
     pub raft_election_max: Duration,
     /// `--snapshot_every`: applied entries between two snapshots (50,000).
     pub snapshot_every: u64,

@@ -306,7 +306,7 @@ impl Master {
         }
         let mut leader = self.context.leader.subscribe();
         let elsewhere = leader.wait_for(|view| matches!(view, LeaderView::Elsewhere { .. }));
-        match tokio::time::timeout(HAND_OVER_PATIENCE, elsewhere).await {
+        match tokio::time::timeout(HAND_OVER_PATIENCE + 6 * self.context.log.step_time(), elsewhere).await {
             Ok(Ok(next)) => tracing::info!(node_id, next = ?*next, "handed the leadership over"),
             _ => {
                 tracing::warn!(node_id, "nobody took the leadership over in time");

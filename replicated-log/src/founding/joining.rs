@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{ASK_TIMEOUT, ROUND_PAUSE, storage_error};
+use super::{ASK_TIMEOUT, DECIDE_TIMEOUT, ROUND_PAUSE, storage_error};
 use crate::NodeId;
 use crate::counters::Event;
 use crate::error::StartError;
@@ -95,7 +95,7 @@ async fn ask_to_be_admitted(context: &Context, contact: &str) -> Result<(NodeId,
     let Some((leader, address)) = leader else {
         return Err(Refusal::NotYet(format!("{contact} knows no leader")));
     };
-    let answer = context.peers.ask_to_be_admitted(address, ASK_TIMEOUT).await;
+    let answer = context.peers.ask_to_be_admitted(address, DECIDE_TIMEOUT).await;
     match answer {
         Ok(answer) => Ok((leader, answer)),
         Err(error) if error.is_refusal => Err(Refusal::Never(error.to_string())),

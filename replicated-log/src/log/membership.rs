@@ -13,8 +13,10 @@ use tokio::time::Instant;
 use super::{Raft, ReplicatedLog};
 use crate::NodeId;
 use crate::batcher::Pause;
-use crate::counters::{Counters, Event};
+use crate::counters::Event;
 use crate::error::MembershipError;
+use crate::liveness::{endings, handover};
+use crate::network::Peers;
 use crate::removed::{self, REMOVED, members, removed_ids};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -23,8 +25,8 @@ use crate::versions;
 
 /// For how long a change of the membership may take: two entries and what is ahead of them.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
-/// For how long a leader may take to become ready for a change.
-const READY_PATIENCE: Duration = Duration::from_secs(2);
+/// For how long a leader may take to become ready for a change: an earlier change may need two slow commits.
+const READY_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two tries.
 const READY_RETRY: Duration = Duration::from_millis(10);
 
@@ -66,12 +68,12 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Asks `to`, or the most up-to-date follower, to lead. Returns when it was asked; the status tells when it leads.
     ///
     /// The entry under way is applied first, and proposals that come later are answered [`ProposeError::NotLeader`]:
-    /// none becomes unknown, unless the entry takes longer than a second.
+    /// none becomes unknown, unless the entry takes a second longer than usual.
     ///
     /// [`ProposeError::NotLeader`]: crate::ProposeError::NotLeader
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
         let status = self.0.status.borrow().clone();
-        transfer_leadership(&self.0.raft, &self.0.pause, self.counters(), &status, to).await
+        transfer_leadership(&self.0.raft, &self.0.pause, &self.0.peers, &status, to).await
     }
 }
 
@@ -313,7 +315,7 @@ fn membership_forward(forward: ForwardToLeader<TypeConfig>) -> MembershipError {
 pub(crate) async fn transfer_leadership(
     raft: &Raft,
     pause: &Pause,
-    counters: &Counters,
+    peers: &Peers,
     status: &Status,
     to: Option<NodeId>,
 ) -> Result<(), MembershipError> {
@@ -321,7 +323,7 @@ pub(crate) async fn transfer_leadership(
         return Err(MembershipError::NotLeader { leader: status.leader });
     }
     let to = to
-        .or_else(|| most_up_to_date(status))
+        .or_else(|| most_up_to_date(status, peers))
         .ok_or_else(|| MembershipError::Rejected {
             reason: "there is no other voter".into(),
         })?;
@@ -331,18 +333,23 @@ pub(crate) async fn transfer_leadership(
         });
     }
     // From here on the core takes no entry: what is queued is refused once the pause ends.
-    let _paused = pause.between_entries().await;
-    counters.count(Event::TransfersAsked);
+    let _paused = pause.between_entries(peers.step_time()).await;
+    peers.store().counters().count(Event::TransfersAsked);
     let asked = raft.trigger().transfer_leader(to).await;
     asked.map_err(|fatal| MembershipError::Fatal {
         reason: fatal.to_string(),
-    })
+    })?;
+    peers.endings().record(status.term, endings::TRANSFERRED);
+    handover::resign(peers, status.term);
+    Ok(())
 }
 
-/// The other voter whose log reaches furthest; the lowest id among equals.
-fn most_up_to_date(status: &Status) -> Option<NodeId> {
+/// The other voter whose log reaches furthest, of those that answer if there are any; the lowest id among equals.
+fn most_up_to_date(status: &Status, peers: &Peers) -> Option<NodeId> {
+    let reachable = peers.links().round_trips();
     let others = status.voters.keys().filter(|id| **id != status.node_id);
-    others
-        .copied()
-        .max_by_key(|id| (status.matched.get(id).copied().flatten(), std::cmp::Reverse(*id)))
+    others.copied().max_by_key(|id| {
+        let matched = status.matched.get(id).copied().flatten();
+        (reachable.contains_key(id), matched, std::cmp::Reverse(*id))
+    })
 }

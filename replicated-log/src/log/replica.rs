@@ -14,6 +14,8 @@ use crate::batcher::{Pause, Proposer, batcher};
 use crate::config::Config;
 use crate::erased::AnyMachine;
 use crate::error::StartError;
+use crate::liveness::election::Elector;
+use crate::liveness::{handover, heartbeats, probes, takeover};
 use crate::log_store::LogStore;
 use crate::network::{Peers, server};
 use crate::options::raft_options;
@@ -22,7 +24,7 @@ use crate::snapshot::SnapshotStore;
 use crate::state_machine::Machine;
 use crate::status::{Role, Status};
 use crate::waiting::Waiting;
-use crate::{compaction, founding, runtime, takeover, versions, whereabouts};
+use crate::{compaction, founding, runtime, versions, whereabouts};
 
 /// For how long a stop waits for what still runs.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -107,8 +109,14 @@ impl Replica {
         running.spawn(stop.clone().run_until_cancelled_owned(status_loop));
         let pause = Pause::default();
         let timeout = config.propose_timeout;
-        let counters = opened.store.counters().clone();
-        let (proposer, batcher) = batcher(raft.clone(), waiting, status.clone(), timeout, pause.clone(), counters);
+        let (proposer, batcher) = batcher(
+            raft.clone(),
+            waiting,
+            status.clone(),
+            timeout,
+            pause.clone(),
+            peers.clone(),
+        );
         running.spawn(batcher.run(stop.clone()));
         let (read_index, rounds) = read_index(&config, raft.clone(), peers.clone(), status.clone());
         running.spawn(stop.clone().run_until_cancelled_owned(rounds));
@@ -120,6 +128,7 @@ impl Replica {
             snapshots: opened.snapshots,
             format,
             pause: pause.clone(),
+            elector: Elector::new(raft.clone(), peers.clone(), status.clone()),
             read_index: read_index.clone(),
             status: status.clone(),
         };
@@ -165,12 +174,18 @@ impl Replica {
 
     /// What goes on beside Raft for as long as this replica runs.
     fn start_loops(&self, context: server::Context) {
+        let (peers, status) = (&self.peers, &self.status);
+        self.keep(probes::run(peers.clone(), status.clone()));
+        self.keep(probes::measure_disk(self.store.clone()));
+        self.keep(heartbeats::run(self.raft.clone(), peers.clone(), status.clone()));
+        self.keep(context.elector.clone().run());
         if self.config.takeover_on_disconnect {
-            self.keep(takeover::run(
-                self.raft.clone(),
-                self.peers.clone(),
-                self.status.clone(),
-            ));
+            self.keep(takeover::run(context.elector.clone(), peers.clone(), status.clone()));
+        }
+        self.keep(handover::run(context.clone()));
+        if let Some(data_dir) = self.config.data_dir.clone() {
+            let peers = peers.clone();
+            self.keep(async move { peers.endings().persist(data_dir).await });
         }
         self.keep(whereabouts::run(context));
         let counters = self.store.counters().clone();

@@ -31,19 +31,13 @@ impl<S: StateMachine> ReplicatedLog<S> {
     pub async fn roll_call(&self, timeout: Duration) -> BTreeMap<NodeId, Presence> {
         let (peers, config) = (&self.0.peers, &self.0.config);
         let status = self.0.status.borrow().clone();
-        let cluster_id = &status.cluster_id;
         let mut asked = Vec::new();
         for (node_id, address) in status.members() {
             // The leader need not wait for those that do not answer its heartbeats.
             if node_id == status.node_id || status.silent.contains(&node_id) {
                 continue;
             }
-            let address = peers.book().locate(node_id, address);
-            asked.push(async move {
-                let reply = peers.identify(&address, timeout).await.ok();
-                // Somebody else may have its address by now.
-                reply.filter(|reply| reply.node_id == node_id && reply.cluster_id == *cluster_id)
-            });
+            asked.push(peers.identify_member(node_id, address, timeout));
         }
         let own = Presence {
             client_address: config.client_address.clone(),

@@ -52,11 +52,12 @@ pub(super) fn status_loop(
     let sender = Arc::new(watch::channel(first).0);
     let published = Arc::clone(&sender);
     let node_id = config.node_id;
-    let (contact, notices) = (peers.contact().clone(), peers.notices().clone());
+    let peers = peers.clone();
+    let interval = config.timers.election_max;
     let work = async move {
         let mut leads_since = None;
         let (mut told_at, mut is_untold) = (Instant::now(), false);
-        let mut look = std::pin::pin!(tokio::time::sleep(contact.interval()));
+        let mut look = std::pin::pin!(tokio::time::sleep(interval));
         // Of the last status, unless that told of somebody who is not heard from.
         let mut steady = None;
         loop {
@@ -88,17 +89,11 @@ pub(super) fn status_loop(
                 )
             };
             leads_since = leads_since.filter(|_| status.is_leader());
-            // Whoever has just won has heard of nobody.
-            if status.is_leader() && leads_since.get_or_insert_with(Instant::now).elapsed() > contact.limit() {
-                let members = status.members().map(|(member, _)| member);
-                let silent = silent_for(&metrics.borrow_watched(), members, contact.limit());
-                status.silent = silent.into_iter().collect();
-            }
-            status.notices = notices.texts();
-            // openraft itself goes on naming it.
-            if status.leader.is_some_and(|leader| leader != node_id) && contact.is_lost() {
-                status.leader = None;
-            }
+            let led_for = status
+                .is_leader()
+                .then(|| leads_since.get_or_insert_with(Instant::now).elapsed());
+            add_liveness(&mut status, &metrics.borrow_watched(), &peers, led_for);
+            status.notices = peers.notices().texts();
             steady = (status.silent.is_empty() && status.leader.is_some()).then_some(course);
             sender.send_if_modified(|published| {
                 report(node_id, published, &status);
@@ -116,7 +111,7 @@ pub(super) fn status_loop(
             let due = if is_untold {
                 told_at + PROGRESS_PAUSE
             } else {
-                Instant::now() + contact.interval()
+                Instant::now() + interval
             };
             if due != look.deadline() {
                 look.as_mut().reset(due);
@@ -130,6 +125,29 @@ pub(super) fn status_loop(
         stopped(&sender);
     };
     (published, work)
+}
+
+/// Corrects openraft's view by what is heard of the other members.
+fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &Peers, led_for: Option<Duration>) {
+    let (contact, links) = (peers.contact(), peers.links());
+    let Some(led_for) = led_for else {
+        // openraft itself goes on naming it.
+        status.leader = status
+            .leader
+            .filter(|leader| *leader == status.node_id || !contact.is_lost(links.round_trip(*leader)));
+        return;
+    };
+    if links.knows_leader_after(status.term) {
+        // The core cannot step down before it has stored the later vote, and its disk may hang. Clients must not wait for that.
+        (status.role, status.leader) = (Role::Follower, None);
+        return;
+    }
+    let limit = contact.limit() + 4 * peers.step_time();
+    // A leader that has just won has heard of nobody.
+    if led_for > limit {
+        let members = status.members().map(|(member, _)| member);
+        status.silent = silent_for(metrics, members, limit).into_iter().collect();
+    }
 }
 
 /// What of openraft's metrics goes into the status, but for how far the log has got within a term.

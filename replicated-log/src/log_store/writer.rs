@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 #[cfg(test)]
 use super::delayed::Delay;
+use super::sync_times::SyncTimes;
 use super::{Change, Disk};
 use crate::type_config::IoFlushed;
 
@@ -35,6 +36,8 @@ pub(crate) enum StorageHealth {
 /// Who waits for a change to be durable.
 pub(super) enum Done {
     Nobody,
+    /// Nobody, and the change is not worth a sync of its own: it goes with the next one, or with the close.
+    Deferred,
     Reply(oneshot::Sender<io::Result<()>>),
     Flushed(IoFlushed),
     #[cfg(test)]
@@ -45,7 +48,7 @@ impl Done {
     fn complete(self, result: Result<(), &str>) {
         let result = result.map_err(|reason| io::Error::other(reason.to_owned()));
         match self {
-            Done::Nobody => {}
+            Done::Nobody | Done::Deferred => {}
             // A caller that went away does not need the answer.
             Done::Reply(reply) => drop(reply.send(result)),
             Done::Flushed(callback) => callback.io_completed(result),
@@ -74,6 +77,7 @@ pub(super) struct Writer {
     /// Becomes true when the loop has let go of the disk.
     ended: watch::Receiver<bool>,
     health: watch::Sender<StorageHealth>,
+    sync_times: SyncTimes,
     #[cfg(test)]
     delay: Option<Delay>,
 }
@@ -101,16 +105,19 @@ impl Writer {
         let (jobs, queue) = mpsc::channel(QUEUE_MAX);
         let health = watch::channel(StorageHealth::Working).0;
         let (end, ended) = watch::channel(false);
+        let sync_times = SyncTimes::default();
         let work = WriterLoop {
             disk,
             queue,
             health: health.clone(),
+            sync_times: sync_times.clone(),
         };
         let writer = Writer {
             jobs: Mutex::new(Some(jobs)),
             hint: Mutex::default(),
             ended,
             health,
+            sync_times,
             #[cfg(test)]
             delay: None,
         };
@@ -131,6 +138,10 @@ impl Writer {
 
     pub(super) fn health(&self) -> watch::Receiver<StorageHealth> {
         self.health.subscribe()
+    }
+
+    pub(super) fn sync_times(&self) -> &SyncTimes {
+        &self.sync_times
     }
 
     pub(super) fn fail(&self, reason: String) {
@@ -174,7 +185,7 @@ impl Writer {
 
     pub(super) async fn close(&self) {
         if let (Some(change), Ok(jobs)) = (self.take_hint(), self.jobs()) {
-            let done = Done::Nobody;
+            let done = Done::Deferred;
             // Left out when the queue is full.
             drop(jobs.try_send((None, Job { change, done })));
         }
@@ -189,24 +200,25 @@ struct WriterLoop<D> {
     disk: D,
     queue: mpsc::Receiver<Queued>,
     health: watch::Sender<StorageHealth>,
+    sync_times: SyncTimes,
 }
 
 impl<D: Disk> WriterLoop<D> {
     async fn run(mut self) {
         let mut changes: Vec<Change> = Vec::new();
         let mut waiting: Vec<Done> = Vec::new();
+        let sync_times = self.sync_times.clone();
         let mut open = true;
         while open {
             open = self.collect(&mut changes, &mut waiting).await;
-            // A committed id alone is not worth a flush; it goes with the next change, or with the last.
-            let worth_it = changes.iter().any(|change| !matches!(change, Change::Committed(_)));
+            let worth_it = waiting.iter().any(|done| !matches!(done, Done::Deferred));
             if changes.is_empty() || (open && !worth_it) {
                 continue;
             }
             if is_planted(Bug::AcknowledgeBeforeSync) {
                 waiting.drain(..).for_each(|done| done.complete(Ok(())));
             }
-            let result = self.write(&changes).await;
+            let result = sync_times.measure(self.write(&changes)).await;
             changes.clear();
             for done in waiting.drain(..) {
                 done.complete(result.as_ref().copied().map_err(String::as_str));
@@ -383,11 +395,11 @@ mod tests {
         first.unwrap();
         assert!(others.into_iter().all(|result| result.is_ok()));
         assert!(disk.writes.load(Ordering::SeqCst) <= 10, "{:?} writes", disk.writes);
-        // A committed id alone waits for company; the close writes it.
+        // A deferred change waits for company; the close writes it.
         writer
             .submit(Job {
                 change: Change::Committed(None),
-                done: Done::Nobody,
+                done: Done::Deferred,
             })
             .await
             .unwrap();

@@ -140,7 +140,7 @@ impl Admin for AdminService {
             membership::transfer_leadership(
                 &self.0.raft,
                 &self.0.pause,
-                self.0.store.counters(),
+                &self.0.peers,
                 &status,
                 request.get_ref().to,
             )

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use openraft::anyerror::AnyError;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -15,7 +15,8 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::peers::{Lane, Peers};
+use super::connections::Lane;
+use super::peers::Peers;
 use super::{commits, proto, wire};
 use crate::NodeId;
 use crate::counters::Event;
@@ -27,6 +28,9 @@ use crate::type_config::{LogId, Node, Snapshot, TypeConfig, Vote};
 const BACKOFF: Duration = Duration::from_millis(20);
 /// Pause between two tries to send entries to the learner that stands for removed members.
 const REMOVED_PAUSE: Duration = Duration::from_secs(1);
+/// Time to open a stream of entries. It may have to wait behind the rest of the last one on a slow link, and each attempt that is
+/// cancelled would add to that. A dead connection is closed much sooner.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Chunks of a snapshot read ahead of the network.
 const CHUNKS_AHEAD: usize = 2;
 
@@ -119,7 +123,11 @@ impl Client {
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let call = async {
-            let message = self.peers.sign(wire::vote_request(request), self.target)?;
+            let mut message = wire::vote_request(request);
+            // A majority has agreed to every campaign before it begins, by a poll or a pre-vote. openraft's lease on the former leader
+            // lasts for seconds, and must not hold it up.
+            message.leadership_transfer |= !pre_vote;
+            let message = self.peers.sign(message, self.target)?;
             let mut client = self.peers.client(&self.address(), Lane::Control)?;
             let reply = if pre_vote {
                 client.pre_vote(message).await?
@@ -128,8 +136,62 @@ impl Client {
             };
             wire::parse_vote_reply(reply.into_inner())
         };
-        self.bounded(RPCTypes::Vote, option.hard_ttl(), call).await
+        let response = self.bounded(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        if !pre_vote && response.vote_granted {
+            let shared = response.last_log_id.filter(|last| self.peers.store().contains(*last));
+            self.peers
+                .head_start()
+                .granted(self.target, request.vote.leader_id.term, shared);
+        }
+        Ok(response)
     }
+
+    /// Sends a stream of entries, or a heartbeat.
+    async fn send_appends(
+        &self,
+        requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+        limit: Duration,
+    ) -> Result<Replies<'static>, RPCError<TypeConfig>> {
+        let store = self.peers.store().clone();
+        let requests = requests.take_while(move |request| std::future::ready(is_current(request, store.vote())));
+        // A request that cannot be encoded ends the stream; the core then starts another.
+        let messages = commits::piggybacked(requests, |request| request.entries.is_empty())
+            .map(|request| wire::append_request(&request))
+            .take_while(|message| std::future::ready(message.is_ok()));
+        let messages = messages.filter_map(|message| std::future::ready(message.ok()));
+        let call = async {
+            let messages = self.peers.sign(messages, self.target)?;
+            self.peers
+                .client(&self.address(), self.lane)?
+                .append_stream(messages)
+                .await
+        };
+        let replies = match self.bounded(RPCTypes::AppendEntries, limit, call).await {
+            Ok(replies) => replies.into_inner(),
+            Err(error) => {
+                // openraft waits between two requests, but not between two attempts to reach who is not there: a
+                // dead member would keep a core of the leader busy.
+                tokio::time::sleep(BACKOFF).await;
+                return Err(error);
+            }
+        };
+        Ok(Box::pin(replies.map(|reply| {
+            reply
+                .and_then(wire::parse_append_reply)
+                .map_err(|status| rpc_error(&status))
+        })))
+    }
+}
+
+type Replies<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
+/// Whether a request was made under the vote that is still stored.
+///
+/// openraft 0.10.0-alpha.37 checks that its leader is current before it reads what is committed. A stream of a former term that is
+/// suspended between the two would pair its vote with a commit of this replica's next term, and a follower would apply entries
+/// that were replaced. A later vote is stored before anything is committed under it, so checking afterwards is enough.
+fn is_current(request: &AppendEntriesRequest<TypeConfig>, stored: Option<Vote>) -> bool {
+    stored.is_some_and(|stored| stored.leader_id == request.vote.leader_id)
 }
 
 /// A peer that is not there or refuses us is left alone for a moment; anything else is tried again at once.
@@ -162,12 +224,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
-    >
+    ) -> BoxFuture<'s, Result<Replies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -176,34 +235,25 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 self.peers.stopped_within(REMOVED_PAUSE).await;
                 return Err(Unreachable::new(&AnyError::error("it stands for removed members")).into());
             }
-            // A request that cannot be encoded ends the stream; the core then starts another.
-            let messages = commits::piggybacked(input, |request| request.entries.is_empty())
-                .map(|request| wire::append_request(&request))
-                .take_while(|message| std::future::ready(message.is_ok()));
-            let messages = messages.filter_map(|message| std::future::ready(message.ok()));
-            let call = async {
-                let messages = self.peers.sign(messages, self.target)?;
-                self.peers
-                    .client(&self.address(), self.lane)?
-                    .append_stream(messages)
-                    .await
-            };
-            let replies = match self.bounded(RPCTypes::AppendEntries, option.hard_ttl(), call).await {
-                Ok(replies) => replies.into_inner(),
-                Err(error) => {
-                    // openraft waits between two requests, but not between two attempts to reach who is not there: a
-                    // dead member would keep a core of the leader busy.
-                    tokio::time::sleep(BACKOFF).await;
-                    return Err(error);
+            let (head_start, is_heartbeat) = (self.peers.head_start(), self.lane == Lane::Control);
+            let mut first = None;
+            if is_heartbeat || head_start.knows_log_of(self.target) {
+                let Some(request) = input.next().await else {
+                    return Ok(stream::empty().boxed());
+                };
+                let known = match is_heartbeat {
+                    true => head_start
+                        .answers_heartbeat(self.target, &request)
+                        .then_some(request.prev_log_id),
+                    false => head_start.matched(self.target, &request).map(Some),
+                };
+                if let Some(matched) = known {
+                    return Ok(stream::iter([Ok(Ok(matched))]).boxed());
                 }
-            };
-            let results = replies.map(|reply| {
-                reply
-                    .and_then(wire::parse_append_reply)
-                    .map_err(|status| rpc_error(&status))
-            });
-            let results: BoxStream<'s, _> = Box::pin(results);
-            Ok(results)
+                first = Some(request);
+            }
+            let limit = if is_heartbeat { option.hard_ttl() } else { OPEN_TIMEOUT };
+            self.send_appends(stream::iter(first).chain(input), limit).await
         })
     }
 
@@ -240,6 +290,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             log_index,
             "sending a snapshot"
         );
+        let _in_flight = self.peers.sending_snapshot();
         let image = snapshot.snapshot.image;
         let call = async {
             let image_bytes = image.len().map_err(|error| Status::internal(error.to_string()))?;
@@ -276,6 +327,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 from_leader: Some(wire::vote(request.from_leader())),
                 to_node: *request.to_node_id(),
                 last_log_id: request.last_log_id().map(wire::log_id),
+                nomination: None,
             };
             let message = self.peers.sign(message, self.target)?;
             self.peers
@@ -347,5 +399,20 @@ impl Iterator for ImageChunks {
                 None
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+    use crate::type_config::vote;
+
+    #[test]
+    fn a_request_of_a_former_term_is_not_sent_when_this_replica_leads_again() {
+        let request = fixture::append(Vec::new(), None);
+        assert!(is_current(&request, Some(request.vote)));
+        assert!(!is_current(&request, Some(vote(2, 3, false))));
+        assert!(!is_current(&request, Some(vote(3, 1, true))));
     }
 }

@@ -1,4 +1,4 @@
-//! A connection that breaks when its replica stops, whoever holds it.
+//! A connection that breaks when its replica stops or closes it, whoever holds it.
 
 use std::io;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ impl Closable {
 
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.stop.is_cancelled() || self.stopped.as_mut().poll(context).is_ready() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionReset, "the replica is stopped"));
+            return Err(io::Error::new(io::ErrorKind::ConnectionReset, "closed by this replica"));
         }
         Ok(())
     }

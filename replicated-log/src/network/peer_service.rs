@@ -1,38 +1,38 @@
 //! Answers peers: checks who calls, converts, and hands over to openraft.
 
-use std::io::Write;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteResponse};
 use planted::{Bug, is_planted};
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::proto::peer_server::Peer;
-use super::proto::snapshot_chunk::Part;
 use super::server::Context;
+use super::snapshot_receiver::SnapshotReceiver;
 use super::{identity, proto, wire};
 use crate::counters::{Cause, Event};
 use crate::error::ReadError;
+use crate::liveness::report::Report;
+use crate::log::health::heard_leader;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::removed::{self, removed_ids};
-use crate::snapshot::{self, Image, ImageWriter, SnapshotData};
-use crate::type_config::Vote;
+use crate::snapshot::AppendGate;
 use crate::versions::Support;
 
 pub(super) struct PeerService {
     context: Context,
-    /// One snapshot is received at a time.
-    receiving: Arc<Semaphore>,
+    snapshots: SnapshotReceiver,
+    gate: AppendGate,
 }
 
 impl PeerService {
     pub(super) fn new(context: Context) -> Self {
+        let gate = AppendGate::default();
         PeerService {
+            snapshots: SnapshotReceiver::new(context.clone(), gate.clone()),
             context,
-            receiving: Arc::new(Semaphore::new(1)),
+            gate,
         }
     }
 
@@ -57,7 +57,7 @@ impl PeerService {
     }
 }
 
-fn unavailable(error: impl std::fmt::Display) -> Status {
+pub(super) fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -82,6 +82,9 @@ impl Peer for PeerService {
         }
         let status = status.borrow().clone();
         Ok(Response::new(proto::IdentifyReply {
+            report: Some(Report::own(peers, &status).into()),
+            unreachable: peers.links().unreachable(),
+            heard_leader: heard_leader(peers, &status),
             cluster_name: config.cluster_name.clone(),
             node_id: config.node_id,
             cluster_id,
@@ -102,6 +105,31 @@ impl Peer for PeerService {
             disk_full: Some(status.disk_full),
             obstacle: peers.book().obstacle(request.node_id),
         }))
+    }
+
+    type ProbeStream = Pin<Box<dyn Stream<Item = Result<proto::ProbeReply, Status>> + Send>>;
+
+    async fn probe(
+        &self,
+        request: Request<Streaming<proto::ProbeRequest>>,
+    ) -> Result<Response<Self::ProbeStream>, Status> {
+        let caller = identity::caller(request.metadata()).map(|(node_id, _)| node_id);
+        let requests = self.check(request)?;
+        let (peers, status) = (self.context.peers.clone(), self.context.status.clone());
+        let mut endings = peers.endings().watch();
+        endings.mark_changed();
+        let replies = requests.map(move |request| {
+            let proto::ProbeRequest {} = request?;
+            let status = status.borrow();
+            let mut report = Report::own(&peers, &status);
+            // A replica that was removed while it was down has to miss its leader, or it never finds that out.
+            report.leads &= caller.is_some_and(|caller| status.address_of(caller).is_some());
+            let report = Some(report.into());
+            let endings = endings.borrow_and_update();
+            let endings = endings.has_changed().then(|| endings.clone()).unwrap_or_default();
+            Ok(proto::ProbeReply { report, endings })
+        });
+        Ok(Response::new(Box::pin(replies)))
     }
 
     async fn adopt(&self, request: Request<proto::AdoptRequest>) -> Result<Response<proto::AdoptReply>, Status> {
@@ -173,7 +201,9 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        let request = wire::parse_vote_request(self.check(request)?)?;
+        let mut request = wire::parse_vote_request(self.check(request)?)?;
+        // Releases up to 0.2.0 campaign by their own timers, and expect the lease to have ended by then.
+        request.leadership_transfer |= self.context.elector.wants_election();
         let response = self.context.raft.vote(request).await.map_err(unavailable)?;
         if !response.vote_granted {
             self.count(Event::VotesRefused);
@@ -183,7 +213,18 @@ impl Peer for PeerService {
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         let request = wire::parse_vote_request(self.check(request)?)?;
-        let response = self.context.raft.pre_vote(request).await.map_err(unavailable)?;
+        let response = match self.context.store.vote() {
+            // As in `vote`: openraft would answer by its lease.
+            Some(own) if self.context.elector.wants_election() => {
+                let last_log_id = self.context.store.last_log_id();
+                VoteResponse::new(
+                    own,
+                    last_log_id,
+                    request.vote >= own && request.last_log_id >= last_log_id,
+                )
+            }
+            _ => self.context.raft.pre_vote(request).await.map_err(unavailable)?,
+        };
         if !response.vote_granted {
             self.count(Event::PreVotesRefused);
         }
@@ -195,6 +236,7 @@ impl Peer for PeerService {
         self.context.peers.contact().heard();
         let prev_log_id = request.prev_log_id;
         let last_log_id = request.entries.last().map(|entry| entry.log_id).or(prev_log_id);
+        let _pass = self.gate.pass().await;
         let response = self.context.raft.append_entries(request).await.map_err(unavailable)?;
         if response == AppendEntriesResponse::Conflict {
             self.count(Event::AppendsRefused);
@@ -214,11 +256,11 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let node_id = self.context.config.node_id;
         let messages = self.check(request)?;
-        let contact = self.context.peers.contact().clone();
+        let peers = self.context.peers.clone();
         let status = self.context.status.clone();
         // The first broken message ends the stream; what came before it counts.
         let requests = messages.scan((), move |(), message| {
-            contact.heard();
+            peers.contact().heard();
             let mut parsed = message.and_then(wire::parse_append_request);
             if is_planted(Bug::SkipTermCheck) {
                 parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.borrow().vote));
@@ -228,7 +270,7 @@ impl Peer for PeerService {
             });
             std::future::ready(parsed.ok())
         });
-        let replies = self.context.raft.stream_append(requests);
+        let replies = self.context.raft.stream_append(self.gate.admit(requests));
         let counters = self.context.store.counters().clone();
         let replies = replies.map(move |reply| match reply {
             Ok(result) => {
@@ -247,24 +289,7 @@ impl Peer for PeerService {
         request: Request<Streaming<proto::SnapshotChunk>>,
     ) -> Result<Response<proto::SnapshotReply>, Status> {
         let chunks = self.check(request)?;
-        let _permit = self
-            .receiving
-            .try_acquire()
-            .map_err(|_| Status::unavailable("this replica receives another snapshot"))?;
-        let (vote, image) = self
-            .receive(chunks)
-            .await
-            .inspect_err(|_| self.count(Event::SnapshotsRefused))?;
-        let received = image.clone();
-        let installed = self.install(vote, image).await;
-        // If it was not taken over, its file is in nobody's use.
-        if let Err(error) = received.discard_if_partial() {
-            tracing::warn!(node_id = self.context.config.node_id, %error, "removing a snapshot that was not installed");
-        }
-        if installed.is_err() {
-            self.count(Event::SnapshotsRefused);
-        }
-        installed.map(Response::new)
+        self.snapshots.take(chunks).await.map(Response::new)
     }
 
     async fn transfer_leader(
@@ -273,6 +298,10 @@ impl Peer for PeerService {
     ) -> Result<Response<proto::TransferLeaderReply>, Status> {
         let request = self.check(request)?;
         let from_leader = wire::parse_vote(request.from_leader)?;
+        if let Some(proto::Nomination { leader_is_dead }) = request.nomination {
+            self.context.elector.campaign(from_leader, leader_is_dead).await;
+            return Ok(Response::new(proto::TransferLeaderReply { refused: None }));
+        }
         let (counters, term) = (self.context.store.counters(), from_leader.leader_id.term);
         // The request also reaches those who shall not campaign.
         if request.to_node == self.context.config.node_id {
@@ -331,68 +360,5 @@ impl Peer for PeerService {
             return Err(Status::unimplemented("this program knows no such call"));
         }
         Ok(Response::new(proto::RehearseReply {}))
-    }
-}
-
-impl PeerService {
-    /// Receives an image into a file of its own.
-    async fn receive(&self, mut chunks: Streaming<proto::SnapshotChunk>) -> Result<(Vote, Image), Status> {
-        let header = match chunks.message().await?.and_then(|chunk| chunk.part) {
-            Some(Part::Header(header)) => header,
-            _ => return Err(Status::invalid_argument("the snapshot does not start with its header")),
-        };
-        let vote = wire::parse_vote(header.vote)?;
-        let mut writer: ImageWriter = self.context.snapshots.create().map_err(unavailable)?;
-        while let Some(chunk) = chunks.message().await? {
-            self.context.peers.contact().heard();
-            let Some(Part::Bytes(bytes)) = chunk.part else {
-                return Err(Status::invalid_argument("a chunk of the snapshot has no bytes"));
-            };
-            let written = self.context.snapshots.off_the_runtime(move || {
-                writer.write_all(&bytes)?;
-                Ok(writer)
-            });
-            writer = written.await.map_err(unavailable)?;
-        }
-        let image = self
-            .context
-            .snapshots
-            .off_the_runtime(move || writer.finish())
-            .await
-            .map_err(unavailable)?;
-        let received = image.len().map_err(unavailable)?;
-        if received != header.image_bytes {
-            image.discard_if_partial().map_err(unavailable)?;
-            let text = format!(
-                "{received} bytes of the snapshot came, {} were announced",
-                header.image_bytes
-            );
-            return Err(Status::data_loss(text));
-        }
-        Ok((vote, image))
-    }
-
-    /// Checks and decodes the image, then lets openraft take it over.
-    async fn install(&self, vote: Vote, image: Image) -> Result<proto::SnapshotReply, Status> {
-        let (read, format) = (image.clone(), self.context.format);
-        let read = self
-            .context
-            .snapshots
-            .off_the_runtime(move || read.read_view(format.read))
-            .await;
-        let (meta, view) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
-        let snapshot = openraft::Snapshot {
-            meta,
-            snapshot: SnapshotData {
-                image,
-                view: Some(view),
-            },
-        };
-        let response = snapshot::install(&self.context.raft, vote, snapshot)
-            .await
-            .map_err(unavailable)?;
-        Ok(proto::SnapshotReply {
-            vote: Some(wire::vote(&response.vote)),
-        })
     }
 }

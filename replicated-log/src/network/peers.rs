@@ -1,51 +1,34 @@
-//! The connections to other replicas, kept for as long as this replica runs, so that a new leader finds them open.
+//! The way to the other replicas, and what is known about them.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
+use futures_util::Stream;
 use recurring::RecurringBy;
 use seams::Seams;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Code, Request, Response, Status};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
-use super::closable::Closable;
+use super::connections::{CONNECT_TIMEOUT, Connections, Lane};
+use super::head_start::HeadStart;
 use super::proto::admin_client::AdminClient;
 use super::proto::peer_client::PeerClient;
-use super::{
-    CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, Refusals, STREAM_WINDOW_BYTES,
-    client, identity, proto, reason, wire,
-};
+use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, wire};
 use crate::NodeId;
 use crate::config::Config;
-use crate::contact::LeaderContact;
 use crate::error::ReadError;
+use crate::liveness::contact::LeaderContact;
+use crate::liveness::endings::Endings;
+use crate::liveness::handover::Handover;
+use crate::liveness::links::Links;
 use crate::log_store::{ClusterId, LogStore};
 use crate::notices::Notices;
 use crate::status::Status as ReplicaStatus;
 use crate::type_config::{LogId, Vote};
 use crate::versions::{Support, Versions};
-
-/// For how long opening a connection may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Connections kept at most; addresses come from the membership, so this is never reached in earnest.
-const CHANNELS_MAX: usize = 256;
-
-/// What a connection carries. Each kind has its own, so that a burst of one never delays another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
-    /// Votes, heartbeats and questions: small and urgent.
-    Control,
-    /// Entries.
-    Entries,
-    /// Snapshots.
-    Snapshots,
-}
 
 /// A question to a peer was not answered.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -71,7 +54,13 @@ struct Shared {
     refusals: Refusals,
     contact: LeaderContact,
     versions: Versions,
-    channels: Mutex<BTreeMap<(String, Lane), Channel>>,
+    connections: Connections,
+    links: Links,
+    handover: Handover,
+    endings: Endings,
+    head_start: HeadStart,
+    /// Each snapshot in flight holds a clone.
+    snapshots: Arc<()>,
     status: std::sync::OnceLock<tokio::sync::watch::Receiver<ReplicaStatus>>,
     /// Who last called this replica as a member of its cluster while it belonged to none.
     caller: Mutex<Option<String>>,
@@ -90,13 +79,18 @@ impl Peers {
             advertise: config.advertise.clone(),
             cluster_name: config.cluster_name.clone(),
             run: seams.random_u64(),
+            connections: Connections::new(Arc::clone(&seams.network), stop.clone()),
             seams,
             store,
             stop,
             refusals: Refusals::default(),
             contact: LeaderContact::new(config.timers),
             versions: Versions::new(config),
-            channels: Mutex::new(BTreeMap::new()),
+            links: Links::new(config.timers),
+            handover: Handover::default(),
+            endings: Endings::default(),
+            head_start: HeadStart::default(),
+            snapshots: Arc::default(),
             status: std::sync::OnceLock::new(),
             caller: Mutex::new(None),
             silent: Mutex::default(),
@@ -126,6 +120,37 @@ impl Peers {
         &self.0.contact
     }
 
+    pub(crate) fn links(&self) -> &Links {
+        &self.0.links
+    }
+
+    pub(crate) fn handover(&self) -> &Handover {
+        &self.0.handover
+    }
+
+    pub(crate) fn endings(&self) -> &Endings {
+        &self.0.endings
+    }
+
+    pub(super) fn head_start(&self) -> &HeadStart {
+        &self.0.head_start
+    }
+
+    /// One round trip and one sync of the slowest reachable member.
+    pub(crate) fn step_time(&self) -> Duration {
+        let own_sync = self.0.store.disk_speed().typical.unwrap_or_default();
+        self.0.links.step_time(own_sync)
+    }
+
+    /// A snapshot counts as in flight until the result is dropped.
+    pub(super) fn sending_snapshot(&self) -> Arc<()> {
+        Arc::clone(&self.0.snapshots)
+    }
+
+    pub(crate) fn is_sending_snapshot(&self) -> bool {
+        Arc::strong_count(&self.0.snapshots) > 1
+    }
+
     pub(crate) fn versions(&self) -> &Versions {
         &self.0.versions
     }
@@ -136,6 +161,9 @@ impl Peers {
 
     /// A member has answered what was asked at `began`, or has not, for a reason. Says so when that goes on.
     pub(super) fn heard_from(&self, member: NodeId, address: &str, began: Instant, answer: Result<(), &str>) {
+        if answer.is_ok() {
+            self.0.links.replied(member);
+        }
         let mut silent = self.0.silent.lock().unwrap_or_else(PoisonError::into_inner);
         match answer {
             Ok(()) if silent.is_over(&member) => tracing::info!(member, address, "the member answers again"),
@@ -167,49 +195,26 @@ impl Peers {
         self.0.run
     }
 
-    /// The connection to `address`; opened when it is first used, and again after it broke.
-    fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
-        let key = (address.to_owned(), lane);
-        let mut channels = self.0.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(&key) {
-            return Ok(channel.clone());
+    /// Opens the connection for entries, which this replica would otherwise have to wait for when it is elected.
+    pub(crate) async fn open_entries_lane(&self, address: &str) {
+        if let Err(error) = self.identify_on(Lane::Entries, address, CONNECT_TIMEOUT).await {
+            tracing::debug!(%error, "the connection for entries is not open yet");
         }
-        if channels.len() >= CHANNELS_MAX {
-            channels.clear();
-        }
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Status::invalid_argument(format!("address '{address}': {error}")))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let connector = {
-            let (network, stop) = (Arc::clone(&self.0.seams.network), self.0.stop.clone());
-            let address = address.to_owned();
-            tower::service_fn(move |_: Uri| {
-                let (network, stop, address) = (Arc::clone(&network), stop.clone(), address.clone());
-                async move {
-                    let stream = network.connect(&address).await?;
-                    Ok::<_, std::io::Error>(TokioIo::new(Closable::new(stream, stop, None)))
-                }
-            })
-        };
-        let channel = endpoint.connect_with_connector_lazy(connector);
-        channels.insert(key, channel.clone());
-        Ok(channel)
+    }
+
+    pub(crate) fn close(&self, address: &str, lane: Lane) {
+        self.0.connections.close(address, lane);
     }
 
     pub(super) fn client(&self, address: &str, lane: Lane) -> Result<PeerClient<Channel>, Status> {
-        let client = PeerClient::new(self.channel(address, lane)?);
+        let client = PeerClient::new(self.0.connections.channel(address, lane)?);
         Ok(client
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     fn admin(&self, address: &str) -> Result<AdminClient<Channel>, Status> {
-        Ok(AdminClient::new(self.channel(address, Lane::Control)?))
+        Ok(AdminClient::new(self.0.connections.channel(address, Lane::Control)?))
     }
 
     pub(super) fn sign<T>(&self, message: T, to: NodeId) -> Result<Request<T>, Status> {
@@ -218,6 +223,31 @@ impl Peers {
 
     /// Asks a replica who it is.
     pub(crate) async fn identify(&self, address: &str, timeout: Duration) -> Result<proto::IdentifyReply, PeerError> {
+        self.identify_on(Lane::Control, address, timeout).await
+    }
+
+    /// The same for a member that the membership has at `listed`; fails if another replica has its address by now.
+    pub(crate) async fn identify_member(
+        &self,
+        member: NodeId,
+        listed: &str,
+        timeout: Duration,
+    ) -> Result<proto::IdentifyReply, String> {
+        let address = self.0.book.locate(member, listed);
+        let reply = self.identify(&address, timeout).await.map_err(|error| error.reason)?;
+        let cluster_id = self.0.store.cluster().map(|cluster| cluster.id.to_string());
+        if reply.node_id != member || reply.cluster_id != cluster_id {
+            return Err(format!("another replica is at {address}"));
+        }
+        Ok(reply)
+    }
+
+    async fn identify_on(
+        &self,
+        lane: Lane,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<proto::IdentifyReply, PeerError> {
         let request = proto::IdentifyRequest {
             cluster_name: self.0.cluster_name.clone(),
             node_id: self.0.node_id,
@@ -225,9 +255,42 @@ impl Peers {
             cluster_id: self.0.store.cluster().map(|cluster| cluster.id.to_string()),
         };
         bounded(address, timeout, async {
-            self.client(address, Lane::Control)?.identify(request).await
+            self.client(address, lane)?.identify(request).await
         })
         .await
+    }
+
+    /// Opens a stream on which a member answers each request.
+    pub(crate) async fn probe(
+        &self,
+        member: NodeId,
+        address: &str,
+        requests: impl Stream<Item = proto::ProbeRequest> + Send + 'static,
+    ) -> Result<Streaming<proto::ProbeReply>, Status> {
+        let requests = self.sign(requests, member)?;
+        Ok(self.client(address, Lane::Control)?.probe(requests).await?.into_inner())
+    }
+
+    /// Asks a voter to campaign if it still has the vote `after`.
+    pub(crate) async fn nominate(
+        &self,
+        nominee: NodeId,
+        after: Vote,
+        leader_is_dead: bool,
+        timeout: Duration,
+    ) -> Result<(), PeerError> {
+        let address = self.address_of(nominee).unwrap_or_default();
+        let request = proto::TransferLeaderRequest {
+            from_leader: Some(wire::vote(&after)),
+            to_node: nominee,
+            last_log_id: None,
+            nomination: Some(proto::Nomination { leader_is_dead }),
+        };
+        let reply = bounded(&address, timeout, async {
+            let request = self.sign(request, nominee)?;
+            self.client(&address, Lane::Control)?.transfer_leader(request).await
+        });
+        reply.await.map(drop)
     }
 
     /// Makes a new replica remember its cluster.

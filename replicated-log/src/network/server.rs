@@ -19,12 +19,11 @@ use super::closable::Closable;
 use super::peer_service::PeerService;
 use super::proto::admin_server::{AdminServer, SERVICE_NAME as ADMIN_SERVICE};
 use super::proto::peer_server::PeerServer;
-use super::{
-    CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES,
-};
+use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES};
 use crate::batcher::Pause;
 use crate::config::Config;
 use crate::erased::ViewFormat;
+use crate::liveness::election::Elector;
 use crate::log::Raft;
 use crate::log_store::LogStore;
 use crate::read_index::ReadIndex;
@@ -46,6 +45,7 @@ pub(crate) struct Context {
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) format: ViewFormat,
     pub(crate) pause: Pause,
+    pub(crate) elector: Elector,
     pub(crate) read_index: ReadIndex,
     pub(crate) status: watch::Receiver<Status>,
 }
@@ -58,8 +58,8 @@ pub(crate) async fn serve(context: Context, listener: Box<dyn Listener>, stop: C
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let admin = AdminServer::new(AdminService::new(context));
     let served = Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_keepalive_interval(Some(BULK_KEEPALIVE.0))
+        .http2_keepalive_timeout(Some(BULK_KEEPALIVE.1))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .serve_with_incoming_shutdown(

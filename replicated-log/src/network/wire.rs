@@ -21,7 +21,7 @@ pub(crate) fn parse_log_id(log_id: proto::LogId) -> LogId {
     type_config::log_id(log_id.term, log_id.index)
 }
 
-pub(super) fn vote(vote: &Vote) -> proto::Vote {
+pub(crate) fn vote(vote: &Vote) -> proto::Vote {
     proto::Vote {
         term: vote.leader_id.term,
         node_id: vote.leader_id.voted_for,
@@ -29,7 +29,7 @@ pub(super) fn vote(vote: &Vote) -> proto::Vote {
     }
 }
 
-pub(super) fn parse_vote(vote: Option<proto::Vote>) -> Result<Vote, Status> {
+pub(crate) fn parse_vote(vote: Option<proto::Vote>) -> Result<Vote, Status> {
     let vote = vote.ok_or_else(|| missing("vote"))?;
     Ok(type_config::vote(vote.term, vote.node_id, vote.committed))
 }

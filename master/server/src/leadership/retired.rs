@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use super::proposals::{Completion, Pending, unknown_outcome};
 use crate::state_machine::ProposalId;
 
-/// For how long the fate of a command can come after its leadership has ended. The log itself gives up after a second.
+/// For how long the fate of a command can come after its leadership has ended. The log itself times out after a second;
+/// both add four of its steps.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The callers of all former leaderships of this replica that are not answered yet; bounded by the proposals of one
@@ -26,9 +27,9 @@ pub(crate) struct Retired {
 
 impl Retired {
     /// Takes in the callers of a leadership that ends.
-    pub(crate) fn take_in(&mut self, callers: impl Iterator<Item = (ProposalId, Pending)>, now: Instant) {
+    pub(crate) fn take_in(&mut self, callers: impl Iterator<Item = (ProposalId, Pending)>, step_time: Duration) {
         self.waiting.extend(callers);
-        self.until = (!self.waiting.is_empty()).then(|| now + PATIENCE);
+        self.until = (!self.waiting.is_empty()).then(|| Instant::now() + PATIENCE + 4 * step_time);
     }
 
     /// When [`Retired::give_up`] is due.
@@ -137,7 +138,7 @@ mod tests {
         let (reply, answer) = Reply::channel();
         let id = ProposalId { term: 3, number: 7 };
         let mut retired = Retired::default();
-        retired.take_in([(id, Pending::Call(reply))].into_iter(), Instant::now());
+        retired.take_in([(id, Pending::Call(reply))].into_iter(), Duration::ZERO);
         (retired, id, answer)
     }
 
@@ -184,7 +185,7 @@ mod tests {
             let (reply, answer) = Reply::channel();
             let id = ProposalId { term: 3, number: 8 };
             let mut retired = Retired::default();
-            retired.take_in([(id, Pending::Answered(reply, answering))].into_iter(), Instant::now());
+            retired.take_in([(id, Pending::Answered(reply, answering))].into_iter(), Duration::ZERO);
             (retired, id, answer)
         };
         let (mut callers, id, answer) = waiting();

@@ -106,6 +106,34 @@ async fn what_was_truncated_does_not_come_back_with_the_next_start() {
     assert_eq!(end_of(&recover(&disk).unwrap()), 7);
 }
 
+/// openraft lets a received snapshot become durable as soon as the truncation has returned.
+#[tokio::test(start_paused = true)]
+async fn a_truncation_survives_a_loss_of_power_as_soon_as_it_has_returned() {
+    let disk = MemoryStore::new();
+    disk.set_latency(LATENCY..=LATENCY);
+    let mut store = start(&disk);
+    append_and_wait(&mut store, 0..10).await;
+    store.truncate_after(Some(log_id(4))).await.unwrap();
+    disk.crash(0);
+    assert_eq!(end_of(&recover(&disk).unwrap()), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_is_durable_at_once_and_its_victory_with_the_next_entry() {
+    let disk = MemoryStore::new();
+    disk.set_latency(LATENCY..=LATENCY);
+    let (mut store, begun) = (start(&disk), tokio::time::Instant::now());
+    let won = type_config::vote(3, 1, true);
+    store.save_vote(&vote(3)).await.unwrap();
+    assert_eq!(begun.elapsed(), LATENCY);
+    store.save_vote(&won).await.unwrap();
+    tokio::task::yield_now().await;
+    append_and_wait(&mut store, 0..1).await;
+    assert_eq!(begun.elapsed(), 2 * LATENCY);
+    disk.crash(0);
+    assert_eq!(recover(&disk).unwrap().vote, Some(won));
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_same_seed_draws_the_same_latencies() {
     let mut durations = Vec::new();

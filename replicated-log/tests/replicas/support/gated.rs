@@ -1,18 +1,24 @@
-//! A network in memory whose connections can be held in each direction, as if what was sent were still on its way. With
-//! a paused clock nothing in it depends on the machine.
+//! A network in memory whose connections can be delayed, or held in each direction as if what was sent were still on its way.
+//! With a paused clock nothing in it depends on the machine.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use seams::{BoxStream, Listener, Network, Seams};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Bytes that a connection takes while it is held.
 const BUFFER_BYTES: usize = 1 << 20;
+/// Bytes that are read at once.
+const PIECE_BYTES: usize = 16 << 10;
+/// Pieces of one connection in flight.
+const PIECES_MAX: usize = 256;
 /// Connections that wait to be accepted.
 const BACKLOG: usize = 64;
 
@@ -35,6 +41,10 @@ pub(crate) struct Gated(Arc<Mutex<State>>);
 struct State {
     listeners: HashMap<SocketAddr, (u64, Incoming)>,
     gates: HashMap<Way, watch::Sender<bool>>,
+    /// By sender and receiver.
+    delays: HashMap<(u64, u64), Duration>,
+    /// Of each connection.
+    bytes_per_second: Option<u32>,
 }
 
 impl Gated {
@@ -52,6 +62,69 @@ impl Gated {
     /// Holds what goes this way from now on, or lets all of it arrive.
     pub(crate) fn hold(&self, way: Way, held: bool) {
         self.0.lock().unwrap().gate(way).send_replace(held);
+    }
+
+    /// Holds everything that one replica sends to another, or lets it arrive.
+    pub(crate) fn block(&self, from: u64, to: u64, blocked: bool) {
+        self.hold(Way::Requests(from, to), blocked);
+        self.hold(Way::Replies(from, to), blocked);
+    }
+
+    pub(crate) fn set_delay(&self, from: u64, to: u64, delay: Duration) {
+        self.0.lock().unwrap().delays.insert((from, to), delay);
+    }
+
+    pub(crate) fn set_bandwidth(&self, bytes_per_second: u32) {
+        self.0.lock().unwrap().bytes_per_second = Some(bytes_per_second);
+    }
+
+    fn delay(&self, from: u64, to: u64) -> Duration {
+        self.0
+            .lock()
+            .unwrap()
+            .delays
+            .get(&(from, to))
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Carries bytes until either end is gone; waits while the gate is held.
+    async fn carry(
+        self,
+        (sender, receiver): (u64, u64),
+        (mut from, mut to): (ReadHalf<DuplexStream>, WriteHalf<DuplexStream>),
+        mut held: watch::Receiver<bool>,
+    ) {
+        let (departures, mut arrivals) = mpsc::channel(PIECES_MAX);
+        let read = async move {
+            let (mut bytes, mut free_at) = (vec![0; PIECE_BYTES], Instant::now());
+            loop {
+                // An empty piece is the end.
+                let count = from.read(&mut bytes).await.unwrap_or(0);
+                let rate = self.0.lock().unwrap().bytes_per_second;
+                let sending = rate.map(|rate| Duration::from_secs(count as u64) / rate);
+                free_at = free_at.max(Instant::now()) + sending.unwrap_or_default();
+                let piece = (free_at + self.delay(sender, receiver), bytes[..count].to_vec());
+                if departures.send(piece).await.is_err() || count == 0 {
+                    return;
+                }
+            }
+        };
+        let write = async move {
+            while let Some((due, bytes)) = arrivals.recv().await {
+                if due > Instant::now() {
+                    sleep_until(due).await;
+                }
+                if !bytes.is_empty()
+                    && (held.wait_for(|held| !held).await.is_err() || to.write_all(&bytes).await.is_err())
+                {
+                    return;
+                }
+            }
+            // The other end may be gone already.
+            drop(to.shutdown().await);
+        };
+        tokio::join!(read, write);
     }
 }
 
@@ -82,32 +155,32 @@ impl Network for Port {
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             let ((ours, near), (theirs, far)) = (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
-            let incoming = {
+            let listener = self.network.0.lock().unwrap().listeners.get(&address).cloned();
+            let (peer, incoming) = listener.ok_or_else(refused)?;
+            let round_trip = self.network.delay(self.node_id, peer) + self.network.delay(peer, self.node_id);
+            if !round_trip.is_zero() {
+                sleep(round_trip).await;
+            }
+            {
                 let mut state = self.network.0.lock().unwrap();
-                let (peer, incoming) = state.listeners.get(&address).cloned().ok_or_else(refused)?;
                 let requests = state.gate(Way::Requests(self.node_id, peer)).subscribe();
                 let replies = state.gate(Way::Replies(peer, self.node_id)).subscribe();
                 let ((near_read, near_write), (far_read, far_write)) = (tokio::io::split(near), tokio::io::split(far));
-                tokio::spawn(carry(near_read, far_write, requests));
-                tokio::spawn(carry(far_read, near_write, replies));
-                incoming
-            };
+                tokio::spawn(
+                    self.network
+                        .clone()
+                        .carry((self.node_id, peer), (near_read, far_write), requests),
+                );
+                tokio::spawn(
+                    self.network
+                        .clone()
+                        .carry((peer, self.node_id), (far_read, near_write), replies),
+                );
+            }
             incoming.send((theirs, address)).await.map_err(|_| refused())?;
             Ok(Box::new(ours) as BoxStream)
         })
     }
-}
-
-/// Carries bytes until either end is gone; waits while the gate is held.
-async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, mut held: watch::Receiver<bool>) {
-    let mut bytes = vec![0; 64 << 10];
-    while let Ok(count @ 1..) = from.read(&mut bytes).await {
-        if held.wait_for(|held| !held).await.is_err() || to.write_all(&bytes[..count]).await.is_err() {
-            return;
-        }
-    }
-    // The other end may be gone already.
-    drop(to.shutdown().await);
 }
 
 #[derive(Debug)]

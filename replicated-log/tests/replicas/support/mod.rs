@@ -25,7 +25,6 @@ use seams::Seams;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Slow enough for a machine that runs many tests at once; a broken connection still replaces a leader at once.
-/// An answer counts only if it comes before the next heartbeat, and no voter is removed while the others seem not to answer.
 pub(crate) const CALM: Timers = Timers {
     heartbeat: Duration::from_millis(130),
     election_min: Duration::from_millis(400),

@@ -1,0 +1,33 @@
+//! Keeps a leader that makes progress, whatever the network and the disks are like.
+//!
+//! openraft's timers are fixed when it starts, and it drops replies that take longer than them. So it gets timers that are long
+//! enough for any deployment (`options`), and they are only a fallback. Fast decisions are made here, from measurements:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `probes` | every member probes every other one; a reply is a `report` and needs neither openraft's core nor the disk |
+//! | `links` | what the probes have found: round trips, reachability, each member's last report |
+//! | `contact` | how long the leader has been silent, and how long is too long |
+//! | `takeover` | notices at once that the leader's process is gone |
+//! | `election` | asks whether a majority wants a new leader, and picks the one candidate |
+//! | `handover` | a leader that is much slower than another member would be hands over |
+//! | `endings` | why each leadership ended, for the failover history |
+//! | `heartbeats` | openraft's heartbeats, at the pace that the followers need |
+//!
+//! Safety rests on none of this: it only decides when an election begins and who campaigns. Votes and logs are checked by openraft
+//! as always, and there are no lease reads.
+
+pub(crate) mod contact;
+pub(crate) mod election;
+pub(crate) mod endings;
+pub(crate) mod handover;
+pub(crate) mod heartbeats;
+pub(crate) mod links;
+pub(crate) mod probes;
+pub(crate) mod report;
+pub(crate) mod takeover;
+
+/// The smallest number of voters that is a majority.
+fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}

@@ -1,0 +1,335 @@
+//! Begins an election when there is no working leader.
+//!
+//! A replica votes once in a term, so followers that all campaign elect nobody. Instead a follower that misses its leader polls the
+//! other voters. If a majority wants an election, it *nominates* the one with the most complete log and votes for it before it is
+//! asked. Followers that poll at the same time get the same answers and nominate the same one, which campaigns once.
+//!
+//! Voting ahead saves a sync, because the voter's disk writes while the candidate's does. It promises no more than not to vote for
+//! another one in that term: the candidate's request is judged like any other when it comes.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::raft::VoteRequest;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::contact::election_time;
+use super::report::{Report, conditions};
+use super::{endings, majority};
+use crate::NodeId;
+use crate::counters::Cause;
+use crate::log::Raft;
+use crate::network::{Peers, parse_log_id, proto};
+use crate::status::Status;
+use crate::type_config::{self, LogId, Vote};
+
+/// Time for a reply to a poll or a nomination.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Once a majority has replied, the others get as long again as that took, and this.
+const STRAGGLER_TIME: Duration = Duration::from_millis(5);
+/// Longest pause between two polls that find no majority.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// The pause after an election is doubled with each that fails, at most so often.
+const BACKOFF_DOUBLINGS_MAX: u32 = 4;
+/// Longest such pause.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// What one voter says in a poll.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Answer {
+    node_id: NodeId,
+    vote: Option<Vote>,
+    last_log_id: Option<LogId>,
+    wants_election: bool,
+    can_lead: bool,
+}
+
+impl Answer {
+    fn new(node_id: NodeId, last_log_id: Option<LogId>, report: &Report) -> Answer {
+        Answer {
+            node_id,
+            vote: report.vote,
+            last_log_id,
+            wants_election: report.wants_election,
+            can_lead: report.can_lead,
+        }
+    }
+
+    /// A release up to 0.2.0 sends no report. It is taken to have the poller's vote unless it names another term.
+    fn of(reply: proto::IdentifyReply, own_vote: Option<Vote>) -> Answer {
+        let report = reply.report.map(Report::from).unwrap_or_else(|| {
+            let other_term = reply.term.filter(|term| *term != term_of(own_vote));
+            Report {
+                vote: other_term
+                    .map(|term| type_config::vote(term, reply.node_id, false))
+                    .or(own_vote),
+                wants_election: reply.leader.is_none(),
+                can_lead: other_term.is_none() && reply.voters.contains_key(&reply.node_id),
+                ..Report::default()
+            }
+        });
+        Answer::new(reply.node_id, reply.last_log_id.map(parse_log_id), &report)
+    }
+}
+
+fn term_of(vote: Option<Vote>) -> u64 {
+    vote.map_or(0, |vote| vote.leader_id.term)
+}
+
+/// The voter that is to campaign, if there is to be an election. `answers` include that of the poller, which is in `term`. A leader
+/// whose process is gone needs no majority against it: the others may only not have noticed yet.
+fn nominee(answers: &[Answer], term: u64, voters: usize, is_dead: bool) -> Option<Answer> {
+    let is_ahead = |answer: &Answer| term_of(answer.vote) > term && answer.can_lead && !answer.wants_election;
+    let agreeing = answers.iter().filter(|answer| is_dead || answer.wants_election);
+    if answers.iter().any(is_ahead) || agreeing.count() < majority(voters) {
+        return None;
+    }
+    let candidates = answers.iter().filter(|answer| answer.can_lead);
+    let best = candidates.max_by_key(|answer| (answer.last_log_id, answer.node_id))?;
+    let supporters = answers.iter().filter(|answer| answer.last_log_id <= best.last_log_id);
+    (supporters.count() >= majority(voters)).then_some(*best)
+}
+
+/// Begins elections. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Elector {
+    raft: Raft,
+    peers: Peers,
+    status: watch::Receiver<Status>,
+    /// The vote after which this replica last campaigned, so that several nominations make one campaign.
+    campaigned_after: watch::Sender<Option<Vote>>,
+    /// No election is asked for before this moment.
+    not_before: watch::Sender<Instant>,
+}
+
+impl Elector {
+    pub(crate) fn new(raft: Raft, peers: Peers, status: watch::Receiver<Status>) -> Self {
+        Elector {
+            raft,
+            peers,
+            status,
+            campaigned_after: watch::Sender::new(None),
+            not_before: watch::Sender::new(Instant::now()),
+        }
+    }
+
+    /// Watches the leader for as long as this replica runs.
+    pub(crate) async fn run(self) {
+        tokio::join!(self.tick(), self.watch());
+    }
+
+    /// Tells the failure detector that this process runs, and while it leads, that there is a leader.
+    async fn tick(&self) {
+        loop {
+            if self.report().leads {
+                self.peers.contact().confirmed(conditions(&self.peers));
+            }
+            sleep(self.peers.contact().timers().heartbeat).await;
+        }
+    }
+
+    async fn watch(&self) {
+        let timers = self.peers.contact().timers();
+        let mut poll_interval = timers.heartbeat;
+        loop {
+            let wait = self.time_until_due();
+            if !wait.is_zero() {
+                poll_interval = timers.heartbeat;
+                // The timeout may shrink meanwhile.
+                sleep(wait.min(timers.election_min).min(POLL_INTERVAL_MAX)).await;
+                continue;
+            }
+            let vote = self.peers.store().vote();
+            let answers = self.poll(None).await;
+            if !self.time_until_due().is_zero() || !self.elect(vote, answers, false).await {
+                sleep(poll_interval.min(POLL_INTERVAL_MAX)).await;
+                poll_interval = (poll_interval * 2).min(POLL_INTERVAL_MAX);
+            }
+        }
+    }
+
+    fn time_until_due(&self) -> Duration {
+        {
+            let status = self.status.borrow();
+            if status.is_leader() || !status.voters.contains_key(&status.node_id) {
+                return Duration::MAX;
+            }
+        }
+        let silence = self.peers.contact().assess(conditions(&self.peers));
+        let backoff = match self.peers.contact().attempts() {
+            0 => Duration::ZERO,
+            _ => self.not_before.borrow().saturating_duration_since(Instant::now()),
+        };
+        silence.timeout.saturating_sub(silence.elapsed).max(backoff)
+    }
+
+    fn report(&self) -> Report {
+        Report::own(&self.peers, &self.status.borrow())
+    }
+
+    /// Whether this replica has no working leader. Then openraft's lease on the last one must not keep it from voting.
+    pub(crate) fn wants_election(&self) -> bool {
+        self.report().wants_election
+    }
+
+    /// Asks the other voters, except one that is known to be gone.
+    pub(super) async fn poll(&self, except: Option<NodeId>) -> Vec<Answer> {
+        let (began, own_vote) = (Instant::now(), self.peers.store().vote());
+        let voters = self.status.borrow().voters.clone();
+        let others = voters
+            .iter()
+            .filter(|(voter, _)| **voter != self.peers.node_id() && Some(**voter) != except);
+        let mut questions: FuturesUnordered<_> = others
+            .map(|(voter, address)| self.peers.identify_member(*voter, address, REPLY_TIMEOUT))
+            .collect();
+        let (mut answers, mut deadline) = (Vec::new(), began + REPLY_TIMEOUT);
+        while let Ok(Some(reply)) = timeout_at(deadline, questions.next()).await {
+            // The probes report a voter that does not answer.
+            answers.extend(reply.ok().map(|reply| Answer::of(reply, own_vote)));
+            if answers.len() + 1 >= majority(voters.len()) {
+                deadline = deadline.min(Instant::now() + began.elapsed() + STRAGGLER_TIME);
+            }
+        }
+        answers
+    }
+
+    /// Acts on a poll that began while `vote` was stored. Returns whether an election was asked for.
+    pub(super) async fn elect(&self, vote: Option<Vote>, mut answers: Vec<Answer>, is_dead: bool) -> bool {
+        let (node_id, store) = (self.peers.node_id(), self.peers.store());
+        if !store.keeps_vote(vote) {
+            return false;
+        }
+        answers.push(Answer::new(node_id, store.last_log_id(), &self.report()));
+        let voters = self.status.borrow().voters.len();
+        let Some(nominee) = nominee(&answers, term_of(vote), voters, is_dead) else {
+            return false;
+        };
+        let Some(after) = nominee.vote else {
+            return false;
+        };
+        let is_dead = self.peers.contact().is_dead();
+        if let Some(ended) = vote.filter(|vote| vote.committed && vote.leader_id.voted_for != node_id && !is_dead) {
+            let (leader, term) = (ended.leader_id.voted_for, ended.leader_id.term);
+            tracing::warn!(node_id, leader, term, "a majority has lost contact with the leader");
+            self.peers.endings().record(term, endings::SILENT);
+        }
+        tracing::info!(
+            node_id,
+            nominee = nominee.node_id,
+            term = term_of(nominee.vote) + 1,
+            "asking for an election"
+        );
+        self.back_off();
+        if nominee.node_id == node_id {
+            self.campaign(after, is_dead).await;
+        } else {
+            tokio::join!(
+                self.nominate(nominee.node_id, after, is_dead),
+                self.vote_ahead(nominee, after)
+            );
+        }
+        true
+    }
+
+    /// The disks of a busy machine may need more for a vote than was measured. The jitter parts voters that disagree.
+    fn back_off(&self) {
+        let doublings = (self.peers.contact().count_attempt() - 1).min(BACKOFF_DOUBLINGS_MAX);
+        let pause = (election_time(self.peers.step_time()) * (1 << doublings)).min(BACKOFF_MAX);
+        let jitter = pause * u32::from(self.peers.seams().random_u64().to_le_bytes()[0]) / 512;
+        self.not_before.send_replace(Instant::now() + pause + jitter);
+    }
+
+    /// Campaigns in the term after that of `after`, unless the vote has changed since or that was done already.
+    pub(crate) async fn campaign(&self, after: Vote, is_dead: bool) {
+        let store = self.peers.store();
+        if !store.keeps_vote(Some(after)) || self.campaigned_after.send_replace(Some(after)) == Some(after) {
+            return;
+        }
+        let cause = is_dead.then_some(Cause::Takeover);
+        store.counters().expect_campaign(after.leader_id.term, cause);
+        if let Err(fatal) = self.raft.trigger().elect(false).await {
+            tracing::warn!(node_id = self.peers.node_id(), %fatal, "cannot campaign");
+        }
+    }
+
+    async fn nominate(&self, nominee: NodeId, after: Vote, is_dead: bool) {
+        if let Err(error) = self.peers.nominate(nominee, after, is_dead, REPLY_TIMEOUT).await {
+            tracing::info!(node_id = self.peers.node_id(), nominee, %error, "the nomination failed");
+        }
+    }
+
+    async fn vote_ahead(&self, nominee: Answer, after: Vote) {
+        let node_id = self.peers.node_id();
+        let vote = type_config::vote(after.leader_id.term + 1, nominee.node_id, false);
+        if Some(vote).partial_cmp(&self.peers.store().vote()) != Some(Ordering::Greater) {
+            return;
+        }
+        let request = VoteRequest {
+            vote,
+            last_log_id: nominee.last_log_id,
+            leadership_transfer: true,
+        };
+        match self.raft.vote(request).await {
+            Ok(response) => tracing::debug!(node_id, %vote, granted = response.vote_granted, "voted ahead"),
+            Err(error) => tracing::warn!(node_id, %error, "cannot vote"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::{log_id, vote};
+
+    /// A follower of member 1 in term 1 that misses it.
+    fn voter(node_id: NodeId, last_index: u64) -> Answer {
+        Answer {
+            node_id,
+            vote: Some(vote(1, 1, true)),
+            last_log_id: Some(log_id(1, last_index)),
+            wants_election: true,
+            can_lead: true,
+        }
+    }
+
+    #[test]
+    fn the_most_complete_log_is_nominated_if_a_majority_agrees_and_would_vote_for_it() {
+        let content = |answer| Answer {
+            wants_election: false,
+            ..answer
+        };
+        let unfit = |answer| Answer {
+            can_lead: false,
+            ..answer
+        };
+        let campaigning = Answer {
+            vote: Some(vote(2, 3, false)),
+            ..content(voter(3, 9))
+        };
+        let cases: [(&[Answer], usize, bool, Option<NodeId>); 9] = [
+            (&[voter(2, 9), voter(3, 8)], 3, false, Some(2)),
+            (&[voter(2, 9), voter(3, 9)], 3, false, Some(3)),
+            (&[voter(2, 9)], 3, true, None),
+            // Only one follower is cut off from the leader.
+            (&[voter(2, 9), content(voter(3, 9))], 3, false, None),
+            (&[voter(2, 9), content(voter(3, 9))], 3, true, Some(3)),
+            (&[voter(2, 9), unfit(voter(3, 9))], 3, false, Some(2)),
+            // Member 3 would reject member 2.
+            (&[voter(2, 8), unfit(voter(3, 9))], 3, false, None),
+            (
+                &[voter(2, 8), unfit(voter(3, 9)), voter(4, 8), voter(5, 7)],
+                5,
+                false,
+                Some(4),
+            ),
+            (&[voter(2, 9), campaigning, voter(4, 9), voter(5, 9)], 5, false, None),
+        ];
+        for (answers, voters, is_dead, expected) in cases {
+            let chosen = nominee(answers, 1, voters, is_dead).map(|nominee| nominee.node_id);
+            assert_eq!(chosen, expected, "{answers:?}");
+        }
+    }
+}

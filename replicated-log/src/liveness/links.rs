@@ -1,0 +1,218 @@
+//! What this replica knows about its link to each other member, from the replies to its probes.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::majority;
+use super::report::Report;
+use crate::NodeId;
+use crate::config::Timers;
+use crate::recent::Recent;
+use crate::status::Status;
+
+/// Interval of the probes to members other than the leader, unless the heartbeat interval is longer.
+const SLOW_INTERVAL: Duration = Duration::from_millis(200);
+/// Silence after which a member is unreachable, at least: TCP needs 600 ms to repair two losses in a row.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// Stands for the round trip of a link that is still being opened.
+const ROUND_TRIP_UNKNOWN: Duration = Duration::from_millis(250);
+
+/// The links to all other members.
+#[derive(Debug)]
+pub(crate) struct Links {
+    links: Mutex<BTreeMap<NodeId, Link>>,
+    slow_interval: Duration,
+    silence_max: Duration,
+}
+
+#[derive(Debug)]
+struct Link {
+    /// The last reply of any kind; before the first one, when probing began.
+    replied: Instant,
+    round_trips: Recent<15>,
+    /// Why the last probe failed, until the next reply.
+    error: Option<String>,
+    /// `None` before the first reply, and for releases that send no reports.
+    report: Option<Report>,
+}
+
+impl Links {
+    pub(crate) fn new(timers: Timers) -> Self {
+        let slow_interval = timers.heartbeat.max(SLOW_INTERVAL);
+        Links {
+            links: Mutex::default(),
+            slow_interval,
+            silence_max: SILENCE_MIN.max(timers.election_max + slow_interval),
+        }
+    }
+
+    fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn slow_interval(&self) -> Duration {
+        self.slow_interval
+    }
+
+    pub(super) fn add(&self, member: NodeId) {
+        let link = Link {
+            replied: Instant::now(),
+            round_trips: Recent::default(),
+            error: None,
+            report: None,
+        };
+        self.links().insert(member, link);
+    }
+
+    pub(super) fn remove(&self, member: NodeId) {
+        self.links().remove(&member);
+    }
+
+    /// The member has answered a request other than a probe.
+    pub(crate) fn replied(&self, member: NodeId) {
+        if let Some(link) = self.links().get_mut(&member) {
+            (link.replied, link.error) = (Instant::now(), None);
+        }
+    }
+
+    /// The member has answered a probe.
+    pub(super) fn probed(&self, member: NodeId, round_trip: Duration, report: Option<Report>) {
+        if let Some(link) = self.links().get_mut(&member) {
+            (link.replied, link.error, link.report) = (Instant::now(), None, report);
+            link.round_trips.push(round_trip);
+        }
+    }
+
+    /// A probe has failed. Returns whether the link had worked until now.
+    pub(super) fn failed(&self, member: NodeId, reason: String) -> bool {
+        let mut links = self.links();
+        let link = links.get_mut(&member);
+        link.is_some_and(|link| link.error.replace(reason).is_none() && link.round_trips.last().is_some())
+    }
+
+    /// Time since the last reply of a member.
+    pub(super) fn silence(&self, member: NodeId) -> Duration {
+        self.links()
+            .get(&member)
+            .map(|link| link.replied.elapsed())
+            .unwrap_or_default()
+    }
+
+    /// The last known round trip to a member, also if it no longer answers.
+    pub(crate) fn round_trip(&self, member: NodeId) -> Duration {
+        self.links().get(&member).map(Link::round_trip).unwrap_or_default()
+    }
+
+    fn is_down(&self, link: &Link) -> bool {
+        let silence = link.replied.elapsed();
+        link.error.is_some() || (silence > self.silence_max && silence > self.silence_max + 4 * link.round_trip())
+    }
+
+    /// The last report of each member that answers probes.
+    pub(super) fn reports(&self) -> BTreeMap<NodeId, Option<Report>> {
+        let links = self.links();
+        let up = links.iter().filter(|(_, link)| !self.is_down(link));
+        up.map(|(member, link)| (*member, link.report.clone())).collect()
+    }
+
+    /// The round trip to each member that answers probes.
+    pub(crate) fn round_trips(&self) -> BTreeMap<NodeId, Duration> {
+        let links = self.links();
+        let up = links.iter().filter(|(_, link)| !self.is_down(link));
+        up.filter_map(|(member, link)| Some((*member, link.round_trips.median()?)))
+            .collect()
+    }
+
+    /// The other members, each with the reason.
+    pub(crate) fn unreachable(&self) -> BTreeMap<NodeId, String> {
+        let links = self.links();
+        let reasons = links.iter().filter_map(|(member, link)| {
+            let reason = match &link.error {
+                Some(error) => error.clone(),
+                None if link.round_trips.last().is_none() => "no reply yet".to_owned(),
+                None if self.is_down(link) => format!("no reply for {} s", link.replied.elapsed().as_secs()),
+                None => return None,
+            };
+            Some((*member, reason))
+        });
+        reasons.collect()
+    }
+
+    /// Whether this replica reaches a majority of the voters. A link that is only being opened counts as working.
+    pub(crate) fn has_quorum(&self, status: &Status) -> bool {
+        let links = self.links();
+        let is_up = |voter: &&NodeId| links.get(voter).is_none_or(|link| !self.is_down(link));
+        status.voters.keys().filter(is_up).count() >= majority(status.voters.len())
+    }
+
+    /// Whether a member runs a release that sends no reports, and so relies on openraft's heartbeats.
+    pub(super) fn has_older_release(&self) -> bool {
+        let is_older = |link: &Link| link.report.is_none() && link.round_trips.last().is_some();
+        self.links().values().any(is_older)
+    }
+
+    /// Whether a member follows a leader of a later term than this one.
+    pub(crate) fn knows_leader_after(&self, term: u64) -> bool {
+        let links = self.links();
+        let mut votes = links.values().filter_map(|link| link.report.as_ref()?.vote);
+        votes.any(|vote| vote.committed && vote.leader_id.term > term)
+    }
+
+    /// The longest round trip to a member that answers, plus the longest typical sync of those members and `own_sync`.
+    pub(crate) fn step_time(&self, own_sync: Duration) -> Duration {
+        let (mut round_trip, mut sync) = (Duration::ZERO, own_sync);
+        for link in self.links().values().filter(|link| !self.is_down(link)) {
+            round_trip = round_trip.max(link.round_trip());
+            let theirs = link.report.as_ref().and_then(|report| report.disk.typical);
+            sync = sync.max(theirs.unwrap_or_default());
+        }
+        round_trip + sync
+    }
+}
+
+impl Link {
+    fn round_trip(&self) -> Duration {
+        match (self.round_trips.median(), &self.error) {
+            (Some(measured), _) => measured,
+            (None, None) => ROUND_TRIP_UNKNOWN,
+            (None, Some(_)) => Duration::ZERO,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_member_may_be_silent_for_longer_and_an_error_counts_at_once() {
+        let links = Links::new(Timers::default());
+        let status = Status {
+            voters: [1, 2, 3].map(|id| (id, String::new())).into(),
+            ..Status::default()
+        };
+        links.add(2);
+        links.add(3);
+        assert!(links.has_quorum(&status));
+        assert_eq!(links.unreachable()[&2], "no reply yet");
+
+        links.probed(2, Duration::from_millis(1), None);
+        links.probed(3, Duration::from_millis(300), None);
+        assert_eq!(links.step_time(Duration::from_millis(2)), Duration::from_millis(302));
+        advance(Duration::from_secs(2)).await;
+        assert_eq!(links.unreachable(), [(2, "no reply for 2 s".to_owned())].into());
+        assert!(links.round_trips().keys().eq(&[3]));
+        assert!(links.has_quorum(&status));
+
+        assert!(links.failed(3, "refused".into()));
+        assert!(!links.failed(3, "refused".into()));
+        assert!(!links.has_quorum(&status));
+        links.replied(2);
+        assert!(links.has_quorum(&status));
+    }
+}

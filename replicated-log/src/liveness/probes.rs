@@ -1,0 +1,208 @@
+//! Probes every other member, and this replica's own disk, for as long as the replica runs.
+//!
+//! The probes to one member share a stream and do not wait for each other's replies, so replies come at the same pace however long
+//! the round trip is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+
+use super::report::{Report, conditions};
+use crate::NodeId;
+use crate::log_store::LogStore;
+use crate::network::{Lane, Peers, proto, reason};
+use crate::status::Status;
+
+/// Time to open the stream, and for a reply of an older release. A dead connection is found sooner, by its keepalive.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Silence of a member after which a snapshot to it is abandoned. It has to begin from scratch, so it outlasts a stall.
+const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Unanswered probes to one member at most.
+const IN_FLIGHT_MAX: usize = 128;
+/// How often it is checked whether the disk has to be measured.
+const DISK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Keeps a prober running for each other member.
+pub(crate) async fn run(peers: Peers, mut status: watch::Receiver<Status>) {
+    let leader = watch::Sender::new(None);
+    let mut tasks = JoinSet::new();
+    let mut probers: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
+    loop {
+        {
+            let status = status.borrow_and_update();
+            let named = status.vote.committed.then_some(status.vote.node_id);
+            leader.send_if_modified(|leader| std::mem::replace(leader, named) != named);
+            // A leader that removes itself is no member any more, and still leads until that is committed.
+            probers.retain(|member, prober| {
+                let keep = status.address_of(*member).is_some() || named == Some(*member);
+                if !keep {
+                    prober.abort();
+                    peers.links().remove(*member);
+                }
+                keep
+            });
+            for (member, address) in status.members().filter(|(member, _)| *member != status.node_id) {
+                probers.entry(member).or_insert_with(|| {
+                    peers.links().add(member);
+                    let prober = Prober {
+                        peers: peers.clone(),
+                        member,
+                        address: address.to_owned(),
+                        leader: leader.subscribe(),
+                    };
+                    tasks.spawn(prober.run())
+                });
+            }
+        }
+        // Aborted tasks are collected, so that the set does not grow.
+        while tasks.try_join_next().is_some() {}
+        if status.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Measures the disk while nothing else is written to it.
+pub(crate) async fn measure_disk(store: LogStore) {
+    loop {
+        sleep(DISK_INTERVAL).await;
+        if store.needs_sample() {
+            store.sample_disk().await;
+        }
+    }
+}
+
+struct Prober {
+    peers: Peers,
+    member: NodeId,
+    address: String,
+    /// The member that the stored vote names as the leader.
+    leader: watch::Receiver<Option<NodeId>>,
+}
+
+impl Prober {
+    async fn run(mut self) {
+        loop {
+            if let Some(address) = self.peers.address_of(self.member) {
+                self.address = address;
+            }
+            let Err(ended) = self.stream().await;
+            let failure = match ended.code() {
+                Code::Unimplemented => self.poll_older_release().await.err(),
+                _ => Some(reason(&ended)),
+            };
+            if failure.is_some_and(|failure| self.peers.links().failed(self.member, failure)) {
+                // After a partition TCP would wait for as long again before it retransmits.
+                self.peers.close(&self.address, Lane::Entries);
+            }
+            if self.peers.links().silence(self.member) > SNAPSHOT_SILENCE_MAX {
+                self.peers.close(&self.address, Lane::Snapshots);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn interval(&mut self) -> Duration {
+        if *self.leader.borrow_and_update() == Some(self.member) {
+            self.peers.contact().timers().heartbeat
+        } else {
+            self.peers.links().slow_interval()
+        }
+    }
+
+    /// Probes until the stream fails.
+    async fn stream(&mut self) -> Result<Infallible, tonic::Status> {
+        let (requests, outgoing) = mpsc::channel(IN_FLIGHT_MAX);
+        let opening = self
+            .peers
+            .probe(self.member, &self.address, ReceiverStream::new(outgoing));
+        let opened = timeout(REPLY_TIMEOUT, opening).await;
+        let mut replies = opened.map_err(|_| tonic::Status::deadline_exceeded("no reply to the first probe"))??;
+        let (peers, address) = (self.peers.clone(), self.address.clone());
+        let mut warming = std::pin::pin!(peers.open_entries_lane(&address).fuse());
+        let mut in_flight = VecDeque::new();
+        let mut due = Instant::now();
+        loop {
+            tokio::select! {
+                biased;
+                reply = replies.message() => {
+                    let reply = reply?.ok_or_else(|| tonic::Status::unavailable("the member has ended the probes"))?;
+                    let sent: Option<Instant> = in_flight.pop_front();
+                    let sent = sent.ok_or_else(|| tonic::Status::internal("a reply without a probe"))?;
+                    self.record(sent.elapsed(), reply);
+                }
+                () = sleep_until(due) => {
+                    if in_flight.len() < IN_FLIGHT_MAX && requests.try_send(proto::ProbeRequest {}).is_ok() {
+                        in_flight.push_back(Instant::now());
+                    }
+                    due = Instant::now() + self.interval();
+                }
+                Ok(()) = self.leader.changed() => due = Instant::now(),
+                () = &mut warming => {}
+            }
+        }
+    }
+
+    fn record(&self, round_trip: Duration, reply: proto::ProbeReply) {
+        for (term, reason) in reply.endings {
+            self.peers.endings().record(term, &reason);
+        }
+        let report = Report::from(reply.report.unwrap_or_default());
+        let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
+        self.peers.links().probed(self.member, round_trip, Some(report));
+        self.confirm(leads_in);
+    }
+
+    /// Tells the failure detector if the member leads in the term in which this replica follows it.
+    fn confirm(&self, leads_in: Option<u64>) {
+        let Some(term) = leads_in else {
+            return;
+        };
+        let conditions = conditions(&self.peers);
+        let followed = conditions
+            .vote
+            .map(|vote| (vote.leader_id.term, vote.leader_id.voted_for));
+        if followed == Some((term, self.member)) {
+            self.peers.contact().heard();
+            self.peers.contact().confirmed(conditions);
+        }
+    }
+
+    /// Releases up to 0.2.0 know no probes, but say whether they lead. Returns `Ok` once the member runs a later one.
+    async fn poll_older_release(&mut self) -> Result<(), String> {
+        self.peers.open_entries_lane(&self.address).await;
+        loop {
+            let sent = Instant::now();
+            let reply = self
+                .peers
+                .identify_member(self.member, &self.address, REPLY_TIMEOUT)
+                .await?;
+            if reply.report.is_some() {
+                return Ok(());
+            }
+            self.peers.links().probed(self.member, sent.elapsed(), None);
+            // 0.1.0 does not say its term.
+            let own_term = || Some(self.peers.store().vote()?.leader_id.term);
+            self.confirm(
+                reply
+                    .term
+                    .or_else(own_term)
+                    .filter(|_| reply.leader == Some(self.member)),
+            );
+            tokio::select! {
+                biased;
+                () = sleep_until(sent + self.interval()) => {}
+                Ok(()) = self.leader.changed() => {}
+            }
+        }
+    }
+}

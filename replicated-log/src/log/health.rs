@@ -1,0 +1,81 @@
+//! What the members measure about their links and disks, for operators.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::ReplicatedLog;
+use crate::NodeId;
+use crate::liveness::report::Report;
+use crate::network::Peers;
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+/// How one member sees its disk and the other members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// The recent time of one write and sync of its log; one that hangs counts with its age. `None` before the first.
+    pub sync_time: Option<Duration>,
+    /// The round trip to each other member that answers its probes.
+    pub round_trips: BTreeMap<NodeId, Duration>,
+    /// The other members that do not, or have not since it was started, each with the reason.
+    pub unreachable: BTreeMap<NodeId, String>,
+    /// The leader that it has heard from lately, or itself if it leads.
+    pub leader: Option<NodeId>,
+}
+
+impl Health {
+    fn new(report: Report, unreachable: BTreeMap<NodeId, String>, leader: Option<NodeId>) -> Health {
+        Health {
+            sync_time: Some(report.disk.current()).filter(|time| report.disk.typical.is_some() || !time.is_zero()),
+            round_trips: report.round_trips,
+            unreachable,
+            leader,
+        }
+    }
+}
+
+/// After a restart the status names the leader of the stored vote for a moment, without having heard from it.
+pub(crate) fn heard_leader(peers: &Peers, status: &Status) -> Option<NodeId> {
+    status
+        .leader
+        .filter(|_| status.is_leader() || peers.contact().silence().is_some())
+}
+
+impl<S: StateMachine> ReplicatedLog<S> {
+    /// How this replica sees its disk and the other members.
+    pub fn health(&self) -> Health {
+        let (peers, status) = (&self.0.peers, self.0.status.borrow());
+        let report = Report::own(peers, &status);
+        Health::new(report, peers.links().unreachable(), heard_leader(peers, &status))
+    }
+
+    /// The same of this replica and of all members that answer within `timeout`. Releases up to 0.2.0 measure nothing and are left
+    /// out.
+    pub async fn health_of_members(&self, timeout: Duration) -> BTreeMap<NodeId, Health> {
+        let (peers, status) = (&self.0.peers, self.0.status.borrow().clone());
+        let others = status.members().filter(|(member, _)| *member != status.node_id);
+        let questions = others.map(|(member, address)| async move {
+            let reply = peers.identify_member(member, address, timeout).await.ok()?;
+            Some((
+                member,
+                Health::new(reply.report?.into(), reply.unreachable, reply.heard_leader),
+            ))
+        });
+        let answers = join_all(questions).await.into_iter().flatten();
+        answers.chain([(status.node_id, self.health())]).collect()
+    }
+
+    /// One round trip and one sync of the slowest reachable member, as measured lately. A write takes about one of these steps and a
+    /// change of leader about four, so timeouts that wait for them should grow with it.
+    pub fn step_time(&self) -> Duration {
+        self.0.peers.step_time()
+    }
+
+    /// Why the latest leaderships ended, by term, as far as a member has seen it.
+    pub fn leadership_endings(&self) -> BTreeMap<u64, String> {
+        self.0.peers.endings().watch().borrow().clone()
+    }
+}

@@ -1,0 +1,106 @@
+//! Lets a new leader use what the voters told it in the election, instead of asking them again.
+//!
+//! openraft's leader knows nothing about its followers. It accepts no write before a quorum has answered a heartbeat, and finds the
+//! end of each log by a binary search in which every step takes a round trip and carries up to a MiB. But a granted vote is as good
+//! as an answered heartbeat, and names the voter's last entry. So those first requests are answered here, and the leader's first
+//! entries leave at once.
+//!
+//! Nothing is committed by these answers: they confirm entries of earlier terms only, which count once an entry of this term is
+//! really on a quorum (Raft §5.4.2). The lease is not used for reads.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use openraft::raft::AppendEntriesRequest;
+
+use crate::NodeId;
+use crate::type_config::{LogId, TypeConfig};
+
+/// The votes that this replica was granted last.
+#[derive(Debug, Default)]
+pub(crate) struct HeadStart(Mutex<BTreeMap<NodeId, Grant>>);
+
+#[derive(Debug)]
+struct Grant {
+    term: u64,
+    /// The voter's last entry, if this replica has the same one; until entries are sent to the voter.
+    shared: Option<LogId>,
+    is_heartbeat_answered: bool,
+}
+
+impl HeadStart {
+    fn grants(&self) -> MutexGuard<'_, BTreeMap<NodeId, Grant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn granted(&self, voter: NodeId, term: u64, shared: Option<LogId>) {
+        let grant = Grant {
+            term,
+            shared: shared.filter(|shared| shared.leader_id.term < term),
+            is_heartbeat_answered: false,
+        };
+        self.grants().insert(voter, grant);
+    }
+
+    /// Whether a heartbeat may count as answered; true for the first one of a term.
+    pub(super) fn answers_heartbeat(&self, voter: NodeId, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let mut grants = self.grants();
+        let grant = grants
+            .get_mut(&voter)
+            .filter(|grant| grant.term == request.vote.leader_id.term);
+        grant.is_some_and(|grant| !std::mem::replace(&mut grant.is_heartbeat_answered, true))
+    }
+
+    /// Whether [`HeadStart::matched`] may have an answer.
+    pub(super) fn knows_log_of(&self, voter: NodeId) -> bool {
+        self.grants().get(&voter).is_some_and(|grant| grant.shared.is_some())
+    }
+
+    /// Up to where the voter has the entries of this request already. `None`: it has to be sent, and so have all later ones.
+    pub(super) fn matched(&self, voter: NodeId, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let mut grants = self.grants();
+        let grant = grants.get_mut(&voter)?;
+        let shared = grant
+            .shared
+            .take()
+            .filter(|_| grant.term == request.vote.leader_id.term)?;
+        let sent = request.entries.iter().map(|entry| entry.log_id);
+        let matched = sent.take_while(|sent| sent.index <= shared.index).last()?;
+        grant.shared = Some(shared);
+        Some(matched)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::fixture;
+    use crate::type_config::{log_id, vote};
+
+    fn request(term: u64, indexes: std::ops::RangeInclusive<u64>) -> AppendEntriesRequest<TypeConfig> {
+        let previous = log_id(1, indexes.start() - 1);
+        let entries = indexes.map(|index| fixture::entry(index, EntryPayload::Blank));
+        AppendEntriesRequest {
+            vote: vote(term, 2, true),
+            ..fixture::append(entries.collect(), Some(previous))
+        }
+    }
+
+    #[test]
+    fn only_what_the_voter_had_in_this_election_is_confirmed_and_only_until_entries_are_sent() {
+        let head_start = HeadStart::default();
+        head_start.granted(3, 2, Some(log_id(1, 10)));
+        assert_eq!(head_start.matched(1, &request(2, 4..=6)), None);
+        assert_eq!(head_start.matched(3, &request(2, 4..=6)), Some(log_id(1, 6)));
+        assert_eq!(head_start.matched(3, &request(2, 8..=12)), Some(log_id(1, 10)));
+        assert_eq!(head_start.matched(3, &request(2, 11..=12)), None);
+        assert_eq!(head_start.matched(3, &request(2, 4..=6)), None);
+
+        head_start.granted(3, 2, Some(log_id(1, 10)));
+        assert_eq!(head_start.matched(3, &request(3, 4..=6)), None);
+        let answered = [3, 2, 2].map(|term| head_start.answers_heartbeat(3, &request(term, 1..=1)));
+        assert_eq!(answered, [false, true, false]);
+    }
+}

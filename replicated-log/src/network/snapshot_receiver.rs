@@ -1,0 +1,136 @@
+//! Receives snapshots from the leader.
+
+use std::io::Write;
+
+use tokio::sync::{Mutex, watch};
+use tonic::{Status, Streaming};
+
+use super::peer_service::unavailable;
+use super::proto::snapshot_chunk::Part;
+use super::server::Context;
+use super::{proto, wire};
+use crate::counters::Event;
+use crate::snapshot::{AppendGate, Image, ImageWriter, SnapshotData};
+use crate::type_config::Vote;
+
+pub(super) struct SnapshotReceiver {
+    context: Context,
+    /// One snapshot is received at a time.
+    receiving: Mutex<()>,
+    /// Changes with each snapshot that begins, which ends the one before: that may be on a connection that is dead.
+    transfers: watch::Sender<()>,
+    gate: AppendGate,
+}
+
+async fn next_chunk(
+    chunks: &mut Streaming<proto::SnapshotChunk>,
+    next_transfer: &mut watch::Receiver<()>,
+) -> Result<Option<proto::SnapshotChunk>, Status> {
+    tokio::select! {
+        biased;
+        _ = next_transfer.changed() => Err(Status::unavailable("this replica receives another snapshot")),
+        chunk = chunks.message() => chunk,
+    }
+}
+
+impl SnapshotReceiver {
+    pub(super) fn new(context: Context, gate: AppendGate) -> Self {
+        SnapshotReceiver {
+            context,
+            receiving: Mutex::default(),
+            transfers: watch::Sender::default(),
+            gate,
+        }
+    }
+
+    /// Receives a snapshot and installs it.
+    pub(super) async fn take(&self, chunks: Streaming<proto::SnapshotChunk>) -> Result<proto::SnapshotReply, Status> {
+        self.transfers.send_replace(());
+        let next_transfer = self.transfers.subscribe();
+        let _alone = self.receiving.lock().await;
+        let (vote, image) = self
+            .receive(chunks, next_transfer)
+            .await
+            .inspect_err(|_| self.context.store.counters().count(Event::SnapshotsRefused))?;
+        let received = image.clone();
+        let installed = self.install(vote, image).await;
+        // If it was not taken over, its file is in nobody's use.
+        if let Err(error) = received.discard_if_partial() {
+            tracing::warn!(node_id = self.context.config.node_id, %error, "removing a snapshot that was not installed");
+        }
+        if installed.is_err() {
+            self.context.store.counters().count(Event::SnapshotsRefused);
+        }
+        installed
+    }
+
+    /// Receives an image into a file of its own.
+    async fn receive(
+        &self,
+        mut chunks: Streaming<proto::SnapshotChunk>,
+        mut next_transfer: watch::Receiver<()>,
+    ) -> Result<(Vote, Image), Status> {
+        let header = match next_chunk(&mut chunks, &mut next_transfer)
+            .await?
+            .and_then(|chunk| chunk.part)
+        {
+            Some(Part::Header(header)) => header,
+            _ => return Err(Status::invalid_argument("the snapshot does not start with its header")),
+        };
+        let vote = wire::parse_vote(header.vote)?;
+        let mut writer: ImageWriter = self.context.snapshots.create().map_err(unavailable)?;
+        while let Some(chunk) = next_chunk(&mut chunks, &mut next_transfer).await? {
+            self.context.peers.contact().heard();
+            let Some(Part::Bytes(bytes)) = chunk.part else {
+                return Err(Status::invalid_argument("a chunk of the snapshot has no bytes"));
+            };
+            let written = self.context.snapshots.off_the_runtime(move || {
+                writer.write_all(&bytes)?;
+                Ok(writer)
+            });
+            writer = written.await.map_err(unavailable)?;
+        }
+        let image = self
+            .context
+            .snapshots
+            .off_the_runtime(move || writer.finish())
+            .await
+            .map_err(unavailable)?;
+        let received = image.len().map_err(unavailable)?;
+        if received != header.image_bytes {
+            image.discard_if_partial().map_err(unavailable)?;
+            let text = format!(
+                "{received} bytes of the snapshot came, {} were announced",
+                header.image_bytes
+            );
+            return Err(Status::data_loss(text));
+        }
+        Ok((vote, image))
+    }
+
+    /// Checks and decodes the image, then lets openraft take it over.
+    async fn install(&self, vote: Vote, image: Image) -> Result<proto::SnapshotReply, Status> {
+        let (read, format) = (image.clone(), self.context.format);
+        let read = self
+            .context
+            .snapshots
+            .off_the_runtime(move || read.read_view(format.read))
+            .await;
+        let (meta, view) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
+        let snapshot = openraft::Snapshot {
+            meta,
+            snapshot: SnapshotData {
+                image,
+                view: Some(view),
+            },
+        };
+        let response = self
+            .gate
+            .install(&self.context.raft, vote, snapshot)
+            .await
+            .map_err(unavailable)?;
+        Ok(proto::SnapshotReply {
+            vote: Some(wire::vote(&response.vote)),
+        })
+    }
+}
