@@ -7,7 +7,7 @@ pub const PREFIX: &str = "/ui";
 pub const OVERVIEW: &str = "/";
 /// [`Masters`](crate::view::Masters); answered by the asked master, with or without a leader.
 pub const MASTERS: &str = "/ui/masters";
-/// [`Failovers`](crate::view::Failovers); answered by the asked master, with or without a leader.
+/// [`FailoverHistory`](crate::view::FailoverHistory); answered by the asked master, with or without a leader.
 pub const FAILOVERS: &str = "/ui/failovers";
 /// A [`List`](crate::view::List) of [`AgentRow`](crate::view::AgentRow); takes `q`, `state`, `offset`, `limit`.
 pub const AGENTS: &str = "/ui/agents";

@@ -120,6 +120,38 @@ pub struct Failovers {
     pub failovers: Vec<Failover>,
 }
 
+/// The changes of the leader, with their reasons.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailoverHistory {
+    /// Newest first.
+    pub failovers: Vec<ExplainedFailover>,
+}
+
+/// The beginning of one leadership, and why the one before it ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExplainedFailover {
+    #[serde(flatten)]
+    pub failover: Failover,
+    /// Of the former leader; `None` if that is not known.
+    pub reason: Option<String>,
+}
+
+impl FailoverHistory {
+    /// `ending` says why the leadership of a term ended.
+    pub fn new(Failovers { failovers }: Failovers, mut ending: impl FnMut(u64) -> Option<String>) -> Self {
+        let reasons: Vec<_> = failovers.iter().skip(1).map(|former| ending(former.term)).collect();
+        let reasons = reasons.into_iter().chain([None]);
+        let explained = failovers.into_iter().zip(reasons);
+        FailoverHistory {
+            failovers: explained
+                .map(|(failover, reason)| ExplainedFailover { failover, reason })
+                .collect(),
+        }
+    }
+}
+
 /// The beginning of one leadership.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failover {

@@ -1,7 +1,7 @@
 //! The history of leaderships, which every replica has in its registry.
 
 use master_core::registry::Comeback;
-use pages::view::{Failover, Failovers, Recovery};
+use pages::view::{Failover, FailoverHistory, Failovers, Recovery};
 
 use super::Web;
 
@@ -11,6 +11,11 @@ fn recovery(Comeback { expected, back, after }: Comeback) -> Recovery {
         expected: expected.into(),
         after_micros: after.unwrap_or_default().as_micros() as u64,
     }
+}
+
+pub(super) fn history(web: &Web) -> FailoverHistory {
+    let mut endings = web.context.log.leadership_endings();
+    FailoverHistory::new(failovers(web), |term| endings.remove(&term))
 }
 
 pub(super) fn failovers(web: &Web) -> Failovers {

@@ -138,7 +138,7 @@ impl Web {
         Ok(match query.path.as_str() {
             path::OVERVIEW => Box::new(self.scene(query).await?.read(overview::overview).await?),
             path::MASTERS => Box::new(masters::masters(self)),
-            path::FAILOVERS => Box::new(failovers::failovers(self)),
+            path::FAILOVERS => Box::new(failovers::history(self)),
             path::WHY_NOT => Box::new(why_not::explanation(self, query).await?),
             path::AGENTS => Box::new(agents::list(self.scene(query).await?).await?),
             path::AGENT => Box::new(agents::one(self.scene(query).await?).await?),
