@@ -7,7 +7,6 @@
 //! Voting ahead saves a sync, because the voter's disk writes while the candidate's does. It promises no more than not to vote for
 //! another one in that term: the candidate's request is judged like any other when it comes.
 
-use std::cmp::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -91,6 +90,15 @@ fn nominee(answers: &[Answer], term: u64, voters: usize, is_dead: bool) -> Optio
     let best = candidates.max_by_key(|answer| (answer.last_log_id, answer.node_id))?;
     let supporters = answers.iter().filter(|answer| answer.last_log_id <= best.last_log_id);
     (supporters.count() >= majority(voters)).then_some(*best)
+}
+
+/// The vote that a voter with the vote `own` may cast for a nominee with the vote `after` before it is asked.
+///
+/// None unless the nominee follows another leader. Otherwise it may yet win the term that it is in, and openraft's leader cannot
+/// handle a vote for itself in a later term.
+fn vote_ahead(nominee: NodeId, after: Vote, own: Option<Vote>) -> Option<Vote> {
+    let vote = type_config::vote(after.leader_id.term + 1, nominee, false);
+    (after.committed && after.leader_id.voted_for != nominee && Some(vote) > own).then_some(vote)
 }
 
 /// Begins elections. Cheap to clone.
@@ -263,10 +271,9 @@ impl Elector {
 
     async fn vote_ahead(&self, nominee: Answer, after: Vote) {
         let node_id = self.peers.node_id();
-        let vote = type_config::vote(after.leader_id.term + 1, nominee.node_id, false);
-        if Some(vote).partial_cmp(&self.peers.store().vote()) != Some(Ordering::Greater) {
+        let Some(vote) = vote_ahead(nominee.node_id, after, self.peers.store().vote()) else {
             return;
-        }
+        };
         let request = VoteRequest {
             vote,
             last_log_id: nominee.last_log_id,
@@ -292,6 +299,16 @@ mod tests {
             last_log_id: Some(log_id(1, last_index)),
             wants_election: true,
             can_lead: true,
+        }
+    }
+
+    #[test]
+    fn no_vote_is_cast_ahead_for_a_nominee_that_may_be_leading() {
+        let follows = vote(1, 1, true);
+        assert_eq!(vote_ahead(3, follows, Some(follows)), Some(vote(2, 3, false)));
+        assert_eq!(vote_ahead(3, follows, Some(vote(2, 2, false))), None);
+        for after in [vote(2, 3, false), vote(2, 3, true)] {
+            assert_eq!(vote_ahead(3, after, Some(vote(2, 3, false))), None);
         }
     }
 
