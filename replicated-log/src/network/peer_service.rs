@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteResponse};
-use planted::{Bug, is_planted};
+use planted::{Bug, Release, is_planted, pretended_release};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::proto::peer_server::Peer;
@@ -57,6 +57,11 @@ impl PeerService {
     }
 }
 
+/// False only in tests of mixed clusters.
+fn knows_probes() -> bool {
+    pretended_release() != Some(Release::Former)
+}
+
 pub(super) fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
@@ -82,7 +87,7 @@ impl Peer for PeerService {
         }
         let status = status.borrow().clone();
         Ok(Response::new(proto::IdentifyReply {
-            report: Some(Report::own(peers, &status).into()),
+            report: knows_probes().then(|| Report::own(peers, &status).into()),
             unreachable: peers.links().unreachable(),
             heard_leader: heard_leader(peers, &status),
             cluster_name: config.cluster_name.clone(),
@@ -113,6 +118,9 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<proto::ProbeRequest>>,
     ) -> Result<Response<Self::ProbeStream>, Status> {
+        if !knows_probes() {
+            return Err(Status::unimplemented("this program knows no such call"));
+        }
         let caller = identity::caller(request.metadata()).map(|(node_id, _)| node_id);
         let requests = self.check(request)?;
         let (peers, status) = (self.context.peers.clone(), self.context.status.clone());
