@@ -3,6 +3,7 @@
 //! Folders and logs lie in one temporary folder. It is removed when the test has called [`Cluster::passed`] and kept,
 //! with its path printed, otherwise. Dropping the cluster kills every process of it, tasks included.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use test_ports::free_port;
 
 use crate::node::Node;
 use crate::pki::Pki;
+use crate::testbed::{Conditions, Host, Testbed};
 use crate::wait::{wait_for, wait_until};
 use crate::{http, master, processes};
 
@@ -40,6 +42,7 @@ pub struct Builder {
     patient: bool,
     detection: bool,
     tls: bool,
+    conditions: Option<Conditions>,
 }
 
 impl Builder {
@@ -77,6 +80,14 @@ impl Builder {
     #[must_use]
     pub fn tls(mut self) -> Self {
         self.tls = true;
+        self
+    }
+
+    /// Puts each master, and the agents, on a host of a [`Testbed`] that begins with these conditions. Needs root.
+    #[must_use]
+    pub fn under(mut self, conditions: Conditions) -> Self {
+        self.conditions = Some(conditions);
+        self.agent_ip = Host::Agents.ip().to_string();
         self
     }
 
@@ -118,12 +129,14 @@ impl Builder {
     /// Prepares folders and command lines without starting anything.
     pub fn lay_out(mut self) -> Result<Cluster> {
         let binary = binary()?;
+        // Every second master runs this one, to try a mixed cluster with another release.
+        let second_binary = std::env::var_os("MESORAFT_SECOND_BIN").map(PathBuf::from);
         let folder = tempfile::Builder::new()
             .prefix("mesoraft-test-")
             .tempdir()
             .context("no temporary folder")?;
         let folder = folder.keep();
-        let pki = self.tls.then(|| Pki::new(&folder.join("pki"))).transpose()?;
+        let pki = self.tls.then(|| self.certificates(&folder.join("pki"))).transpose()?;
         if let Some(pki) = &pki {
             self.master_flags.push(pki.flag("master"));
             self.agent_flags.push(pki.flag("agent"));
@@ -134,16 +147,15 @@ impl Builder {
             .and_then(|name| name.to_str())
             .unwrap_or("test")
             .to_owned();
-        let ports: Vec<u16> = (0..self.masters).map(|_| free_port()).collect();
-        let raft_ports: Vec<u16> = (0..self.masters).map(|_| free_port()).collect();
+        let (ports, raft_ports) = (self.port_of_each_master(), self.port_of_each_master());
         let zk_ports: Vec<u16> = match self.detection {
-            true => (0..self.masters).map(|_| free_port()).collect(),
+            true => self.port_of_each_master(),
             false => Vec::new(),
         };
         let initial: Vec<String> = raft_ports
             .iter()
             .enumerate()
-            .map(|(index, port)| format!("{}=127.0.0.1:{port}", index + 1))
+            .map(|(index, port)| format!("{}={}", index + 1, http::address(*port)))
             .collect();
         let masters = (0..self.masters)
             .map(|index| {
@@ -151,7 +163,7 @@ impl Builder {
                 let mut arguments = vec![
                     "master".to_owned(),
                     format!("--node_id={id}"),
-                    "--ip=127.0.0.1".to_owned(),
+                    format!("--ip={}", http::address(ports[index]).ip()),
                     format!("--port={}", ports[index]),
                     format!("--raft_port={}", raft_ports[index]),
                     format!("--work_dir={}", folder.join(format!("master-{id}")).display()),
@@ -165,7 +177,8 @@ impl Builder {
                     arguments.extend(PATIENT.map(str::to_owned));
                 }
                 arguments.extend(self.master_flags.iter().cloned());
-                node(format!("master-{id}"), &binary, arguments, &folder)
+                let binary = second_binary.as_ref().filter(|_| id % 2 == 0).unwrap_or(&binary);
+                node(format!("master-{id}"), binary, arguments, &folder)
             })
             .collect();
         let masters_for_agents = match self.detection {
@@ -188,7 +201,7 @@ impl Builder {
                 node(format!("agent-{id}"), &binary, arguments, &folder)
             })
             .collect();
-        Ok(Cluster {
+        let mut cluster = Cluster {
             folder,
             masters,
             ports,
@@ -197,14 +210,38 @@ impl Builder {
             agents,
             agent_ports,
             pki,
+            testbed: None,
             passed: false,
-        })
+        };
+        if let Some(conditions) = self.conditions {
+            cluster.move_to_testbed(conditions)?;
+        }
+        Ok(cluster)
+    }
+
+    fn port_of_each_master(&self) -> Vec<u16> {
+        let ports: Vec<u16> = (0..self.masters).map(|_| free_port()).collect();
+        if self.conditions.is_some() {
+            for (index, port) in ports.iter().enumerate() {
+                http::set_host(*port, Host::member(index).ip());
+            }
+        }
+        ports
+    }
+
+    fn certificates(&self, folder: &Path) -> Result<Pki> {
+        if self.conditions.is_none() {
+            return Pki::new(folder);
+        }
+        let hosts = (0..self.masters).map(Host::member).chain([Host::Agents, Host::Clients]);
+        let hosts: Vec<String> = hosts.map(|host| host.ip().to_string()).collect();
+        Pki::for_hosts(folder, &format!("127.0.0.1,{}", hosts.join(",")))
     }
 }
 
 /// `host:port` texts, separated by commas.
 fn list(ports: &[u16]) -> String {
-    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let addresses: Vec<String> = ports.iter().map(|port| http::address(*port).to_string()).collect();
     addresses.join(",")
 }
 
@@ -257,6 +294,7 @@ pub struct Cluster {
     pub agents: Vec<Node>,
     agent_ports: Vec<u16>,
     pki: Option<Pki>,
+    testbed: Option<Testbed>,
     passed: bool,
 }
 
@@ -272,6 +310,7 @@ impl Cluster {
             patient: true,
             detection: false,
             tls: false,
+            conditions: None,
         }
     }
 
@@ -283,6 +322,35 @@ impl Cluster {
     /// The certificates of a cluster with [`Builder::tls`].
     pub fn pki(&self) -> Option<&Pki> {
         self.pki.as_ref()
+    }
+
+    /// The links and disks of a cluster with [`Builder::under`].
+    ///
+    /// # Panics
+    /// It was built without.
+    pub fn testbed(&self) -> &Testbed {
+        self.testbed.as_ref().expect("the cluster is built under conditions")
+    }
+
+    /// The address at which the masters reach this process.
+    pub fn client_ip(&self) -> Ipv4Addr {
+        self.testbed
+            .as_ref()
+            .map_or(Ipv4Addr::LOCALHOST, |_| Host::Clients.ip())
+    }
+
+    fn move_to_testbed(&mut self, conditions: Conditions) -> Result<()> {
+        let folders: Vec<PathBuf> = (0..self.masters.len()).map(|index| self.master_folder(index)).collect();
+        let testbed = self.testbed.insert(Testbed::new(&folders)?);
+        testbed.set(conditions);
+        for (index, master) in self.masters.iter_mut().enumerate() {
+            master.set_host(testbed.namespace(Host::member(index))?);
+        }
+        for (agent, port) in self.agents.iter_mut().zip(&self.agent_ports) {
+            agent.set_host(testbed.namespace(Host::Agents)?);
+            http::set_host(*port, Host::Agents.ip());
+        }
+        Ok(())
     }
 
     /// The HTTP port of a master.
@@ -457,6 +525,10 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if let Some(testbed) = &self.testbed {
+            // A process cannot end while its disk hangs.
+            testbed.set(Conditions::default());
+        }
         for node in self.agents.iter_mut().chain(self.masters.iter_mut()) {
             if let Err(error) = node.kill9() {
                 eprintln!("{error:#}");
@@ -474,6 +546,8 @@ impl Drop for Cluster {
         if let Err(error) = ended {
             eprintln!("{error:#}");
         }
+        // Unmounts the disks.
+        self.testbed = None;
         if self.passed {
             if let Err(error) = std::fs::remove_dir_all(&self.folder) {
                 eprintln!("cannot remove {}: {error}", self.folder.display());

@@ -3,8 +3,10 @@
 //! Deliberately not the product's own client: the tests must see what is really on the wire.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -107,7 +109,8 @@ pub fn authorize(authorization: Option<&str>) {
 
 /// Request line and headers without the empty line at the end.
 pub fn head(port: u16, method: &str, path: &str, headers: &[(&str, &str)]) -> Vec<u8> {
-    let mut text = format!("{method} {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n");
+    let host = address(port);
+    let mut text = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
     if let Some(authorization) = AUTHORIZATION.with_borrow(Clone::clone) {
         text.push_str(&format!("Authorization: {authorization}\r\n"));
     }
@@ -172,9 +175,23 @@ fn is_reset(error: &anyhow::Error) -> bool {
         .is_some_and(|error| error.kind() == ErrorKind::ConnectionReset)
 }
 
+/// The hosts of the ports that are not on the loopback device. No port is given out twice, so it identifies its server.
+static HOSTS: Mutex<BTreeMap<u16, Ipv4Addr>> = Mutex::new(BTreeMap::new());
+
+/// Declares that a port from `test_ports` is on a host of a [testbed](crate::testbed).
+pub fn set_host(port: u16, host: Ipv4Addr) {
+    HOSTS.lock().unwrap_or_else(PoisonError::into_inner).insert(port, host);
+}
+
+/// Where a port is: on the loopback device, unless [`set_host`] was called for it.
+pub fn address(port: u16) -> SocketAddr {
+    let host = HOSTS.lock().unwrap_or_else(PoisonError::into_inner).get(&port).copied();
+    SocketAddr::from((host.unwrap_or(Ipv4Addr::LOCALHOST), port))
+}
+
 /// A connection to a port of this machine.
 pub fn connect(port: u16, timeout: Duration) -> Result<TcpStream> {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let address = address(port);
     let stream =
         TcpStream::connect_timeout(&address, timeout).with_context(|| format!("cannot connect to {address}"))?;
     stream.set_nodelay(true)?;

@@ -21,4 +21,5 @@ pub mod processes;
 pub mod replay;
 pub mod subscriber;
 pub mod terminal;
+pub mod testbed;
 pub mod wait;

@@ -8,16 +8,19 @@ use nix::sched::{CloneFlags, unshare};
 /// Moves this thread, and every process that it starts from now on, into a new network that knows itself as 127.0.0.1 and `address`.
 /// Only root may.
 pub fn enter_own(address: &str) -> Result<()> {
+    enter_new()?;
+    ip(&["address", "add", address, "dev", "lo"])
+}
+
+/// The same with 127.0.0.1 only.
+pub(crate) fn enter_new() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("cannot have a network of its own: run this test as root")?;
-    for arguments in [
-        vec!["link", "set", "lo", "up"],
-        vec!["address", "add", address, "dev", "lo"],
-    ] {
-        let done = Command::new("ip")
-            .args(&arguments)
-            .status()
-            .context("cannot start ip")?;
-        ensure!(done.success(), "ip {arguments:?}: {done}");
-    }
+    ip(&["link", "set", "lo", "up"])
+}
+
+/// Configures the network of this thread.
+pub(crate) fn ip(arguments: &[&str]) -> Result<()> {
+    let done = Command::new("ip").args(arguments).status().context("cannot start ip")?;
+    ensure!(done.success(), "ip {arguments:?}: {done}");
     Ok(())
 }

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
 
 use crate::processes;
+use crate::testbed::Namespace;
 use crate::wait::wait_for;
 
 /// A process and how to start it again.
@@ -19,6 +20,7 @@ pub struct Node {
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     log: PathBuf,
+    host: Option<Namespace>,
     child: Option<Child>,
     paused: bool,
 }
@@ -32,6 +34,7 @@ impl Node {
             arguments,
             environment: Vec::new(),
             log,
+            host: None,
             child: None,
             paused: false,
         }
@@ -42,6 +45,11 @@ impl Node {
     pub fn env(mut self, key: &str, value: impl Into<String>) -> Self {
         self.environment.push((key.to_owned(), value.into()));
         self
+    }
+
+    /// Runs the process on a host of a testbed from the next start on.
+    pub fn set_host(&mut self, host: Namespace) {
+        self.host = Some(host);
     }
 
     /// Changes a variable of the environment from the next start on.
@@ -102,14 +110,18 @@ impl Node {
             .append(true)
             .open(&self.log)
             .with_context(|| format!("cannot open {}", self.log.display()))?;
-        let child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        command
             .args(&self.arguments)
             .envs(self.environment.iter().map(|(key, value)| (key, value)))
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start {}: {}", self.name, self.program.display()))?;
+            .stderr(log);
+        let child = match &self.host {
+            Some(host) => host.within(|| command.spawn())?,
+            None => command.spawn(),
+        };
+        let child = child.with_context(|| format!("cannot start {}: {}", self.name, self.program.display()))?;
         self.child = Some(child);
         self.paused = false;
         Ok(())
