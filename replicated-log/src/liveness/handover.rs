@@ -30,7 +30,7 @@ const PERSISTENCE: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 3;
 /// Time for the handover to begin. openraft's core is blocked once a disk that hangs has filled its queue.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after a handover until the measurements show whether the slowness has ended with it.
+/// How long the slowness has to outlast a handover to count as the member's own. The measurements lag by half of this.
 const SETTLING_TIME: Duration = Duration::from_secs(4);
 /// How long a handicap lasts.
 const HANDICAP_TIME: Duration = Duration::from_secs(600);
@@ -155,6 +155,11 @@ impl Voters {
     }
 }
 
+fn judge(peers: &Peers, status: &Status) -> Option<Verdict> {
+    let noise = peers.contact().timers().heartbeat * 2 / 3;
+    Voters::survey(peers, status).judge(status.node_id, noise)
+}
+
 /// Runs on every replica; acts while it leads.
 pub(crate) async fn run(context: Context) {
     let Context { peers, store, .. } = &context;
@@ -165,7 +170,7 @@ pub(crate) async fn run(context: Context) {
     while status.wait_for(Status::is_leader).await.is_ok() {
         sleep(CHECK_INTERVAL).await;
         let now = status.borrow().clone();
-        let verdict = Voters::survey(peers, &now).judge(now.node_id, timers.heartbeat * 2 / 3);
+        let verdict = judge(peers, &now);
         // A snapshot may fill the uplink, and the next leader would have to send it again.
         let is_excused = |verdict: &Verdict| !verdict.is_disk && peers.is_sending_snapshot();
         let Some(verdict) = verdict.filter(|verdict| now.is_leader() && !is_excused(verdict)) else {
@@ -202,12 +207,23 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
         Err(_) => tracing::warn!(node_id, "the handover is blocked; the followers will elect a leader"),
     }
     resign(peers, term);
-    sleep(SETTLING_TIME).await;
-    let commit_time = Voters::survey(peers, &context.status.borrow()).commit_time(node_id);
-    if commit_time.is_none_or(|time| 2 * time >= verdict.commit_time) {
+    if stays_slow(context).await {
         // The measurements show it, and will show when it ends.
         peers.handover().state().handicap = None;
     }
+}
+
+/// Whether this member is still much slower than the others now that it follows. One measurement would not do: on machines that are
+/// short of CPU any member looks slow now and then.
+async fn stays_slow(context: &Context) -> bool {
+    let end = Instant::now() + SETTLING_TIME;
+    while Instant::now() < end {
+        sleep(CHECK_INTERVAL).await;
+        if judge(&context.peers, &context.status.borrow()).is_none() {
+            return false;
+        }
+    }
+    true
 }
 
 #[cfg(test)]

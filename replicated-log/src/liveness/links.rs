@@ -154,11 +154,11 @@ impl Links {
         self.links().values().any(is_older)
     }
 
-    /// Whether a member follows a leader of a later term than this one.
-    pub(crate) fn knows_leader_after(&self, term: u64) -> bool {
+    /// Whether a member is in a later term than this one.
+    pub(crate) fn knows_term_after(&self, term: u64) -> bool {
         let links = self.links();
         let mut votes = links.values().filter_map(|link| link.report.as_ref()?.vote);
-        votes.any(|vote| vote.committed && vote.leader_id.term > term)
+        votes.any(|vote| vote.leader_id.term > term)
     }
 
     /// The longest round trip to a member that answers, plus the longest typical sync of those members and `own_sync`.

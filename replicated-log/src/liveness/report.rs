@@ -50,11 +50,15 @@ impl Report {
         let leads = status.is_leader() && has_quorum && !peers.handover().has_resigned(status.term);
         let is_silent = peers.contact().assess(conditions).allows_election();
         let is_voter = status.running && status.voters.contains_key(&status.node_id);
+        // The status says that it follows, but the core may still lead and would ignore a nomination.
+        let is_superseded = status.vote.committed
+            && status.vote.node_id == status.node_id
+            && peers.links().knows_term_after(status.term);
         Report {
             vote: conditions.vote,
             leads,
             wants_election: !leads && is_silent,
-            can_lead: is_voter && !status.is_leader() && has_quorum && !disk.is_stalled(),
+            can_lead: is_voter && !status.is_leader() && !is_superseded && has_quorum && !disk.is_stalled(),
             disk,
             round_trips: peers.links().round_trips(),
             handicap: peers.handover().handicap(),

@@ -137,7 +137,7 @@ fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &
             .filter(|leader| *leader == status.node_id || !contact.is_lost(links.round_trip(*leader)));
         return;
     };
-    if links.knows_leader_after(status.term) {
+    if links.knows_term_after(status.term) {
         // The core cannot step down before it has stored the later vote, and its disk may hang. Clients must not wait for that.
         (status.role, status.leader) = (Role::Follower, None);
         return;

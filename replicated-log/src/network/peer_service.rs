@@ -1,5 +1,6 @@
 //! Answers peers: checks who calls, converts, and hands over to openraft.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
@@ -134,7 +135,11 @@ impl Peer for PeerService {
             report.leads &= caller.is_some_and(|caller| status.address_of(caller).is_some());
             let report = Some(report.into());
             let endings = endings.borrow_and_update();
-            let endings = endings.has_changed().then(|| endings.clone()).unwrap_or_default();
+            let endings = if endings.has_changed() {
+                endings.clone()
+            } else {
+                BTreeMap::new()
+            };
             Ok(proto::ProbeReply { report, endings })
         });
         Ok(Response::new(Box::pin(replies)))
