@@ -122,6 +122,13 @@ impl HttpResponse {
         response
     }
 
+    /// `200` with a stream of chunks that may end without the final one.
+    pub fn abortable_stream(content_type: &'static str, items: mpsc::Receiver<StreamItem>) -> Self {
+        let mut response = HttpResponse::new(200).header("Content-Type", content_type);
+        response.body = Body::AbortableStream(items);
+        response
+    }
+
     /// `200` with a body of any length. `write` gets an error once the reader has gone.
     pub fn written(
         content_type: &'static str,

@@ -77,6 +77,12 @@ pub trait Service: Send + Sync + 'static {
     fn handle_stream(&self, _request: HttpRequest, _body: BodyStream) -> BoxFuture<'_, HttpResponse> {
         Box::pin(std::future::ready(HttpResponse::status(501)))
     }
+
+    /// Whether the stream of this response is closed without its final chunk if [`Server::stop`](crate::Server::stop)
+    /// interrupts it. Only status and headers are there to look at.
+    fn aborts_on_stop(&self, _response: &HttpResponse) -> bool {
+        false
+    }
 }
 
 /// The body of a request as it arrives.

@@ -243,6 +243,11 @@ pub fn node_modules() -> Result<PathBuf> {
     client("MESORAFT_NODE_MODULES", "node/current/node_modules")
 }
 
+/// The folder with the jars of Singularity: `MESORAFT_SINGULARITY`, or where `cargo xtask clients` puts them.
+pub fn singularity() -> Result<PathBuf> {
+    client("MESORAFT_SINGULARITY", "singularity")
+}
+
 /// A program made of mesos-go: `durable`, or a command that it brings, such as `msh`. In `MESORAFT_MESOS_GO`, or where `cargo xtask
 /// clients` builds them.
 pub fn mesos_go(program: &str) -> Result<PathBuf> {

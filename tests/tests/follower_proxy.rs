@@ -1,8 +1,11 @@
 //! `--follower_mode=proxy`: a framework that knows one master only works through it, whoever leads.
 
-use anyhow::{Result, ensure};
+use std::io::Write;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
-use cluster_tests::subscriber::{End, Subscriber, framework_info};
+use cluster_tests::subscriber::{End, Subscriber, framework_info, subscribe_call};
 use cluster_tests::wait::wait_until;
 use cluster_tests::{http, master};
 use serde_json::json;
@@ -68,5 +71,57 @@ fn a_framework_works_through_a_follower_and_is_seen_to_leave() -> Result<()> {
         let entry = master::framework(port, "frameworks", &id)?;
         Ok(entry.is_some_and(|entry| entry["connected"] == json!(false)))
     })?;
+    cluster.passed()
+}
+
+/// Subscribes with JSON, asks for events in `accept`, and reads the first one.
+fn subscribe(port: u16, accept: &str) -> Result<http::Reader> {
+    let body = subscribe_call(&framework_info(accept)).to_string();
+    let length = body.len().to_string();
+    let headers = [
+        ("Content-Type", "application/json"),
+        ("Accept", accept),
+        ("Content-Length", &length),
+    ];
+    let mut socket = http::connect(port, PATIENCE)?;
+    socket.write_all(
+        &[
+            &http::head(port, "POST", "/api/v1/scheduler", &headers)[..],
+            b"\r\n",
+            body.as_bytes(),
+        ]
+        .concat(),
+    )?;
+    let mut reader = http::Reader::new(socket, Instant::now() + PATIENCE);
+    ensure!(
+        reader.response_head()?.status == 200 && reader.chunk()?.is_some(),
+        "not subscribed"
+    );
+    Ok(reader)
+}
+
+#[test]
+fn only_json_streams_get_a_final_chunk_when_their_follower_or_the_leader_behind_it_stops() -> Result<()> {
+    let mut cluster = Cluster::builder().master_flag("--follower_mode=proxy").start()?;
+    for stops_leader in [false, true] {
+        let leader = cluster.wait_for_leader()?;
+        let follower = (leader + 1) % 3;
+        let json = subscribe(cluster.port(follower), "application/json")?;
+        let protobuf = subscribe(cluster.port(follower), "application/x-protobuf")?;
+        let stopped = if stops_leader { leader } else { follower };
+        cluster.terminate_master(stopped)?;
+        let [json, protobuf] = [json, protobuf].map(|mut reader| -> Result<()> {
+            while reader.chunk()?.is_some() {}
+            Ok(())
+        });
+        json.context("the JSON stream has no final chunk")?;
+        let error = protobuf.err().context("the protobuf stream has a final chunk")?;
+        ensure!(
+            format!("{error:#}").contains("closed"),
+            "the protobuf stream stays open: {error:#}"
+        );
+        cluster.masters[stopped].start()?;
+        cluster.wait_until_follows(stopped)?;
+    }
     cluster.passed()
 }

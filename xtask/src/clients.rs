@@ -1,5 +1,5 @@
 //! Sets up the framework clients that the cluster tests run against: pymesos from PyPI in a Python environment of
-//! its own, and mesos-framework from npm (`node.rs`).
+//! its own, mesos-framework from npm (`node.rs`) and Singularity from Maven Central (`singularity.rs`).
 //!
 //! The environment lies under `target/clients/python/<key>`, where the key is a hash of everything it is made from
 //! (pinned requirements, interpreter, this recipe); `target/clients/python/current` points at it. A finished
@@ -10,6 +10,7 @@
 //! the result is installed without build isolation.
 
 mod node;
+mod singularity;
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -47,6 +48,8 @@ pub(crate) struct Clients {
     pub(crate) python: PathBuf,
     /// The folder that has mesos-framework.
     pub(crate) node_modules: PathBuf,
+    /// The folder that has the jars of Singularity.
+    pub(crate) singularity: PathBuf,
 }
 
 /// Makes sure that the clients are installed. Idempotent; a second call does nothing and needs no network.
@@ -54,6 +57,7 @@ pub(crate) fn install() -> Result<Clients> {
     Ok(Clients {
         python: install_python()?,
         node_modules: node::install()?,
+        singularity: singularity::install()?,
     })
 }
 

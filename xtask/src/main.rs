@@ -31,7 +31,7 @@ usage: cargo xtask <verb>
   fix             format and apply what clippy can repair
   test [NAME]     every test: installs the clients it needs, builds, runs unit tests and whole clusters;
                   with NAME only the cluster test file tests/tests/NAME.rs; with --tidy formatting and linters count, too
-  clients         set up the framework clients (from PyPI, npm and the Go modules, under target/clients) and the Kubernetes control
+  clients         set up the framework clients (from PyPI, npm, Maven and the Go modules, under target/clients) and the Kubernetes control
                   plane, and print where they are
   package [--program FILE] [--out DIR] [--quick]
                   a .deb, a .tar.gz and an OCI image in DIR (target/dist), from a release build or from FILE; --quick hardly
@@ -82,6 +82,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "clients" => {
             let clients = clients::install()?;
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
+            println!("{}", clients.singularity.display());
             println!("{}", mesos_go::build()?.display());
             println!("{}", kube::build()?.display());
             Ok(true)

@@ -59,6 +59,20 @@ pub(crate) const NODE: &[Need] = &[
     },
 ];
 
+/// What downloads and runs Singularity.
+pub(crate) const JAVA: &[Need] = &[
+    Need {
+        what: "Java",
+        packages: &["default-jre-headless"],
+        present: || shell::quietly(Command::new("java").arg("-version")),
+    },
+    Need {
+        what: "Maven",
+        packages: &["maven"],
+        present: || has("mvn"),
+    },
+];
+
 /// What puts the processes of a chaos run into network name spaces.
 pub(crate) const NETWORK: &[Need] = &[
     Need {

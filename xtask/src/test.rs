@@ -131,6 +131,7 @@ fn other_programs() -> Result<Vec<(&'static str, PathBuf)>> {
     Ok(vec![
         ("MESORAFT_PYTHON", clients.python),
         ("MESORAFT_NODE_MODULES", clients.node_modules),
+        ("MESORAFT_SINGULARITY", clients.singularity),
         ("MESORAFT_MESOS_GO", mesos_go::build()?),
         ("MESORAFT_KUBE", kube::build_for_nodes()?),
     ])

@@ -322,11 +322,11 @@ impl Connection {
             }
             Body::Stream(chunks) => {
                 self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
-                return self.stream(chunks, next).await;
+                return self.stream(chunks, self.service.aborts_on_stop(&response), next).await;
             }
             Body::AbortableStream(chunks) => {
                 self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
-                return self.stream(chunks, next).await;
+                return self.stream(chunks, self.service.aborts_on_stop(&response), next).await;
             }
             Body::Written(writer) => {
                 // HTTP/1.0 knows no chunks, and HEAD asks for the length.

@@ -78,7 +78,7 @@ impl Server {
         self.local_address
     }
 
-    /// Closes the port and idle connections, ends streams with their final chunk after what is already queued, and
+    /// Closes the port and idle connections, ends streams after what is already queued ([`Service::aborts_on_stop`] says how), and
     /// waits for requests in progress; what is not done after `grace` is cut off.
     pub async fn stop(mut self, grace: Duration) {
         let is_running = self.stop.take().is_some_and(|stop| stop.send(grace).is_ok());

@@ -44,6 +44,7 @@ impl ChunkSource for mpsc::Receiver<StreamItem> {
 struct Sending<S> {
     source: S,
     state: State,
+    aborts_on_stop: bool,
     stalled: Option<Pin<Box<Sleep>>>,
     has_dropped_input: bool,
 }
@@ -57,10 +58,11 @@ enum State {
 
 impl Connection {
     /// Sends `source` to its end. Dropping the source tells its producer that the peer is gone.
-    pub(super) async fn stream(&mut self, source: impl ChunkSource, next: Next) -> Next {
+    pub(super) async fn stream(&mut self, source: impl ChunkSource, aborts_on_stop: bool, next: Next) -> Next {
         let mut sending = Sending {
             source,
             state: State::Open,
+            aborts_on_stop,
             stalled: None,
             has_dropped_input: false,
         };
@@ -125,6 +127,7 @@ impl Connection {
                 }
                 Poll::Ready(Some(StreamItem::Abort)) => sending.state = State::Aborted,
                 Poll::Pending if !is_stopping => return true,
+                Poll::Pending if sending.aborts_on_stop => sending.state = State::Aborted,
                 Poll::Ready(None) | Poll::Pending => {
                     self.transport.output.put_slice(b"0\r\n\r\n");
                     sending.state = State::Ended;

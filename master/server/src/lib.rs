@@ -29,6 +29,7 @@ mod rate_limits;
 mod secrets;
 mod snapshot_file;
 mod state_machine;
+mod stream_end;
 mod sums;
 mod version;
 

@@ -101,6 +101,10 @@ impl Service for Starting {
             ))),
         }
     }
+
+    fn aborts_on_stop(&self, response: &HttpResponse) -> bool {
+        crate::stream_end::is_response_aborted(response)
+    }
 }
 
 impl Master {
@@ -287,7 +291,7 @@ impl Master {
         }
         self.detection = None;
         self.context.log.shutdown(false).await;
-        // The actor has seen by now, or sees below, that it no longer leads: streams have their final chunk.
+        // The actor has seen by now, or sees below, that it no longer leads: its streams have ended.
         self.server.stop(STOP_GRACE).await;
         self.actor.abort();
     }

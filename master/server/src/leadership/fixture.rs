@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service, Upid};
+use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service, StreamItem, Upid};
 use master_core::command::{AdmitAgent, AgentFacts};
 use master_core::fixture::{Fixture, understanding, uuid_of};
 use master_core::ids::{AgentId, FrameworkId};
@@ -202,7 +202,11 @@ impl Led {
     }
 
     /// Subscribes the framework; returns what it reads.
-    pub(crate) fn events_of(&mut self, framework_id: &FrameworkId, media_type: MediaType) -> mpsc::Receiver<Bytes> {
+    pub(crate) fn events_of(
+        &mut self,
+        framework_id: &FrameworkId,
+        media_type: MediaType,
+    ) -> mpsc::Receiver<StreamItem> {
         let ahead = self.leadership.context.config.updates_ahead;
         let (stream, body) = EventStream::new(Uuid::from_bytes(uuid_of(1)), media_type, ahead);
         self.leadership
@@ -225,5 +229,13 @@ pub(crate) fn admitted(log: &mut Fixture, agent: &Listening, facts: AgentFacts) 
     match log.apply(AdmitAgent { facts, replaces: None }).outcome {
         Outcome::AgentAdmitted { agent_id } => agent_id,
         other => panic!("not admitted: {other:?}"),
+    }
+}
+
+/// The record in an item of an event stream.
+pub(crate) fn record_in(item: StreamItem) -> Bytes {
+    match item {
+        StreamItem::Chunk(record) => record,
+        StreamItem::Abort => panic!("the stream was aborted"),
     }
 }

@@ -232,7 +232,7 @@ impl Leadership {
         self.offers.forget_history(framework_id);
         self.forget_idle_principals();
         let subscriber = self.frameworks.remove(framework_id);
-        if let Some(address) = subscriber.and_then(|it| it.linked_address()) {
+        if let Some(address) = subscriber.and_then(Subscriber::finish) {
             self.release_link(address);
         }
         self.allocator.remove_framework(framework_id);
@@ -255,7 +255,7 @@ impl Leadership {
         }
         let now = self.context.seams.clock.now_micros();
         let last = self.frameworks.connect(framework_id, subscriber, now);
-        if let Some(address) = last.and_then(|last| last.linked_address()) {
+        if let Some(address) = last.and_then(Subscriber::finish) {
             self.release_link(address);
         }
     }

@@ -2,7 +2,7 @@
 //! dropped when it stops leading.
 //!
 //! Connections, offers, the allocator, timers and waiting callers live here and nowhere else. Dropping the value ends
-//! every event stream with its final chunk; the callers outlive it in [`retired`] until their fate is known. Replicated facts are only read, from the
+//! every event stream; the callers outlive it in [`retired`] until their fate is known. Replicated facts are only read, from the
 //! registry as of the last batch; they change by proposing a command and seeing it come back in [`Leadership::batch`].
 //! What happens to a call is in the file named after it; [`effects`] is the only place that talks to agents and
 //! frameworks on behalf of a committed command.

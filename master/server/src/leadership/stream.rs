@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use libprocess::StreamItem;
 use proto::v1::scheduler::{self, Event, event};
 use tokio::sync::{Notify, mpsc};
 use uuid::Uuid;
 
 use super::held_back::HeldBack;
+use crate::stream_end;
 
 /// Events a slow framework may lag behind before its stream is closed; it resubscribes and reconciles. Updates of tasks do not
 /// count: of those only `Config::updates_ahead` are sent ahead.
@@ -40,7 +42,8 @@ impl MediaType {
     }
 }
 
-/// The master's end of an event stream. Dropping it ends the stream cleanly.
+/// The master's end of an event stream. Dropping it interrupts the stream ([`stream_end`]), so that the scheduler
+/// resubscribes; [`EventStream::finish`] ends it for good.
 ///
 /// Updates are as many as a framework has tasks: all of them at once when it reconciles, or when its agents hear that it is
 /// back. One that reads more slowly than they come is no reason to close its stream, after which all of them would come again.
@@ -52,7 +55,9 @@ pub(crate) struct EventStream {
     /// The id as the peer must repeat it.
     pub(crate) id_text: String,
     media_type: MediaType,
-    events: mpsc::Sender<Bytes>,
+    events: mpsc::Sender<StreamItem>,
+    /// Room for [`StreamItem::Abort`], reserved because the queue may be full by then.
+    abort: Option<mpsc::OwnedPermit<StreamItem>>,
     /// From so many queued events on updates are held back.
     updates_ahead: usize,
     held_back: HeldBack,
@@ -90,22 +95,41 @@ impl Drop for Marked {
     }
 }
 
+impl Drop for EventStream {
+    fn drop(&mut self) {
+        if let Some(abort) = self.abort.take() {
+            abort.send(StreamItem::Abort);
+        }
+    }
+}
+
 impl EventStream {
     /// A stream and the receiving end that becomes the response's body, one record per chunk.
-    pub(crate) fn new(id: Uuid, media_type: MediaType, updates_ahead: usize) -> (EventStream, mpsc::Receiver<Bytes>) {
+    pub(crate) fn new(
+        id: Uuid,
+        media_type: MediaType,
+        updates_ahead: usize,
+    ) -> (EventStream, mpsc::Receiver<StreamItem>) {
         let (events, body) = mpsc::channel(EVENTS_QUEUED);
+        let abort = stream_end::is_aborted(media_type.as_str()).then(|| events.clone());
         (
             EventStream {
                 id,
                 id_text: id.to_string(),
                 media_type,
                 events,
+                abort: abort.and_then(|events| events.try_reserve_owned().ok()),
                 updates_ahead,
                 held_back: HeldBack::default(),
                 room: Arc::default(),
             },
             body,
         )
+    }
+
+    /// Ends the stream with its final chunk: the scheduler is not expected back.
+    pub(crate) fn finish(mut self) {
+        self.abort = None;
     }
 
     /// Queues one event.
@@ -152,7 +176,7 @@ impl EventStream {
     }
 
     fn queued(&self) -> usize {
-        self.events.max_capacity() - self.events.capacity()
+        self.events.max_capacity() - self.events.capacity() - usize::from(self.abort.is_some())
     }
 
     /// Whoever finds no room finds a marked record in the queue: the last one at least, since it made the queue that long.
@@ -163,7 +187,7 @@ impl EventStream {
         } else {
             record
         };
-        self.events.try_send(record).map_err(|_| NotReading)
+        self.events.try_send(StreamItem::Chunk(record)).map_err(|_| NotReading)
     }
 }
 

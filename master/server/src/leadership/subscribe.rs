@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use libprocess::{HttpResponse, PeerClosed, Upid};
+use libprocess::{HttpResponse, PeerClosed, StreamItem, Upid};
 use master_core::allocator::FrameworkFacts;
 use master_core::command::{SubscribeFramework, UpdateFramework};
 use master_core::ids::FrameworkId;
@@ -59,11 +59,12 @@ fn refusal(media_type: MediaType, stream_id: Uuid, message: &str) -> HttpRespons
     let (mut stream, body) = EventStream::new(stream_id, media_type, 1);
     // The queue is empty, so that the event always fits.
     stream.send(&error_event(message)).ok();
-    response(media_type, &stream.id_text, body)
+    stream.finish();
+    response(media_type, &stream_id.to_string(), body)
 }
 
-fn response(media_type: MediaType, stream_id: &str, body: tokio::sync::mpsc::Receiver<bytes::Bytes>) -> HttpResponse {
-    HttpResponse::stream(media_type.as_str(), body).header("Mesos-Stream-Id", stream_id)
+fn response(media_type: MediaType, stream_id: &str, body: tokio::sync::mpsc::Receiver<StreamItem>) -> HttpResponse {
+    HttpResponse::abortable_stream(media_type.as_str(), body).header("Mesos-Stream-Id", stream_id)
 }
 
 impl Leadership {

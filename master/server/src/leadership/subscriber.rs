@@ -51,6 +51,15 @@ impl Subscriber {
         self.pid().map(|pid| pid.address)
     }
 
+    /// Ends a subscription whose scheduler is not expected back. Returns [`Subscriber::linked_address`].
+    pub(super) fn finish(self) -> Option<SocketAddrV4> {
+        let address = self.linked_address();
+        if let Subscriber::Stream(stream) = self {
+            stream.finish();
+        }
+        address
+    }
+
     /// Whether the scheduler was behind this link.
     pub(super) fn has_exited(&self, exited: &Exited) -> bool {
         match self {

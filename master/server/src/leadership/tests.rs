@@ -1,6 +1,6 @@
 //! Frameworks, their tasks and their calls, as the leader sees them.
 
-use libprocess::PeerClosed;
+use libprocess::{PeerClosed, StreamItem};
 use master_core::CommandKind;
 use master_core::command::{AcknowledgeStatus, MarkAgentUnreachable, SubscribeFramework};
 use master_core::fixture::{
@@ -15,7 +15,7 @@ use replicated_log::LogPosition;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::fixture::{Led, Listening, TERM, admitted, master};
+use super::fixture::{Led, Listening, TERM, admitted, master, record_in};
 use super::reply::{Answer, Reply};
 use super::stream::{EventStream, MediaType};
 use super::subscribe::Caller;
@@ -117,6 +117,24 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
 }
 
 #[tokio::test]
+async fn the_stream_of_a_removed_or_replaced_scheduler_is_not_aborted() {
+    let mut log = Fixture::new();
+    let framework = log.framework(&[]);
+    let master = master().await;
+    let mut led = Led::new(master.context(), log);
+    let mut replaced = led.events_of(&framework, MediaType::Protobuf);
+    let (stream, mut removed) = EventStream::new(Uuid::from_bytes(uuid_of(2)), MediaType::Protobuf, 7);
+    led.leadership
+        .replace_subscriber(&framework, Subscriber::Stream(stream));
+    let error = record_in(replaced.try_recv().unwrap());
+    assert!(error.ends_with(b"Framework failed over"), "{error:?}");
+    assert_eq!(replaced.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
+    led.leadership.forget_framework(&framework);
+    assert_eq!(removed.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
+    master.shutdown(false).await;
+}
+
+#[tokio::test]
 async fn a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends() {
     let mut log = Fixture::new();
     let framework = log.framework(&[]);
@@ -128,6 +146,7 @@ async fn a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends() {
     led.leadership.failover_timeout(&framework, due, Instant::now());
     assert!(!led.is_leaving(&framework));
     led.leadership.disconnect_framework(&framework);
+    assert_eq!(body.try_recv(), Ok(StreamItem::Abort));
     assert_eq!(body.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
     master.shutdown(false).await;
 }
@@ -256,7 +275,7 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
             agent_id: None,
         };
         led.leadership.reconcile(&framework, &[task], Reply::channel().0);
-        let heard: Vec<_> = std::iter::from_fn(|| body.try_recv().ok()).collect();
+        let heard: Vec<_> = std::iter::from_fn(|| body.try_recv().ok()).map(record_in).collect();
         heard
             .iter()
             .any(|event| String::from_utf8_lossy(event).contains("TASK_"))
@@ -345,7 +364,7 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
     let mut told = Vec::new();
     loop {
         while let Ok(record) = body.try_recv() {
-            told.push(String::from_utf8(record.to_vec()).unwrap());
+            told.push(String::from_utf8(record_in(record).to_vec()).unwrap());
         }
         if told.iter().any(|event| event.contains("unheard-of")) {
             break;

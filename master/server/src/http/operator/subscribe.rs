@@ -2,8 +2,8 @@
 //!
 //! A stream is a position in this replica's [`EventLog`]. It starts behind the last entry of the state it is given, taken in
 //! one turn of the actor, or behind the position a reader names that was here, or at another master, before; from then on it
-//! sends what follows. It ends with its final chunk when the leadership is over, when too many newer streams were opened, or
-//! when its reader has fallen so far behind that the events it would need are gone.
+//! sends what follows. It is interrupted ([`stream_end`]) when the leadership is over or its reader has fallen so far
+//! behind that the events it would need are gone. It ends with its final chunk when too many newer streams were opened.
 //!
 //! Two header fields of the request are ours; whoever does not send them gets what Mesos sends. See `docs/events.md`.
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use libprocess::{HttpRequest, HttpResponse};
+use libprocess::{HttpRequest, HttpResponse, StreamItem};
 use proto::ext::event_position::EventPosition;
 use proto::recordio;
 use proto::v1::master::Event;
@@ -30,6 +30,7 @@ use crate::leadership::StreamStart;
 use crate::leadership::reply::Answer;
 use crate::leadership::stream::MediaType;
 use crate::metrics::Metrics;
+use crate::stream_end;
 
 /// Request: the position behind which the stream is to go on.
 const RESUME_FROM: &str = "Mesoraft-Resume-From";
@@ -127,12 +128,17 @@ pub(super) async fn subscribe(
         tokio::select! {
             biased;
             () = over(leadership) => {}
-            () = ticket.superseded() => tracing::info!("a stream of events makes room for a newer one"),
-            () = sender.closed() => {}
+            () = ticket.superseded() => return tracing::info!("a stream of events makes room for a newer one"),
+            () = sender.closed() => return,
             () = sending => {}
         }
+        drop(ticket);
+        if stream_end::is_aborted(media_type.as_str()) {
+            // The reader may have gone meanwhile.
+            sender.send(StreamItem::Abort).await.ok();
+        }
     });
-    HttpResponse::stream(media_type.as_str(), body)
+    HttpResponse::abortable_stream(media_type.as_str(), body)
         .header(CLUSTER, cluster_id)
         .header(POSITION, position.to_string())
         .header(RESUMED, resumed.is_some().to_string())
@@ -192,7 +198,7 @@ struct Stream {
     media_type: MediaType,
     /// Behind the last event sent.
     position: EventPosition,
-    sender: mpsc::Sender<Bytes>,
+    sender: mpsc::Sender<StreamItem>,
     filter: Option<EventFilter>,
     heartbeat_interval: Duration,
 }
@@ -268,7 +274,7 @@ impl Stream {
             tokio::select! {
                 biased;
                 permit = self.sender.reserve() => {
-                    permit.map_err(|_| End::Gone)?.send(record);
+                    permit.map_err(|_| End::Gone)?.send(StreamItem::Chunk(record));
                     return Ok(());
                 }
                 changed = self.appended.changed() => {

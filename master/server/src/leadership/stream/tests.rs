@@ -4,6 +4,7 @@ use master_core::fixture::uuid_of;
 use proto::v1::{TaskId, TaskStatus};
 
 use super::*;
+use crate::leadership::fixture::record_in;
 
 const AHEAD: usize = 3;
 
@@ -19,13 +20,13 @@ fn update(task: &str, uuid: Option<u8>) -> Event {
     }
 }
 
-fn stream() -> (EventStream, mpsc::Receiver<Bytes>) {
+fn stream() -> (EventStream, mpsc::Receiver<StreamItem>) {
     EventStream::new(Uuid::from_bytes(uuid_of(1)), MediaType::Json, AHEAD)
 }
 
 /// Reads one event: the task that it is about, or what else it is.
-fn read(body: &mut mpsc::Receiver<Bytes>) -> Option<String> {
-    let record = body.try_recv().ok()?;
+fn read(body: &mut mpsc::Receiver<StreamItem>) -> Option<String> {
+    let record = record_in(body.try_recv().ok()?);
     let json = record.splitn(2, |byte| *byte == b'\n').nth(1).unwrap().to_vec();
     let event: Event = proto::json::from_slice(&json, "Event").unwrap();
     Some(match event.update {
@@ -107,4 +108,15 @@ fn a_framework_that_is_gone_is_noticed() {
     let (mut stream, body) = stream();
     drop(body);
     assert_eq!(stream.send(&update("a", None)), Err(NotReading));
+}
+
+#[tokio::test]
+async fn only_a_protobuf_stream_is_aborted_when_dropped_also_with_a_full_queue() {
+    for (media_type, is_aborted) in [(MediaType::Json, false), (MediaType::Protobuf, true)] {
+        let (mut stream, mut body) = EventStream::new(Uuid::from_bytes(uuid_of(1)), media_type, AHEAD);
+        while stream.send(&event(event::Type::Heartbeat)).is_ok() {}
+        drop(stream);
+        let last = std::iter::from_fn(|| body.try_recv().ok()).last().unwrap();
+        assert_eq!(last == StreamItem::Abort, is_aborted, "{media_type:?}");
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use libprocess::{BodyReader, HttpClient, Request, Response};
+use libprocess::{BodyReader, ClientError, HttpClient, Request, Response};
 use master_core::command::{AdmitAgent, AgentFacts, SubscribeFramework};
 use master_core::{Command, CommandKind, Encoded, Event as Happened, Timestamp};
 use prost::Message;
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::event_log::{EVENT_BYTES_MAX, LoggedEvent};
 use crate::leader::LeaderView;
+use crate::leadership::fixture::record_in;
 use crate::{Config, Master, log_entry};
 
 /// A bound against hanging.
@@ -242,15 +243,15 @@ async fn a_stream_goes_on_behind_a_position_or_says_that_it_cannot() {
 }
 
 #[tokio::test]
-async fn streams_end_in_order_when_too_many_are_open_and_when_the_master_stops_leading() {
+async fn the_oldest_stream_makes_room_and_the_encoding_decides_how_a_leader_ends_the_others() {
     let config = Config {
         max_operator_event_stream_subscribers: 2,
         ..Config::default()
     };
     let master = master(config).await;
     let mut readers = Vec::new();
-    for _ in 0..3 {
-        let mut reader = Reader::open(&master, MediaType::Protobuf, &[]).await;
+    for media_type in [MediaType::Protobuf, MediaType::Protobuf, MediaType::Json] {
+        let mut reader = Reader::open(&master, media_type, &[]).await;
         assert_eq!(reader.next().await.unwrap().r#type(), Type::Subscribed);
         readers.push(reader);
     }
@@ -260,13 +261,14 @@ async fn streams_end_in_order_when_too_many_are_open_and_when_the_master_stops_l
         assert_eq!(reader.next().await.unwrap().r#type(), Type::AgentAdded);
     }
     let stopping = tokio::spawn(master.shutdown(false));
-    for reader in &mut readers[1..] {
-        assert_eq!(reader.next().await, None);
-    }
+    assert_eq!(readers[2].next().await, None);
+    let rest = readers.swap_remove(1).body.collect(1 << 20);
+    let rest = timeout(PATIENCE, rest).await.unwrap();
+    assert!(matches!(rest, Err(ClientError::ClosedEarly { .. })), "{rest:?}");
     stopping.await.unwrap();
 }
 
-fn stream(log: &Arc<EventLog>) -> (Stream, mpsc::Receiver<Bytes>) {
+fn stream(log: &Arc<EventLog>) -> (Stream, mpsc::Receiver<StreamItem>) {
     let (sender, body) = mpsc::channel(RECORDS_QUEUED);
     let stream = Stream {
         log: Arc::clone(log),
@@ -302,7 +304,7 @@ async fn a_reader_that_does_not_read_is_left_when_its_events_are_forgotten() {
     // What it still gets are the first records, without a gap.
     let mut records = Vec::new();
     while let Some(record) = body.recv().await {
-        records.push(record);
+        records.push(record_in(record));
     }
     assert_eq!(records.len(), RECORDS_QUEUED);
     let expected = (1..).map(|index| format!("\"position\":\"{index}.1\""));
@@ -319,9 +321,9 @@ async fn a_quiet_stream_has_heartbeats_that_tell_how_far_it_has_come() {
     let reading = async {
         let mut heartbeats = Vec::new();
         let started = tokio::time::Instant::now();
-        assert_eq!(body.recv().await.as_deref(), Some(&b"first"[..]));
+        assert_eq!(record_in(body.recv().await.unwrap()), "first");
         for index in [0, 5, 9] {
-            heartbeats.push((body.recv().await.unwrap(), started.elapsed().as_secs()));
+            heartbeats.push((record_in(body.recv().await.unwrap()), started.elapsed().as_secs()));
             // Entries without events.
             log.append(std::iter::empty(), index + 4);
         }
