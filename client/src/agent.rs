@@ -13,7 +13,7 @@ use crate::encoding::Encoding;
 use crate::http::{Http, HttpError, error_text, read_body};
 use crate::operator::OperatorError;
 
-/// Limit of one call.
+/// Longest silence of the agent, before and during its response.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Path of the agent's v1 API.
 const AGENT_PATH: &str = "/api/v1";
@@ -84,19 +84,7 @@ impl AgentClient {
 
     /// The executors and tasks on the agent, and where the agent keeps them.
     pub async fn state(&self) -> Result<bytes::Bytes, OperatorError> {
-        let exchange = async {
-            let response = self.http.get(&self.address, "/state").await?;
-            if response.status != 200 {
-                return Ok(Err((response.status, error_text(response).await)));
-            }
-            read_body(response).await.map(Ok)
-        };
-        match timeout(AGENT_TIMEOUT, exchange).await {
-            Ok(Ok(Ok(body))) => Ok(body),
-            Ok(Ok(Err((status, text)))) => Err(self.refused(status, text)),
-            Ok(Err(error)) => Err(self.lost(&error)),
-            Err(_) => Err(self.unavailable(format!("{} does not answer", self.address))),
-        }
+        self.answer(self.http.get(&self.address, "/state"), AGENT_TIMEOUT).await
     }
 
     async fn call(&self, call: Call) -> Result<Response, OperatorError> {
@@ -111,22 +99,23 @@ impl AgentClient {
     /// The body of the answer to a call.
     async fn exchange(&self, call: Call, limit: Duration) -> Result<bytes::Bytes, OperatorError> {
         let body = self.encoding.encode(&call);
-        let exchange = async {
-            let response = self
-                .http
-                .post(&self.address, AGENT_PATH, self.encoding, &[], body)
-                .await?;
-            if response.status != 200 {
-                return Ok(Err((response.status, error_text(response).await)));
-            }
-            read_body(response).await.map(Ok)
+        let request = self.http.post(&self.address, AGENT_PATH, self.encoding, &[], body);
+        self.answer(request, limit).await
+    }
+
+    /// The body of a response that begins within `limit`.
+    async fn answer(
+        &self,
+        request: impl Future<Output = Result<libprocess::Response, HttpError>>,
+        limit: Duration,
+    ) -> Result<bytes::Bytes, OperatorError> {
+        let body = match timeout(limit, request).await {
+            Ok(Ok(response)) if response.status == 200 => read_body(response, AGENT_TIMEOUT).await,
+            Ok(Ok(response)) => return Err(self.refused(response.status, error_text(response).await)),
+            Ok(Err(error)) => Err(error),
+            Err(_) => return Err(self.unavailable(format!("{} does not answer", self.address))),
         };
-        match timeout(limit, exchange).await {
-            Ok(Ok(Ok(body))) => Ok(body),
-            Ok(Ok(Err((status, text)))) => Err(self.refused(status, text)),
-            Ok(Err(error)) => Err(self.lost(&error)),
-            Err(_) => Err(self.unavailable(format!("{} does not answer", self.address))),
-        }
+        body.map_err(|error| self.lost(&error))
     }
 
     fn refused(&self, status: u16, text: String) -> OperatorError {

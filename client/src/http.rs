@@ -3,6 +3,7 @@
 //! What is certain about a failed exchange is in its type: [`HttpError::NotSent`] or [`HttpError::Lost`]. Nothing is
 //! repeated and no redirect followed here.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,11 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 const ERROR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for the answer to a call: a master answers once the call is committed.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bytes of calls for which one more second is allowed. Far below the speed of any link: the buffers of the kernel hide the
+/// progress of an upload, and pipelined calls wait for a commit after every 32 KiB.
+const CALL_BYTES_PER_SECOND: usize = 8 * 1024;
+/// About the size of the head of a call.
+const CALL_HEAD_BYTES: usize = 256;
 /// Texts of a `503` to a call that was not looked at.
 const NOT_LOOKED_AT: [&str; 2] = ["No leader elected", "Master has not finished recovery"];
 /// How a `503` begins whose call was looked at and certainly not carried out.
@@ -57,9 +63,15 @@ pub(crate) enum HttpError {
 }
 
 impl HttpError {
-    fn late() -> Self {
-        HttpError::Lost(format!("no answer within {CALL_TIMEOUT:?}"))
+    fn late(limit: Duration) -> Self {
+        HttpError::Lost(format!("no answer within {limit:?}"))
     }
+}
+
+/// Timeout of calls with these bodies on one connection.
+fn call_timeout(bodies: &[Bytes]) -> Duration {
+    let bytes: usize = bodies.iter().map(|body| CALL_HEAD_BYTES + body.len()).sum();
+    CALL_TIMEOUT + Duration::from_secs((bytes / CALL_BYTES_PER_SECOND) as u64)
 }
 
 impl From<HttpError> for CallOutcome {
@@ -164,7 +176,7 @@ impl Http {
         self.post(address, path, encoding, &[], body).await
     }
 
-    /// A call whose answer has no content; bounded by [`CALL_TIMEOUT`].
+    /// A call whose answer has no content; bounded by [`call_timeout`].
     pub(crate) async fn call(
         &self,
         address: &str,
@@ -174,11 +186,12 @@ impl Http {
         body: Bytes,
     ) -> CallOutcome {
         let headers: Vec<_> = stream_id.map(|id| ("Mesos-Stream-Id", id)).into_iter().collect();
-        match timeout(CALL_TIMEOUT, self.post(address, path, encoding, &headers, body)).await {
+        let limit = call_timeout(std::slice::from_ref(&body));
+        match timeout(limit, self.post(address, path, encoding, &headers, body)).await {
             // Read to its end in any case, so that the connection can be used again.
             Ok(Ok(response)) => outcome_of(address, response.status, error_text(response).await),
             Ok(Err(error)) => error.into(),
-            Err(_) => HttpError::late().into(),
+            Err(_) => HttpError::late(limit).into(),
         }
     }
 
@@ -193,9 +206,10 @@ impl Http {
     ) -> Vec<CallOutcome> {
         let headers: Vec<_> = stream_id.map(|id| ("Mesos-Stream-Id", id)).into_iter().collect();
         let request = |body| self.authorized(message(path, encoding, encoding.media_type(), &headers, body));
+        let limit = call_timeout(&bodies);
         let requests: Vec<Request> = bodies.into_iter().map(request).collect();
         let mut answers = Vec::with_capacity(requests.len());
-        let sent = timeout(CALL_TIMEOUT, self.client.pipeline(address, &requests, &mut answers)).await;
+        let sent = timeout(limit, self.client.pipeline(address, &requests, &mut answers)).await;
         let outcome = |answer: &Answer| {
             outcome_of(
                 address,
@@ -207,7 +221,7 @@ impl Http {
         match sent {
             Ok(Ok(())) => {}
             Ok(Err(error)) => outcomes.resize(requests.len(), HttpError::from(error).into()),
-            Err(_) => outcomes.resize(requests.len(), HttpError::late().into()),
+            Err(_) => outcomes.resize(requests.len(), HttpError::late(limit).into()),
         }
         outcomes
     }
@@ -285,8 +299,9 @@ fn parse_location(location: &str) -> Option<RedirectTarget> {
     })
 }
 
-/// The whole body of an answer.
-pub(crate) async fn read_body(response: Response) -> Result<Bytes, HttpError> {
+/// The whole body of an answer, however long it takes while bytes keep arriving.
+pub(crate) async fn read_body(mut response: Response, idle_timeout: Duration) -> Result<Bytes, HttpError> {
+    response.body.set_idle_timeout(idle_timeout);
     Ok(response.body.collect(BODY_BYTES_MAX).await?)
 }
 
@@ -317,6 +332,11 @@ impl EventStream {
         }
     }
 
+    /// Makes [`EventStream::next`] fail when not a byte arrives for this long; one event may take longer.
+    pub(crate) fn set_idle_timeout(&mut self, timeout: Duration) {
+        self.body.set_idle_timeout(timeout);
+    }
+
     /// The next event; `None` when the peer ended the stream in order. Cancel safety: a dropped future loses nothing.
     pub(crate) async fn next<E: Message + JsonMessage + Default>(&mut self) -> Result<Option<E>, HttpError> {
         loop {
@@ -330,9 +350,13 @@ impl EventStream {
                     .map(Some)
                     .map_err(|reason| HttpError::Lost(format!("bad event: {reason}")));
             }
-            match self.body.chunk().await? {
-                Some(bytes) => self.records.push(&bytes),
-                None => return Ok(None),
+            match self.body.chunk().await {
+                Ok(Some(bytes)) => self.records.push(&bytes),
+                Ok(None) => return Ok(None),
+                Err(ClientError::Lost { source, .. }) if source.kind() == ErrorKind::TimedOut => {
+                    return Err(HttpError::Lost(source.to_string()));
+                }
+                Err(error) => return Err(error.into()),
             }
         }
     }

@@ -50,6 +50,8 @@ pub struct LeaderFinder {
     learnt: Arc<Mutex<Vec<String>>>,
     /// Names masters besides those configured.
     directory: Option<Arc<Directory>>,
+    /// The leader found last, so that a [`Vigil`] over it knows its term from the start.
+    found: Arc<Mutex<Option<Named>>>,
     /// That nobody leads.
     leaderless: Arc<Mutex<Recurring>>,
 }
@@ -88,6 +90,7 @@ impl LeaderFinder {
             directory: directory.map(|url| Directory::new(url.clone(), seams.clone())),
             http,
             seams,
+            found: Arc::default(),
             leaderless: Arc::default(),
         }
     }
@@ -186,6 +189,7 @@ impl LeaderFinder {
                     if self.leaderless().is_over() {
                         info!(leader = leader.address, "found the leading master");
                     }
+                    *self.found() = Some(leader.clone());
                     return leader;
                 }
                 Ok(leader) => format!("names {}, which is lost", leader.address),
@@ -194,6 +198,10 @@ impl LeaderFinder {
             reasons.insert(master.clone(), reason);
             answers.push(self.ask_after(backoff.next_pause(), master, lost, backoff));
         }
+    }
+
+    fn found(&self) -> MutexGuard<'_, Option<Named>> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn leaderless(&self) -> MutexGuard<'_, Recurring> {

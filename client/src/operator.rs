@@ -18,7 +18,7 @@ use proto::ext::event_position::EventPosition;
 use proto::v1::master::{Call, Response, call, response};
 use proto::v1::{MasterInfo, VersionInfo};
 use seams::Seams;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::pages::Download;
 pub use self::snapshot::Snapshot;
@@ -26,12 +26,12 @@ use crate::backoff::Backoff;
 use crate::encoding::Encoding;
 use crate::events::{Following, OperatorEvents};
 use crate::http::{Http, HttpError, is_without_effect, read_body, redirect_target};
-use crate::leader::LeaderFinder;
+use crate::leader::{LeaderFinder, Vigil};
 use crate::masters::MasterList;
 
-/// Limit of one call with all its attempts: longer than any election, shorter than a person's patience.
+/// Time within which some attempt of a call has to get the beginning of a response: longer than any election, shorter than a person's patience.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
-/// Limit of one attempt; the state of a large cluster takes seconds.
+/// Longest silence of a master before and during its response; encoding the state of a large cluster takes seconds.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Path of the v1 operator API.
 const OPERATOR_PATH: &str = "/api/v1";
@@ -118,7 +118,8 @@ impl Operator {
         }
     }
 
-    /// Sets how long a call looks for a leader that answers; 30 s by default.
+    /// Sets how long a call looks for a leader that answers; 30 s by default. A response that has begun may take longer,
+    /// as long as it does not pause for this time.
     #[must_use]
     pub fn with_limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
@@ -146,7 +147,7 @@ impl Operator {
 
     /// Makes any call of the v1 operator API but SUBSCRIBE, which is [`Operator::subscribe`]. Calls without an answer return an empty `Response`.
     pub async fn call(&self, call: Call) -> Result<Response, OperatorError> {
-        self.call_first(self.cached_leader(), call).await
+        self.call_first(None, call).await
     }
 
     /// Makes a call like [`Operator::call`], but puts it to `master` first, whether it leads or not; goes on where that
@@ -174,7 +175,7 @@ impl Operator {
     pub async fn get(&self, path: &str) -> Result<Bytes, OperatorError> {
         let (_, body) = self
             .put(
-                self.cached_leader(),
+                None,
                 &Question {
                     path,
                     body: None,
@@ -192,26 +193,16 @@ impl Operator {
             body: None,
             repeatable: true,
         };
-        match timeout(self.limit, self.attempt(master, &question)).await {
-            Ok(Attempt::Answered(result)) => result.map(|(_, body)| body),
-            Ok(Attempt::ElseWhere(leader)) => {
-                let reason = format!("{path} redirects to {leader}");
-                Err(OperatorError::BadAnswer {
-                    peer: master.to_owned(),
-                    reason,
-                })
-            }
-            Ok(Attempt::Failed(last)) => Err(OperatorError::Unavailable {
+        match self.attempt(master, &question, Instant::now() + self.limit).await {
+            Attempt::Answered(result) => result.map(|(_, body)| body),
+            Attempt::ElseWhere(leader) => Err(OperatorError::BadAnswer {
+                peer: master.to_owned(),
+                reason: format!("{path} redirects to {leader}"),
+            }),
+            Attempt::Failed(last) => Err(OperatorError::Unavailable {
                 waited: self.limit,
                 last,
             }),
-            Err(_) => {
-                let last = format!("{master} does not answer");
-                Err(OperatorError::Unavailable {
-                    waited: self.limit,
-                    last,
-                })
-            }
         }
     }
 
@@ -284,7 +275,8 @@ impl Operator {
         let deadline = started + self.limit;
         let mut last = "no master names a leader".to_owned();
         let mut backoff = Backoff::new(self.seams.clone());
-        let mut next = first;
+        let mut is_chosen = first.is_some();
+        let mut next = first.or_else(|| self.cached_leader());
         let mut lost: Option<String> = None;
         while Instant::now() < deadline {
             let master = match next.take() {
@@ -294,8 +286,11 @@ impl Operator {
                     Err(_) => break,
                 },
             };
-            let attempt = timeout_at(deadline, self.attempt(&master, question)).await;
-            match attempt.unwrap_or_else(|_| Attempt::silent(&master, question)) {
+            let attempt = match std::mem::take(&mut is_chosen) {
+                true => self.attempt(&master, question, deadline).await,
+                false => self.attempt_at_leader(&master, question, deadline).await,
+            };
+            match attempt {
                 Attempt::Answered(result) => {
                     self.cache_leader(result.is_ok().then_some(&*master));
                     return result;
@@ -318,26 +313,41 @@ impl Operator {
         })
     }
 
-    async fn attempt(&self, master: &str, question: &Question<'_>) -> Attempt {
-        match timeout(ATTEMPT_TIMEOUT, self.exchange(master, question)).await {
-            Ok(Ok(attempt)) => attempt,
-            Ok(Err(HttpError::NotSent(reason))) => Attempt::Failed(reason),
-            Ok(Err(HttpError::Lost(reason))) if question.repeatable => Attempt::Failed(reason),
-            Ok(Err(HttpError::Lost(reason))) => Attempt::unknown(master, reason),
-            Err(_) if question.repeatable => Attempt::Failed(format!("no answer within {ATTEMPT_TIMEOUT:?}")),
-            Err(_) => Attempt::unknown(master, format!("no answer within {ATTEMPT_TIMEOUT:?}")),
+    /// An attempt at the presumed leader. A read does not wait for it once another master leads.
+    async fn attempt_at_leader(&self, master: &str, question: &Question<'_>, deadline: Instant) -> Attempt {
+        let mut vigil = Vigil::over(master, &self.finder);
+        tokio::select! {
+            biased;
+            attempt = self.attempt(master, question, deadline) => attempt,
+            other = vigil.other_leads(), if question.repeatable => Attempt::ElseWhere(other),
         }
     }
 
-    async fn exchange(&self, master: &str, question: &Question<'_>) -> Result<Attempt, HttpError> {
-        let response = match &question.body {
-            None => self.http.get(master, question.path).await?,
-            Some(body) => {
-                self.http
-                    .post(master, question.path, self.encoding, &[], body.clone())
-                    .await?
+    /// One request, whose response has to begin before `deadline`.
+    async fn attempt(&self, master: &str, question: &Question<'_>, deadline: Instant) -> Attempt {
+        match self.exchange(master, question, deadline).await {
+            Ok(attempt) => attempt,
+            Err(HttpError::Lost(reason)) if !question.repeatable => Attempt::Answered(Err(OperatorError::Unknown {
+                peer: master.to_owned(),
+                reason,
+            })),
+            Err(HttpError::NotSent(reason) | HttpError::Lost(reason)) => Attempt::Failed(reason),
+        }
+    }
+
+    async fn exchange(&self, master: &str, question: &Question<'_>, deadline: Instant) -> Result<Attempt, HttpError> {
+        let request = async {
+            match &question.body {
+                None => self.http.get(master, question.path).await,
+                Some(body) => {
+                    self.http
+                        .post(master, question.path, self.encoding, &[], body.clone())
+                        .await
+                }
             }
         };
+        let response = timeout_at(deadline.min(Instant::now() + ATTEMPT_TIMEOUT), request).await;
+        let response = response.map_err(|_| HttpError::Lost(format!("{master} does not answer")))??;
         let status = response.status;
         if status == 307
             && let Some(target) = redirect_target(&response)
@@ -345,7 +355,7 @@ impl Operator {
             self.finder.learn(&target.address);
             return Ok(Attempt::ElseWhere(target.address));
         }
-        let body = read_body(response).await?;
+        let body = read_body(response, self.limit.min(ATTEMPT_TIMEOUT)).await?;
         let master = master.to_owned();
         Ok(match status {
             200..=299 => Attempt::Answered(Ok((master, body))),
@@ -380,25 +390,6 @@ enum Attempt {
     ElseWhere(String),
     /// May be tried again.
     Failed(String),
-}
-
-impl Attempt {
-    /// The time is over and nobody answered; what may have been received may have been carried out.
-    fn silent(master: &str, question: &Question<'_>) -> Self {
-        let reason = format!("{master} does not answer");
-        if question.repeatable {
-            Attempt::Failed(reason)
-        } else {
-            Attempt::unknown(master, reason)
-        }
-    }
-
-    fn unknown(master: &str, reason: String) -> Self {
-        Attempt::Answered(Err(OperatorError::Unknown {
-            peer: master.to_owned(),
-            reason,
-        }))
-    }
 }
 
 fn is_read(call_type: call::Type) -> bool {

@@ -13,7 +13,7 @@ use proto::v1::master::event::{Subscribed, Type as EventType};
 use proto::v1::master::{Call, Event, call};
 use seams::Seams;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::EventNotice;
@@ -32,7 +32,7 @@ const CLUSTER: &str = "Mesoraft-Cluster";
 
 /// Longest wait for the head of the answer: masters hold the call while they elect.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for the first record, which is the state of a large cluster.
+/// Longest silence before and within the first record, which is the state of a large cluster.
 const STATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A subscription.
@@ -90,12 +90,12 @@ impl Following {
         let header = |name| response.headers.get(name).map(str::to_owned);
         let (resumed, cluster_id) = (header(RESUMED), header(CLUSTER));
         let mut events = EventStream::new(response, self.encoding);
-        let (position, subscribed) = match timeout(STATE_TIMEOUT, first_event(&mut events)).await {
-            Ok(Ok(first)) => first,
-            Ok(Err(end)) => return (end, false),
-            Err(_) => return (retry("no SUBSCRIBED event came"), false),
+        events.set_idle_timeout(STATE_TIMEOUT);
+        let (position, subscribed) = match first_event(&mut events).await {
+            Ok(first) => first,
+            Err(end) => return (end, false),
         };
-        let heartbeat_timeout = heartbeat_timeout(subscribed.heartbeat_interval_seconds);
+        events.set_idle_timeout(heartbeat_timeout(subscribed.heartbeat_interval_seconds));
         let entered = self.enter(
             &master,
             resumed.as_deref() == Some("true"),
@@ -106,7 +106,7 @@ impl Following {
         if let Err(end) = entered.await {
             return (end, false);
         }
-        let end = self.read_events(&master, &mut events, heartbeat_timeout).await;
+        let end = self.read_events(&master, &mut events).await;
         if let End::Retry { reason, .. } = &end {
             let reason = reason.clone();
             self.notify(EventNotice::Disconnected { master, reason }).await;
@@ -184,7 +184,7 @@ impl Following {
 
     /// Hands events on until the stream is to be left. While the reader of the notices is slow nothing more is read, but
     /// a master that is gone is noticed all the same.
-    async fn read_events(&mut self, master: &str, events: &mut EventStream, heartbeat_timeout: Duration) -> End {
+    async fn read_events(&mut self, master: &str, events: &mut EventStream) -> End {
         let notices = self.notices.clone();
         let mut vigil = Vigil::over(master, &self.finder);
         let mut other_leads = pin!(vigil.other_leads());
@@ -197,11 +197,10 @@ impl Following {
                     (Ok(permit), Some(notice)) => permit.send(notice),
                     _ => return retry("nobody reads the notices any more"),
                 },
-                next = timeout(heartbeat_timeout, events.next::<Event>()), if waiting.is_none() => match next {
-                    Err(_) => return retry(format!("nothing was heard for {heartbeat_timeout:?}")),
-                    Ok(Err(error)) => return retry(error.to_string()),
-                    Ok(Ok(None)) => return retry("the master ended the stream"),
-                    Ok(Ok(Some(event))) => match self.take(event) {
+                next = events.next::<Event>(), if waiting.is_none() => match next {
+                    Err(error) => return retry(error.to_string()),
+                    Ok(None) => return retry("the master ended the stream"),
+                    Ok(Some(event)) => match self.take(event) {
                         Ok(notice) => waiting = notice,
                         Err(end) => return end,
                     },

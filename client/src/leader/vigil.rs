@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{ASK_TIMEOUT, LeaderFinder, Named};
+use super::{ASK_TIMEOUT, HELD_ASK_TIMEOUT, LeaderFinder, Named};
 
 /// Pause before the next master is asked: one small request each time.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Limit of asking a leader in doubt whether it still leads; a paused one does not answer.
+/// Limit of asking a leader in doubt whether it still leads; a paused one does not answer. Neither does a distant one in this
+/// time, so terms decide wherever they are known.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Watches over one leader for somebody who depends on it.
@@ -27,16 +28,20 @@ pub(crate) struct Vigil {
     counts_terms: bool,
     /// Who is asked next, among the others.
     turn: usize,
+    /// Timeout of one question. It doubles after a turn that has taken as long.
+    timeout: Duration,
 }
 
 impl Vigil {
     pub(crate) fn over(leader: &str, finder: &LeaderFinder) -> Self {
+        let found = finder.found().clone().filter(|found| found.address == leader);
         Vigil {
             finder: finder.clone(),
             leader: leader.to_owned(),
-            term: None,
+            term: found.and_then(|found| found.term),
             counts_terms: false,
             turn: 0,
+            timeout: ASK_TIMEOUT,
         }
     }
 
@@ -62,9 +67,15 @@ impl Vigil {
     pub(super) async fn next_leader(&mut self) -> Named {
         loop {
             sleep(INTERVAL).await;
+            let asked_at = Instant::now();
             if let Some(other) = self.ask_next().await {
+                *self.finder.found() = Some(other.clone());
                 return other;
             }
+            self.timeout = match asked_at.elapsed() >= self.timeout {
+                true => (self.timeout * 2).min(HELD_ASK_TIMEOUT),
+                false => ASK_TIMEOUT,
+            };
         }
     }
 
@@ -76,13 +87,13 @@ impl Vigil {
         let known = self.finder.known();
         let others: Vec<_> = known.iter().filter(|known| **known != self.leader).collect();
         let witness = others.get(self.turn.checked_rem(others.len())?)?;
-        let named = self.finder.question(witness, None, ASK_TIMEOUT).await.ok()?;
+        let named = self.finder.question(witness, None, self.timeout).await.ok()?;
         if named.address == self.leader {
             let is_next = self.counts_terms && self.term.is_some() && named.term > self.term;
             self.term = self.term.max(named.term);
             return is_next.then_some(named);
         }
-        let by_itself = self.finder.question(&named.address, None, ASK_TIMEOUT).await;
+        let by_itself = self.finder.question(&named.address, None, self.timeout).await;
         let other = by_itself.ok().filter(|by_itself| by_itself.address == named.address)?;
         let is_later = match self.term {
             Some(term) if other.term.is_some() => other.term > Some(term),

@@ -14,7 +14,7 @@ use proto::v1::scheduler::event::{Subscribed, Type as EventType};
 use proto::v1::scheduler::{Call, Event};
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -25,8 +25,9 @@ use crate::http::{EventStream, Http, HttpError, error_text};
 use crate::leader::{LeaderFinder, Vigil};
 use crate::subscribing::{End, GOOD_STREAM, heartbeat_timeout, retry, subscribe_at_leader};
 
-/// Longest wait for the answer to SUBSCRIBE: masters hold it while they elect.
-const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of SUBSCRIBE: at first, and at most. It doubles whenever it expires.
+const SUBSCRIBE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const SUBSCRIBE_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 pub(super) struct Subscription {
     pub(super) finder: LeaderFinder,
@@ -46,13 +47,23 @@ impl Subscription {
         let mut backoff = Backoff::new(self.seams.clone());
         let mut lost: Option<String> = None;
         let mut next: Option<String> = None;
+        // A retry without a framework id may register a second framework, so that is not done early.
+        let mut limit = match self.config.framework.id {
+            Some(_) => SUBSCRIBE_TIMEOUT_MIN,
+            None => SUBSCRIBE_TIMEOUT_MAX,
+        };
         loop {
             let master = match next.take() {
                 Some(master) => master,
                 None => self.finder.find(lost.as_deref()).await,
             };
             let started = Instant::now();
-            let (end, was_subscribed) = self.follow(&master).await;
+            let (end, was_subscribed) = self.follow(&master, limit).await;
+            if was_subscribed {
+                limit = SUBSCRIBE_TIMEOUT_MIN;
+            } else if started.elapsed() >= limit {
+                limit = (limit * 2).min(SUBSCRIBE_TIMEOUT_MAX);
+            }
             match end {
                 End::Final(reason) => {
                     info!(%reason, "the framework's subscription has ended");
@@ -78,25 +89,25 @@ impl Subscription {
     }
 
     /// Subscribes at `master` and reads its stream to the end; also says whether it was subscribed.
-    async fn follow(&mut self, master: &str) -> (End, bool) {
+    async fn follow(&mut self, master: &str, limit: Duration) -> (End, bool) {
         let version = self.announced.version();
-        let (master, response) = match self.subscribe(master).await {
+        let (master, response) = match self.subscribe(master, limit).await {
             Ok(subscribed) => subscribed,
             Err(end) => return (end, false),
         };
         let stream_id = response.headers.get("mesos-stream-id").map(str::to_owned);
         let mut events = EventStream::new(response, self.config.encoding);
-        let subscribed = match timeout(SUBSCRIBE_TIMEOUT, self.first_event(&mut events)).await {
-            Ok(Ok(subscribed)) => subscribed,
-            Ok(Err(end)) => return (end, false),
-            Err(_) => return (retry("no SUBSCRIBED event came"), false),
+        events.set_idle_timeout(limit);
+        let subscribed = match self.first_event(&mut events).await {
+            Ok(subscribed) => subscribed,
+            Err(end) => return (end, false),
         };
         if self.announced.version() != version {
             return (retry("the framework was updated while it subscribed"), false);
         }
-        let heartbeat_timeout = heartbeat_timeout(subscribed.heartbeat_interval_seconds);
+        events.set_idle_timeout(heartbeat_timeout(subscribed.heartbeat_interval_seconds));
         let doubt = self.enter(&master, stream_id, subscribed).await;
-        let end = self.read_events(&master, &mut events, heartbeat_timeout, &doubt).await;
+        let end = self.read_events(&master, &mut events, &doubt).await;
         self.session.send_replace(None);
         if let End::Retry { reason, .. } = &end {
             self.notify(Notice::Disconnected {
@@ -109,9 +120,9 @@ impl Subscription {
     }
 
     /// Posts SUBSCRIBE to whoever leads, `master` first.
-    async fn subscribe(&self, master: &str) -> Result<(String, Response), End> {
+    async fn subscribe(&self, master: &str, limit: Duration) -> Result<(String, Response), End> {
         let post = |master: String| async move { self.post_subscribe(&master).await };
-        let (master, response) = subscribe_at_leader(&self.finder, master, SUBSCRIBE_TIMEOUT, post).await?;
+        let (master, response) = subscribe_at_leader(&self.finder, master, limit, post).await?;
         match response.status {
             200 => Ok((master, response)),
             status @ (400 | 401 | 403 | 406 | 415) => Err(End::Final(format!(
@@ -185,13 +196,7 @@ impl Subscription {
 
     /// Hands events on until the stream is to be left. While the reader of the notices is slow nothing more is read, but
     /// a master that is gone is noticed all the same.
-    async fn read_events(
-        &self,
-        master: &str,
-        events: &mut EventStream,
-        heartbeat_timeout: Duration,
-        doubt: &CancellationToken,
-    ) -> End {
+    async fn read_events(&self, master: &str, events: &mut EventStream, doubt: &CancellationToken) -> End {
         let mut vigil = Vigil::over(master, &self.finder);
         let mut other_leads = pin!(vigil.other_leads());
         let mut waiting: Option<Notice> = None;
@@ -203,12 +208,9 @@ impl Subscription {
                     (Ok(permit), Some(notice)) => permit.send(notice),
                     _ => return retry("nobody reads the notices any more"),
                 },
-                next = timeout(heartbeat_timeout, events.next::<Event>()), if waiting.is_none() => match next {
-                    Err(_) => return retry(format!("nothing was heard for {heartbeat_timeout:?}")),
-                    Ok(next) => match self.take(next) {
-                        Ok(notice) => waiting = notice,
-                        Err(end) => return end,
-                    },
+                next = events.next::<Event>(), if waiting.is_none() => match self.take(next) {
+                    Ok(notice) => waiting = notice,
+                    Err(end) => return end,
                 },
                 () = doubt.cancelled() => return retry("a call did not find it leading"),
                 other = &mut other_leads => {

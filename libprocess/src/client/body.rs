@@ -1,6 +1,7 @@
 //! The body of an answer, piece by piece.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
@@ -16,6 +17,7 @@ pub struct BodyReader {
     connection: Option<ClientConnection>,
     state: State,
     pool: Option<Arc<Pool>>,
+    idle_timeout: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -30,7 +32,14 @@ impl BodyReader {
             connection: Some(connection),
             state: State::of(framing),
             pool,
+            idle_timeout: None,
         }
+    }
+
+    /// Makes reading fail with [`ClientError::Lost`], caused by `TimedOut`, when not a byte arrives for this long. Unlike a
+    /// timeout around [`BodyReader::chunk`], it lets a body of any size through a link of any speed.
+    pub fn set_idle_timeout(&mut self, timeout: Duration) {
+        self.idle_timeout = Some(timeout);
     }
 
     /// The next piece as soon as it is there: one HTTP chunk of a chunked body (parts of one above 16 MiB), else whatever
@@ -43,7 +52,7 @@ impl BodyReader {
         let Some(connection) = &mut self.connection else {
             return Ok(None);
         };
-        let next = match self.state.next(connection).await {
+        let next = match self.state.next(connection, self.idle_timeout).await {
             Ok(Some(piece)) => return Ok(Some(piece)),
             Ok(None) => Ok(None),
             Err(error) => {
@@ -93,14 +102,18 @@ impl State {
         }
     }
 
-    pub(super) async fn next(&mut self, connection: &mut ClientConnection) -> Result<Option<Bytes>, ClientError> {
+    pub(super) async fn next(
+        &mut self,
+        connection: &mut ClientConnection,
+        idle_timeout: Option<Duration>,
+    ) -> Result<Option<Bytes>, ClientError> {
         loop {
             match self.take(connection)? {
                 Taken::Piece(piece) => return Ok(Some(piece)),
                 Taken::End => return Ok(None),
                 Taken::Nothing => {}
             }
-            if connection.read().await? == 0 {
+            if connection.read_within(idle_timeout).await? == 0 {
                 return if matches!(self, State::UntilClose) {
                     Ok(None)
                 } else {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use seams::BoxStream;
@@ -115,6 +116,17 @@ impl ClientConnection {
             Ok(count) => Ok(count),
             Err(source) => Err(self.lost(source)),
         }
+    }
+
+    /// [`ClientConnection::read`] with a timeout, if there is one.
+    pub(super) async fn read_within(&mut self, timeout: Option<Duration>) -> Result<usize, ClientError> {
+        let Some(timeout) = timeout else {
+            return self.read().await;
+        };
+        tokio::time::timeout(timeout, self.read()).await.unwrap_or_else(|_| {
+            let text = format!("nothing was heard for {timeout:?}");
+            Err(self.lost(io::Error::new(io::ErrorKind::TimedOut, text)))
+        })
     }
 
     /// Whether an idle connection can take another request: it is open and nothing came unasked.

@@ -63,7 +63,7 @@ impl HttpClient {
 
 async fn receive_body(connection: &mut ClientConnection, mut state: State) -> Result<Bytes, ClientError> {
     let mut body = BytesMut::new();
-    while let Some(piece) = state.next(connection).await? {
+    while let Some(piece) = state.next(connection, None).await? {
         if body.len() + piece.len() > BODY_BYTES_MAX {
             return Err(ClientError::TooLarge {
                 address: connection.address.clone(),
