@@ -451,12 +451,12 @@ impl Actor {
         let (Some(leader), Some(registration)) = (&self.leader, &mut self.registration) else {
             return;
         };
-        registration.attempted(now, self.seams.random_u64());
+        let (name, body) = self.book.registration();
+        registration.attempted(now, body.len(), self.seams.random_u64());
         if self.unanswered.is_due(now) {
             let own = self.links.self_address();
             tracing::warn!(master = %leader.pid, %own, "the leading master does not answer this agent's registration: it has to reach the agent's address");
         }
-        let (name, body) = self.book.registration();
         // The link may have ended since; the message would go out all the same, but nobody would notice its end.
         self.link_generation = self.links.link(leader.pid.address);
         self.links.send(crate::ACTOR_ID, &leader.pid, name, body.into());

@@ -10,10 +10,12 @@ use client::{Encoding, LeaderFinder, MasterList, Operator};
 use libprocess::Upid;
 use seams::Seams;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-/// Longest time to wait for a leader's description of itself.
-const GET_MASTER_LIMIT: Duration = Duration::from_secs(2);
+/// Timeout of asking a leader for its pid: at first, and at most. No other leader is noticed meanwhile, so it is short, and
+/// doubles whenever it expires.
+const GET_MASTER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const GET_MASTER_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 
 /// Pause before a leader that does not describe itself is looked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -36,15 +38,21 @@ pub(crate) async fn follow(
     leaders: mpsc::Sender<Leader>,
 ) {
     let mut changes = LeaderFinder::new(&masters, seams.clone()).changes();
+    let mut limit = GET_MASTER_TIMEOUT_MIN;
     loop {
         let address = changes.next(&mut suspicions).await;
-        match pid_of(&address, &seams).await {
+        let asked_at = Instant::now();
+        match pid_of(&address, limit, &seams).await {
             Some(pid) => {
+                limit = GET_MASTER_TIMEOUT_MIN;
                 if leaders.send(Leader { pid, address }).await.is_err() {
                     return;
                 }
             }
             None => {
+                if asked_at.elapsed() >= limit {
+                    limit = (limit * 2).min(GET_MASTER_TIMEOUT_MAX);
+                }
                 sleep(RETRY_PAUSE).await;
                 if suspicion.try_send(address).is_err() {
                     tracing::debug!("others have the same suspicion");
@@ -56,11 +64,74 @@ pub(crate) async fn follow(
 
 /// The pid a master gives itself. Its address alone decides when that is a literal one: masters listen as `master` on
 /// the address they announce, and the question would cost a round trip in the middle of a failover.
-async fn pid_of(address: &str, seams: &Seams) -> Option<Upid> {
+async fn pid_of(address: &str, limit: Duration, seams: &Seams) -> Option<Upid> {
     if let Ok(address) = address.parse::<SocketAddrV4>() {
         return Some(Upid::new("master", address));
     }
     let masters: MasterList = address.parse().ok()?;
-    let operator = Operator::new(&masters, Encoding::Protobuf, seams.clone()).with_limit(GET_MASTER_LIMIT);
+    let operator = Operator::new(&masters, Encoding::Protobuf, seams.clone()).with_limit(limit);
     Upid::parse(&operator.get_master().await.ok()?.pid?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::future::BoxFuture;
+    use libprocess::{HttpRequest, HttpResponse, Limits, Message, Server, Service};
+    use prost::Message as _;
+    use proto::v1::MasterInfo;
+    use proto::v1::master::{Response, response};
+
+    use super::*;
+
+    /// A leader that is known by a host name, and takes 1.5 s for each response.
+    struct DistantLeader;
+
+    impl Service for DistantLeader {
+        fn knows_actor(&self, _id: &str) -> bool {
+            false
+        }
+
+        fn deliver(&self, _message: Message) -> BoxFuture<'_, ()> {
+            Box::pin(async {})
+        }
+
+        fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {
+            Box::pin(async move {
+                sleep(Duration::from_millis(1500)).await;
+                if request.path == "/redirect" {
+                    return HttpResponse::redirect("//host:5050");
+                }
+                let master_info = Some(MasterInfo {
+                    pid: Some("master@10.0.0.1:5050".to_owned()),
+                    ..MasterInfo::default()
+                });
+                let response = Response {
+                    get_master: Some(response::GetMaster {
+                        master_info,
+                        ..Default::default()
+                    }),
+                    ..Response::default()
+                };
+                HttpResponse::ok("application/x-protobuf", response.encode_to_vec())
+            })
+        }
+    }
+
+    #[test]
+    fn a_distant_leader_with_a_host_name_is_found() -> turmoil::Result {
+        let mut simulation = turmoil::Builder::new()
+            .simulation_duration(Duration::from_secs(30))
+            .build();
+        simulation.client("host", async {
+            let (seams, listen) = (simulation::seams(1), "0.0.0.0:5050".parse()?);
+            let _server = Server::start(seams.clone(), listen, Limits::default(), Arc::new(DistantLeader)).await?;
+            let ((suspicion, suspicions), (found, mut leaders)) = (mpsc::channel(1), mpsc::channel(1));
+            tokio::spawn(follow("host:5050".parse()?, seams, suspicions, suspicion, found));
+            assert_eq!(leaders.recv().await.unwrap().pid.to_string(), "master@10.0.0.1:5050");
+            Ok(())
+        });
+        simulation.run()
+    }
 }

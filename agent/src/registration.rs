@@ -10,6 +10,9 @@ use tokio::time::Instant;
 /// Longest bound of the pause between two attempts.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// Speed of a poor link (300 ms round trips with 2 % loss), in bytes a second.
+const SLOW_LINK_BYTES_PER_SECOND: usize = 32 * 1024;
+
 /// About the time in which a master takes one agent back.
 const SPREAD_PER_AGENT: Duration = Duration::from_micros(100);
 
@@ -48,10 +51,12 @@ impl Registration {
         self.at = at;
     }
 
-    /// An attempt was made just now.
-    pub(crate) fn attempted(&mut self, now: Instant, random: u64) {
+    /// An attempt of so many bytes was made just now. It gets the time to cross a slow link: copies would queue up behind it,
+    /// and the agent's pongs behind those.
+    pub(crate) fn attempted(&mut self, now: Instant, bytes: usize, random: u64) {
+        let transfer = Duration::from_secs((bytes / SLOW_LINK_BYTES_PER_SECOND) as u64).min(RETRY_MAX);
         self.bound = (self.bound * 2).min(RETRY_MAX);
-        self.at = now + below(self.bound, random);
+        self.at = now + transfer + below(self.bound, random);
     }
 }
 
@@ -82,9 +87,17 @@ mod tests {
         let mut bounds = Vec::new();
         for _ in 0..8 {
             let bound = (registration.bound * 2).min(RETRY_MAX);
-            registration.attempted(now, u64::try_from(bound.as_micros()).unwrap());
+            registration.attempted(now, 1_000, u64::try_from(bound.as_micros()).unwrap());
             bounds.push((registration.at() - now).as_secs());
         }
         assert_eq!(bounds, [2, 4, 8, 16, 32, 60, 60, 60]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_registration_is_not_repeated_before_it_can_have_arrived() {
+        let now = Instant::now();
+        let mut registration = Registration::begin(now, Duration::ZERO, Duration::from_secs(1), 0);
+        registration.attempted(now, 1 << 20, 0);
+        assert_eq!(registration.at() - now, Duration::from_secs(32));
     }
 }
