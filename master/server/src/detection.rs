@@ -4,7 +4,7 @@
 //! an agent that is told of no leader at all disconnects. It ends, with all sessions, when no quorum has confirmed for
 //! [`Config::follower_wait`](crate::Config::follower_wait) that the replica still knows what is going on: clients then go to another master
 //! instead of an old leader. On a leader as on a follower the proof is a read barrier, for a follower may also hear from a leader that is cut
-//! off together with it.
+//! off together with it. Where barriers are slow, elections are too, and that time is longer ([`valid_until`]).
 
 use std::future::Future;
 use std::io;
@@ -33,6 +33,12 @@ const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a proof that failed. Short, so that one that fell into an election does not cost clients their sessions.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(100);
+
+/// Time of a failover and the proof after it, in durations of one proof.
+const FAILOVER_PROOFS: u32 = 16;
+
+/// Most that slow proofs add to `follower_wait`, as a multiple of it.
+const EXTENSION_MAX: u32 = 3;
 
 /// The open port, which serves nothing before [`Port::serve`].
 #[derive(Debug)]
@@ -92,7 +98,13 @@ impl Drop for Detection {
     }
 }
 
-/// The end of a proof: when it was begun, if a quorum confirmed.
+/// Until when a proof counts that was begun then and took so long. With a fixed time, sessions would end between two slow
+/// proofs, and in every failover of a cluster whose members are far apart.
+fn valid_until(begun: Instant, took: Duration, follower_wait: Duration) -> Instant {
+    begun + follower_wait + (took * FAILOVER_PROOFS).min(follower_wait * EXTENSION_MAX)
+}
+
+/// The end of a proof: until when it counts, if a quorum confirmed.
 type Proof = Pin<Box<dyn Future<Output = Option<Instant>> + Send>>;
 
 /// Begins a proof after a pause.
@@ -102,7 +114,7 @@ fn prove(context: &Arc<Context>, pause: Duration) -> Proof {
         sleep(pause).await;
         let begun = Instant::now();
         match context.log.read_barrier().await {
-            Ok(_) => Some(begun),
+            Ok(_) => Some(valid_until(begun, begun.elapsed(), context.config.follower_wait)),
             Err(error) => {
                 tracing::debug!(node_id = context.config.node_id, %error, "no quorum confirms who leads");
                 None
@@ -112,7 +124,6 @@ fn prove(context: &Arc<Context>, pause: Duration) -> Proof {
 }
 
 async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sender<Serving>) {
-    let grace = context.config.follower_wait;
     let mut leader = context.leader.subscribe();
     let mut last_leader = context.last_leader.subscribe();
     // A restarted replica may know it already.
@@ -123,9 +134,9 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
     loop {
         tokio::select! {
             biased;
-            begun = &mut proof => {
-                good_until = begun.map(|begun| begun + grace).or(good_until);
-                proof = prove(&context, if begun.is_some() { CONFIRM_INTERVAL } else { CONFIRM_AGAIN });
+            until = &mut proof => {
+                good_until = until.or(good_until);
+                proof = prove(&context, if until.is_some() { CONFIRM_INTERVAL } else { CONFIRM_AGAIN });
             }
             () = reached(good_until) => good_until = None,
             Ok(()) = last_leader.changed() => {
@@ -211,6 +222,22 @@ mod tests {
         assert!(served.is_ok_and(|serving| serving.is_ok()));
         drop(detection);
         master.shutdown(false).await;
+    }
+
+    #[test]
+    fn a_proof_counts_until_the_next_one_ends_also_across_a_slow_failover() {
+        let (begun, follower_wait) = (Instant::now(), Config::default().follower_wait);
+        let valid_for = |took| valid_until(begun, took, follower_wait) - begun;
+        let failover = Duration::from_secs(6);
+        for took in [300, 600, 2_000, 5_000].map(Duration::from_millis) {
+            assert!(valid_for(took) > took + CONFIRM_INTERVAL + failover + took, "{took:?}");
+        }
+        assert_eq!(valid_for(Duration::ZERO), follower_wait);
+        assert_eq!(
+            valid_for(Duration::from_secs(3600)),
+            4 * follower_wait,
+            "the process was paused"
+        );
     }
 
     #[test]
