@@ -21,7 +21,7 @@ use kube::runtime::reflector::Store;
 use proto::v1::quota::QuotaStatus;
 use seams::Seams;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::agents::{Agent, Agents};
 use crate::cluster::{Cluster, MANAGER, WriteError, limited};
@@ -44,8 +44,8 @@ const WEBSOCKETS: &str = "ExtendWebSocketsToKubelet";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Nodes written at the same time.
 const WRITES: usize = 16;
-/// How long an answer of the master is waited for.
-const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest silence of the masters in one call: enough for a new connection and a write on a slow network and disk.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Keeps the nodes.
 pub(crate) struct Nodes {
@@ -126,18 +126,32 @@ pub(crate) async fn give_up_dead(
 impl Nodes {
     /// Runs until the task is dropped.
     pub(crate) async fn run(self) {
+        let (alive, to_renew) = watch::channel(self.ready_before());
+        tokio::join!(self.follow_agents(alive), self.renew_leases(to_renew));
+    }
+
+    /// Renews the Leases of the nodes that are alive, however long a list of agents takes to arrive.
+    async fn renew_leases(&self, alive: watch::Receiver<BTreeSet<String>>) {
+        let mut ticks = interval(RENEW_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let names = alive.borrow().clone();
+            self.renew(&names).await;
+        }
+    }
+
+    async fn follow_agents(&self, alive: watch::Sender<BTreeSet<String>>) {
         let operator = operator(&self.config, self.seams.clone());
         let mut ticks = interval(self.config.agents_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written: BTreeMap<String, Written> = BTreeMap::new();
-        let mut alive: BTreeSet<String> = self.ready_before();
-        let mut renewed: Option<Instant> = None;
         let mut given_up: BTreeSet<String> = BTreeSet::new();
         loop {
             ticks.tick().await;
             let is_connected = match list_agents(&operator).await {
                 Ok(agents) => {
-                    alive = agents.iter().map(|agent| agent.host.node.clone()).collect();
+                    alive.send_replace(agents.iter().map(|agent| agent.host.node.clone()).collect());
                     self.agents.send_if_modified(|known| {
                         let is_other = **known != agents;
                         if is_other {
@@ -156,10 +170,6 @@ impl Nodes {
             if is_connected {
                 let agents = Arc::clone(&self.agents.borrow());
                 give_up_dead(&self.stored, &agents, &operator, &mut given_up).await;
-            }
-            if renewed.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
-                renewed = Some(Instant::now());
-                self.renew(&alive).await;
             }
         }
     }

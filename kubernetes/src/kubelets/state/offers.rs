@@ -14,8 +14,10 @@ use crate::placement::pool::Pool;
 use crate::pod::demand::{Demand, Wish};
 use crate::pod::ports::Wanted;
 
-/// Longest time that an offer is held.
+/// How long an offer is held. That doubles whenever kube-scheduler comes too late for a pod, until it is
+/// above the longest back-off of kube-scheduler (10 s). With a distant master no new offer arrives while `filter` waits.
 const HOLD: Duration = Duration::from_secs(3);
+const HOLD_DOUBLINGS_MAX: u32 = 2;
 /// For so long the rest of an accepted offer is expected back. Without that, a burst of pods would be refused between two offers.
 const RETURN: Duration = Duration::from_secs(2);
 
@@ -213,8 +215,9 @@ impl State {
                     && self.offers.wanted.as_ref().is_none_or(|roles| roles.contains(&place.1))
             }
             false => {
-                let is_needed = || claimed.contains(place) || self.is_awaited(place, &room.pool);
-                self.now < room.since + HOLD && is_needed()
+                let misses = self.awaiting(place, &room.pool).map(|waiting| waiting.misses).max();
+                let misses = misses.or(claimed.contains(place).then_some(0));
+                misses.is_some_and(|misses| self.now < room.since + HOLD * (1 << misses.min(HOLD_DOUBLINGS_MAX)))
             }
         };
         let unused = self.offers.rooms.iter().filter(|(place, room)| !is_kept(place, room));

@@ -50,6 +50,8 @@ pub(super) struct Waiting {
     /// Since when it is kube-scheduler's turn.
     expected_since: Option<Instant>,
     asked_at: Instant,
+    /// How often kube-scheduler has come back for an offer, and the pod is still waiting.
+    pub(super) misses: u32,
 }
 
 #[derive(Default)]
@@ -66,7 +68,13 @@ pub(super) struct Placements {
 
 impl State {
     pub(super) fn filter(&mut self, filter: Filter) {
+        let misses = self.placements.waiting.get(&filter.pod.id.uid).map_or(0, |before| {
+            before
+                .misses
+                .saturating_add((before.is_refused && before.expected_since.is_some()).into())
+        });
         let waiting = Waiting {
+            misses,
             pod: filter.pod.clone(),
             nodes: filter.nodes.clone(),
             is_refused: false,
@@ -176,18 +184,19 @@ impl State {
             .unwrap_or_else(|| format!("Mesos has not offered {what} to the role '{role}'")))
     }
 
-    /// Whether a waiting pod could use what is offered.
-    pub(super) fn is_awaited(&self, (agent, role): &Place, pool: &Pool) -> bool {
-        let Some(node) = self.agents.get(agent).map(|agent| &agent.host.node) else {
-            return false;
-        };
-        let standing = self.standing(node);
-        self.placements.waiting.values().any(|Waiting { pod, nodes, .. }| {
-            nodes.contains(node)
-                && self.role_of(pod) == role
-                && standing.admits(pod)
-                && pool.lacks(&self.wish(pod, agent)).is_none()
-        })
+    /// The waiting pods that could use what is offered.
+    pub(super) fn awaiting(&self, (agent, role): &Place, pool: &Pool) -> impl Iterator<Item = &Waiting> {
+        let node = self.agents.get(agent).map(|agent| &agent.host.node);
+        let node = node.map(|node| (node, self.standing(node)));
+        self.placements
+            .waiting
+            .values()
+            .filter(move |Waiting { pod, nodes, .. }| {
+                node.as_ref()
+                    .is_some_and(|(node, standing)| nodes.contains(*node) && standing.admits(pod))
+                    && self.role_of(pod) == role
+                    && pool.lacks(&self.wish(pod, agent)).is_none()
+            })
     }
 
     /// Wakes kube-scheduler when a refused pod would get another answer. By itself it would ask again after five minutes.

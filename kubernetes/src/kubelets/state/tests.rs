@@ -374,6 +374,19 @@ fn a_refused_pod_is_not_forgotten_when_its_offer_goes_before_the_scheduler_comes
     assert!(matches!(&world.under_way[..], [Action::Want(roles)] if !roles.is_empty()));
 }
 
+#[test]
+fn an_offer_that_always_comes_after_the_filter_is_held_until_the_scheduler_is_back() {
+    let mut world = World::new();
+    world.repeat(&[Step::Create, Step::Wait(4), Step::Wait(1)], 1);
+    let mut is_held_after_back_off = || {
+        ask(&mut world);
+        world.repeat(&[Step::Wait(1), Step::Offer], 1);
+        world.repeat(&[Step::Wait(1)], 10);
+        world.offer.is_some()
+    };
+    assert_eq!([(); 3].map(|()| is_held_after_back_off()), [false, false, true]);
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         2 => Just(Step::Create),
