@@ -7,8 +7,8 @@ use seams::Seams;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// For how long a port may take to show what it is.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// For how long a port may take to show what it is: four round trips with TLS, and a retransmission.
+const PATIENCE: Duration = Duration::from_secs(3);
 /// What everybody may ask the HTTP port. The other one speaks HTTP/2 and begins with a frame of settings whatever it is asked.
 const QUESTION: &[u8] = b"GET /health HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n";
 /// Where a frame says its kind, and the kind of one of settings.

@@ -26,8 +26,8 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 const READ_BYTES: u64 = 64 * 1024;
 /// Bytes printed of each output stream of a finished task; the rest stays in the sandbox.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// How long the teardown of the framework may take.
-const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the teardown of the framework may take: a slow failover, a new subscription and a write.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Exit code after a signal, as shells do.
 const EXIT_INTERRUPTED: u8 = 130;
 
