@@ -54,15 +54,15 @@ faults! {
     Kill = "kill", Both, "a master dies at once (kill -9) and is started again";
     KillAll = "kill-all", Both, "all masters die at once and are started again";
     Stop = "stop", Both, "a master is stopped in order (SIGTERM), hands over if it leads, and is started again";
-    Pause = "pause", Both, "a master stands still (SIGSTOP) and goes on later";
+    Pause = "pause", Both, "one master, or all, are paused (SIGSTOP) and resumed";
     Wipe = "wipe", Both, "a master's directory is emptied, the member replaced under a new id";
-    Partition = "partition", Both, "the masters are cut into two groups";
-    PartitionOneWay = "partition-one-way", Both, "messages pass in one direction only";
-    PartitionRing = "partition-ring", Both, "each master reaches only its neighbours in a ring";
+    Partition = "partition", Both, "the masters are cut into two groups, or one reaches only one other";
+    PartitionOneWay = "partition-one-way", Both, "messages pass in one direction only, on one link or all links of a master";
+    PartitionRing = "partition-ring", Both, "each master reaches only its neighbours in a ring or a chain";
     PartitionMajorityRing = "partition-majority-ring", Both, "each master reaches a majority, and no two the same one";
     PartitionClients = "partition-clients", Both, "the leader reaches the other masters, but no agent nor framework";
-    Delay = "delay", Both, "messages between two hosts take long";
-    Loss = "loss", Both, "messages between two hosts are lost for a while, and their connections stall";
+    Delay = "delay", Both, "links have long round trips, jitter or little bandwidth";
+    Loss = "loss", Both, "links lose 2 % of their packets, or so many that connections stall";
     Duplicate = "duplicate", Both, "what one master said to another is said again later, on another connection";
     Reorder = "reorder", Both, "messages of different connections overtake each other";
     Reset = "reset", Both, "connections of a live leader are reset";
@@ -80,7 +80,7 @@ faults! {
     DiskLost = "disk-lost", Both, "a master loses power: what was not synced is gone, the last write may be torn";
     DiskError = "disk-error", Both, "reads or writes of a master's disk fail";
     DiskFull = "disk-full", Both, "a master's disk is full for a while";
-    DiskSlow = "disk-slow", Both, "a master's disk takes long";
+    DiskSlow = "disk-slow", Both, "the disk of one master, or of all, is slow or hangs";
     Corrupt = "corrupt", Both, "a bit of a stopped master's files flips, or a file is cut off";
 }
 

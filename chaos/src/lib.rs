@@ -7,10 +7,12 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod check;
+pub mod conditions;
 pub mod fault;
 pub mod history;
 pub mod hollow;
 pub mod launcher;
+pub mod probe;
 pub mod report;
 pub mod run;
 pub mod workload;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
+use planted::{Defect, is_injected};
 
 use crate::config::{Config, Timers};
 use crate::error::ConfigError;
@@ -34,7 +35,11 @@ fn core_timers(configured: Timers) -> Timers {
 /// openraft's configuration for ours.
 pub(crate) fn raft_options(config: &Config) -> Result<Arc<openraft::Config>, ConfigError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let timers = core_timers(config.timers);
+    let timers = if is_injected(Defect::FixedTimers) {
+        config.timers
+    } else {
+        core_timers(config.timers)
+    };
     let options = openraft::Config {
         cluster_name: config.cluster_name.clone(),
         heartbeat_interval: millis(timers.heartbeat),

@@ -88,7 +88,7 @@ fn real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_more() -
         "--masters=3",
         "--agents=8",
         "--real_agents=1",
-        "--faults=kill,pause,partition,framework-kill",
+        "--faults=kill,pause,partition,delay,loss,framework-kill",
         "--workloads=tasks,frameworks,events,registers",
         "--faults_per_minute=50",
         "--logging_level=WARNING",
@@ -136,7 +136,16 @@ fn real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_more() -
     ensure!(begin.elapsed() >= Duration::from_secs(120), "it has not run");
     // Judged again, from the file alone.
     let path = file.display().to_string();
-    expect(&["check", &path], 0, &["verdict: everything held"])
+    expect(&["check", &path], 0, &["verdict: everything held"])?;
+    let pages = folder.path().join("pages");
+    expect(&["report", &path, &format!("--out={}", pages.display())], 0, &[])?;
+    let report: Value = serde_json::from_slice(&std::fs::read(pages.join("report.json"))?)?;
+    let checks = report["checks"].as_array().context("the report has no checks")?;
+    let held = |check: &Value| check["check"] == "liveness" && check["is"] == "held";
+    ensure!(checks.iter().any(held), "liveness was not checked: {said}");
+    let share = report["availability"]["share"].as_f64();
+    ensure!(share.is_some_and(|share| share > 0.0), "availability: {share:?}");
+    Ok(())
 }
 
 #[test]

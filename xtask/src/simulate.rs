@@ -34,6 +34,7 @@ const CHEAP_BUGS: &[&str] = &[
     "reuse-offer-id",
     "old-offer-honoured",
     "reply-to-wrong-caller",
+    "fixed-timers",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.

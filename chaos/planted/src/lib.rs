@@ -7,6 +7,7 @@
 #[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
 compile_error!("the feature planted-bugs is for tests: a build without debug assertions cannot have it");
 
+mod defect;
 mod release;
 
 use std::fmt::{Display, Formatter};
@@ -14,6 +15,7 @@ use std::str::FromStr;
 #[cfg(feature = "planted-bugs")]
 use std::sync::atomic::{AtomicU32, Ordering};
 
+pub use defect::Defect;
 pub use release::{RELEASE_VARIABLE, Release, pretended_release};
 
 /// Variable of the environment that names the defect of a process built with them.
@@ -100,7 +102,7 @@ pub struct UnknownBug {
 }
 
 fn names() -> String {
-    Bug::ALL.iter().map(|bug| bug.name()).collect::<Vec<_>>().join(", ")
+    Defect::all().map(Defect::name).collect::<Vec<_>>().join(", ")
 }
 
 impl FromStr for Bug {
@@ -125,12 +127,25 @@ pub const fn is_planted(_bug: Bug) -> bool {
 /// Whether this process is to behave as if `bug` had been made.
 #[cfg(feature = "planted-bugs")]
 pub fn is_planted(bug: Bug) -> bool {
+    is_injected(Defect::Bug(bug))
+}
+
+/// Whether this process is to behave as if it had `defect`.
+#[cfg(not(feature = "planted-bugs"))]
+#[inline(always)]
+pub const fn is_injected(_defect: Defect) -> bool {
+    false
+}
+
+/// Whether this process is to behave as if it had `defect`.
+#[cfg(feature = "planted-bugs")]
+pub fn is_injected(defect: Defect) -> bool {
     match CHOSEN.load(Ordering::Relaxed) {
         UNREAD => {
-            plant(from_environment());
-            is_planted(bug)
+            inject(from_environment());
+            is_injected(defect)
         }
-        chosen => chosen == bug as u32,
+        chosen => chosen == defect.number(),
     }
 }
 
@@ -144,11 +159,17 @@ static CHOSEN: AtomicU32 = AtomicU32::new(UNREAD);
 /// Chooses the defect of this process, whatever the environment says.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
-    CHOSEN.store(bug.map_or(NONE, |bug| bug as u32), Ordering::Relaxed);
+    inject(bug.map(Defect::Bug));
+}
+
+/// Like [`plant`], for any defect.
+#[cfg(feature = "planted-bugs")]
+pub fn inject(defect: Option<Defect>) {
+    CHOSEN.store(defect.map_or(NONE, Defect::number), Ordering::Relaxed);
 }
 
 #[cfg(feature = "planted-bugs")]
-fn from_environment() -> Option<Bug> {
+fn from_environment() -> Option<Defect> {
     let name = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
     match name.parse() {
         Ok(bug) => Some(bug),
@@ -169,6 +190,9 @@ mod tests {
         for bug in Bug::ALL {
             assert_eq!(bug.name().parse(), Ok(*bug));
         }
+        for defect in Defect::all() {
+            assert_eq!(defect.name().parse(), Ok(defect));
+        }
         let error = "none".parse::<Bug>().map(drop).map_err(|error| error.to_string());
         assert!(error.is_err_and(|text| text.contains("'none'") && text.contains("forget-vote")));
     }
@@ -179,6 +203,9 @@ mod tests {
         {
             plant(Some(Bug::ForgetVote));
             assert!(is_planted(Bug::ForgetVote) && !is_planted(Bug::StaleRead));
+            assert!(!is_injected(Defect::FixedTimers));
+            inject(Some(Defect::FixedTimers));
+            assert_eq!(Defect::all().filter(|defect| is_injected(*defect)).count(), 1);
             plant(None);
         }
         assert!(Bug::ALL.iter().all(|bug| !is_planted(*bug)));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Result, anyhow};
 use chaos::history::History;
-use planted::Bug;
+use planted::Defect;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -45,9 +45,9 @@ const PANIC_MARK: &str = "panic of the product: ";
 ///
 /// # Errors
 /// The harness failed, or panicked.
-pub(crate) fn run_alone(request: &Request, bug: Option<Bug>) -> Result<(Report, Option<History>)> {
+pub(crate) fn run_alone(request: &Request, bug: Option<Defect>) -> Result<(Report, Option<History>)> {
     seed_everything(request.seed);
-    planted::plant(bug);
+    planted::inject(bug);
     let panicked: Arc<Mutex<Option<(bool, String)>>> = Arc::default();
     let seen = panicked.clone();
     panic::set_hook(Box::new(move |info| {

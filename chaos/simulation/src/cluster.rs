@@ -84,12 +84,12 @@ pub(crate) struct Cluster {
 }
 
 /// A number of milliseconds.
-pub(crate) fn millis(count: u64) -> Duration {
+pub(crate) const fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
 fn config(plan: &Plan) -> Config {
-    Config {
+    let config = Config {
         cluster: "simulated".to_owned(),
         port: HTTP_PORT,
         raft_port: RAFT_PORT,
@@ -100,13 +100,19 @@ fn config(plan: &Plan) -> Config {
         heartbeat_interval: millis(1_000),
         updates_ahead: plan.updates_ahead,
         follower_wait: millis(500),
-        propose_timeout: millis(1_500),
-        raft_heartbeat: millis(plan.timers.heartbeat),
-        raft_election_min: millis(plan.timers.election_min),
-        raft_election_max: millis(plan.timers.election_max),
         snapshot_every: plan.snapshot_every,
         entries_kept: plan.entries_kept,
         ..Config::default()
+    };
+    match plan.timers {
+        None => config,
+        Some(timers) => Config {
+            propose_timeout: millis(1_500),
+            raft_heartbeat: millis(timers.heartbeat),
+            raft_election_min: millis(timers.election_min),
+            raft_election_max: millis(timers.election_max),
+            ..config
+        },
     }
 }
 

@@ -10,6 +10,13 @@ use crate::plan::injectable;
 /// Things to be reached besides the faults.
 const EVENTS: &[&str] = &[
     "election/leaderships",
+    "conditions/distance",
+    "conditions/throttled",
+    "conditions/packet-loss",
+    "conditions/slow-sync",
+    "conditions/hung-disk",
+    "conditions/one-peer-only",
+    "conditions/chain",
     "master/stopped",
     "master/failed-after-disk-fault",
     "master/replaced",

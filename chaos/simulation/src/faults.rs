@@ -1,18 +1,21 @@
 //! Faults as they are injected and taken back: what each kind does to the simulated machines, network, disks and clocks.
 
+mod conditions;
 mod members;
 
 use std::time::Duration;
 
+use chaos::conditions::Conditions;
 use chaos::fault::FaultKind;
 use chaos::history::{FaultRecord, Record};
 
 use crate::cluster::{RAFT_PORT, millis};
 use crate::network::HostId;
-use crate::plan::Fault;
+use crate::plan::{Fault, Span};
 use crate::random::Random;
 use crate::run::Run;
 
+pub(crate) use self::conditions::SlowDisk;
 pub(crate) use self::members::Replacement;
 
 /// How long a machine stays down at least after it was killed: its address is free at once, its clients need a moment.
@@ -23,6 +26,9 @@ const BLACKOUT_MAX: u64 = 400;
 const LOSS_PAUSE: u64 = 120;
 /// How often a fault that needs all others to be well looks whether they are, microseconds.
 const LOOK_AGAIN: u64 = 20_000;
+
+/// Targets and detail of a fault that has begun, and what takes it back.
+type Begun = (Vec<HostId>, String, Vec<Undo>);
 
 /// What takes a fault back.
 #[derive(Clone, Debug)]
@@ -45,8 +51,12 @@ enum Undo {
     Clock(HostId),
     /// A disk has space again.
     Space(HostId),
-    /// A disk answers again, as fast as it did.
-    FastDisk(HostId),
+    /// The syncs of a disk complete again.
+    Unstall(HostId),
+    /// The disks that a fault made slow are as fast as before.
+    FastDisks(u64),
+    /// The links that a fault shaped are as before.
+    Unshape(u64),
     /// Say again what was said.
     Replay,
     /// Start an agent again.
@@ -58,7 +68,7 @@ enum Undo {
 pub(crate) struct Active {
     number: u64,
     kind: FaultKind,
-    targets: Vec<String>,
+    targets: Vec<HostId>,
     /// When it ends, microseconds since the run began.
     until: u64,
     undo: Vec<Undo>,
@@ -75,6 +85,16 @@ pub(crate) struct Loss {
 }
 
 impl Run<'_> {
+    /// Begins the faults under which the cluster bootstraps; returns whether there are any.
+    pub(crate) fn initial_faults(&mut self) -> anyhow::Result<bool> {
+        let is_initial = |fault: &&Fault| fault.span == Span::Throughout;
+        while let Some(fault) = self.plan.faults.get(self.next_fault).filter(is_initial).cloned() {
+            self.next_fault += 1;
+            self.inject(&fault)?;
+        }
+        Ok(self.next_fault > 0)
+    }
+
     /// Begins every fault whose time has come, and ends those whose time is over.
     pub(crate) fn faults(&mut self, phase_began: u64) -> anyhow::Result<()> {
         let now = self.now();
@@ -137,12 +157,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn record_fault(&self, number: u64, kind: FaultKind, targets: &[String], detail: String, ended: bool) {
+    fn record_fault(&self, number: u64, kind: FaultKind, targets: &[HostId], detail: String, ended: bool) {
         let record = FaultRecord {
             at: self.recorder.now(),
             number,
             kind,
-            targets: targets.to_vec(),
+            targets: targets.iter().map(|host| self.name(*host)).collect(),
             detail,
             ended,
         };
@@ -168,14 +188,18 @@ impl Run<'_> {
             }
             return Ok(());
         };
-        let targets: Vec<String> = targets.into_iter().map(|host| self.name(host)).collect();
         self.counters.add(&format!("fault/{}", fault.kind), 1);
         self.record_fault(fault.number, fault.kind, &targets, detail, false);
+        let until = match fault.span {
+            _ if undo.is_empty() => self.now(),
+            Span::Throughout => u64::MAX,
+            Span::Brief | Span::Lasting => self.now() + fault.lasts.max(DOWN_MIN) * 1_000,
+        };
         self.active.push(Active {
             number: fault.number,
             kind: fault.kind,
             targets,
-            until: self.now() + fault.lasts.max(DOWN_MIN) * 1_000,
+            until,
             undo,
         });
         Ok(())
@@ -186,15 +210,7 @@ impl Run<'_> {
         clippy::too_many_lines,
         reason = "one arm for each kind of fault; splitting it would hide that none is left out"
     )]
-    #[expect(
-        clippy::type_complexity,
-        reason = "targets, detail and what takes it back, in the one place that builds them"
-    )]
-    fn begin(
-        &mut self,
-        fault: &Fault,
-        random: &mut Random,
-    ) -> anyhow::Result<Option<(Vec<HostId>, String, Vec<Undo>)>> {
+    fn begin(&mut self, fault: &Fault, random: &mut Random) -> anyhow::Result<Option<Begun>> {
         let Some(victim) = self.victim(random) else {
             return Ok(None);
         };
@@ -221,8 +237,13 @@ impl Run<'_> {
                 (members, String::new(), vec![Undo::Start(victim), Undo::Restart(rest)])
             }
             FaultKind::Pause => {
-                self.pause(victim, true);
-                (vec![victim], String::new(), vec![Undo::Thaw(victim)])
+                let hits_all = fault.span == Span::Brief && random.percent(10);
+                let victims = if hits_all { members } else { vec![victim] };
+                for victim in &victims {
+                    self.pause(*victim, true);
+                }
+                let undo = victims.iter().map(|victim| Undo::Thaw(*victim)).collect();
+                (victims, String::new(), undo)
             }
             FaultKind::AgentPause => {
                 let host = self.agents_host;
@@ -240,6 +261,7 @@ impl Run<'_> {
                 self.kill_framework(random.next());
                 (vec![self.clients_host], String::new(), Vec::new())
             }
+            FaultKind::Partition if members.len() > 2 && random.percent(25) => self.strand(victim, random),
             FaultKind::Partition => {
                 let alone = usize::try_from(random.between(1, (members.len() as u64 / 2).max(1))).unwrap_or(1);
                 let mut left = vec![victim];
@@ -258,21 +280,16 @@ impl Run<'_> {
                 let links = pairs(&left, &right);
                 self.cut(left, links)
             }
-            FaultKind::PartitionOneWay => {
-                let others: Vec<HostId> = members.iter().copied().filter(|member| *member != victim).collect();
-                let outbound = random.percent(50);
-                let links = others
-                    .iter()
-                    .map(|other| if outbound { (victim, *other) } else { (*other, victim) });
-                self.cut(vec![victim], links.collect())
-            }
-            FaultKind::PartitionRing => {
-                if members.len() < 4 {
-                    return Ok(None);
+            FaultKind::PartitionOneWay => self.one_way(victim, random),
+            FaultKind::PartitionRing => match members.len() {
+                0..3 => return Ok(None),
+                // A ring of three has every link.
+                count if count == 3 || random.percent(30) => self.chain(victim),
+                _ => {
+                    let links = outside_ring(&members, 1);
+                    self.cut_partly(members, links)
                 }
-                let links = outside_ring(&members, 1);
-                self.cut(members, links)
-            }
+            },
             FaultKind::PartitionMajorityRing => {
                 let reach = members.len() / 4;
                 let links = match members.len() {
@@ -281,7 +298,7 @@ impl Run<'_> {
                     3 => pairs(&members[1..2], &members[2..3]),
                     _ => outside_ring(&members, reach.max(1)),
                 };
-                self.cut(members, links)
+                self.cut_partly(members, links)
             }
             FaultKind::PartitionClients => {
                 let Some(leader) = self.leader() else { return Ok(None) };
@@ -289,35 +306,12 @@ impl Run<'_> {
                 let links = pairs(&[leader], &outside);
                 self.cut(vec![leader], links)
             }
-            FaultKind::Delay | FaultKind::Reorder => {
-                let most = match fault.kind {
-                    FaultKind::Delay => random.between(50, 1_500),
-                    _ => random.between(20, 120),
-                };
-                let mut undo = Vec::new();
-                for other in members.iter().copied().filter(|member| *member != victim) {
-                    self.sim
-                        .set_link_max_message_latency(self.name(victim), self.name(other), millis(most));
-                    undo.push(Undo::Latency(victim, other));
-                }
-                (vec![victim], format!("up to {most} ms"), undo)
+            FaultKind::Delay => self.delay(fault, victim, random),
+            FaultKind::Reorder => {
+                let most = random.between(20, 120);
+                self.scatter(victim, most, &Conditions::slow(millis(2 * most), Duration::ZERO))
             }
-            FaultKind::Loss => {
-                let others: Vec<HostId> = members.iter().copied().filter(|member| *member != victim).collect();
-                let links = if random.percent(50) {
-                    pairs(&[victim], &others)
-                } else {
-                    pairs(&[victim], &others[..1])
-                };
-                self.losses.push(Loss {
-                    number: fault.number,
-                    links,
-                    closed: false,
-                    next: self.now(),
-                    random: Random::of(fault.entropy, "loss"),
-                });
-                (vec![victim], String::new(), vec![Undo::StopLoss(fault.number)])
-            }
+            FaultKind::Loss => self.loss(fault, victim, random),
             FaultKind::Duplicate => {
                 self.net.record(RAFT_PORT);
                 self.net
@@ -404,19 +398,7 @@ impl Run<'_> {
                 self.cluster.machines[victim].lock().store.set_full(true);
                 (vec![victim], String::new(), vec![Undo::Space(victim)])
             }
-            FaultKind::DiskSlow => {
-                let machine = self.cluster.machines[victim].lock();
-                let detail = if random.percent(40) {
-                    machine.store.set_stalled(true);
-                    "no sync ends".to_owned()
-                } else {
-                    let most = random.between(20, 400);
-                    machine.store.set_latency(millis(5)..=millis(most));
-                    format!("up to {most} ms")
-                };
-                drop(machine);
-                (vec![victim], detail, vec![Undo::FastDisk(victim)])
-            }
+            FaultKind::DiskSlow => self.slow_disks(fault, victim, random),
             FaultKind::Corrupt => {
                 if !self.may_lose_a_disk() {
                     return Ok(None);
@@ -438,7 +420,7 @@ impl Run<'_> {
         }))
     }
 
-    fn cut(&mut self, targets: Vec<HostId>, links: Vec<(HostId, HostId)>) -> (Vec<HostId>, String, Vec<Undo>) {
+    fn cut(&mut self, targets: Vec<HostId>, links: Vec<(HostId, HostId)>) -> Begun {
         let detail: Vec<String> = links
             .iter()
             .map(|(from, to)| format!("{}>{}", self.name(*from), self.name(*to)))
@@ -450,12 +432,24 @@ impl Run<'_> {
         (targets, detail.join(" "), undo)
     }
 
-    fn end(&mut self, fault: Active) -> anyhow::Result<()> {
-        for undo in fault.undo {
+    fn end(&mut self, mut fault: Active) -> anyhow::Result<()> {
+        for undo in std::mem::take(&mut fault.undo) {
             self.undo(undo)?;
         }
-        self.record_fault(fault.number, fault.kind, &fault.targets, String::new(), true);
+        self.recovering.push(fault);
+        self.record_recoveries();
         Ok(())
+    }
+
+    /// Records the end of each fault whose masters take part again: until then the liveness check must not count on them.
+    pub(crate) fn record_recoveries(&mut self) {
+        for fault in std::mem::take(&mut self.recovering) {
+            if stops_masters(fault.kind) && !fault.targets.iter().all(|host| self.is_settled(*host)) {
+                self.recovering.push(fault);
+            } else {
+                self.record_fault(fault.number, fault.kind, &fault.targets, String::new(), true);
+            }
+        }
     }
 
     fn undo(&mut self, undo: Undo) -> anyhow::Result<()> {
@@ -486,13 +480,9 @@ impl Run<'_> {
             }
             Undo::Clock(host) => self.cluster.machines[host].lock().clock.repair(),
             Undo::Space(host) => self.cluster.machines[host].lock().store.set_full(false),
-            Undo::FastDisk(host) => {
-                let machine = self.cluster.machines[host].lock();
-                machine.store.set_stalled(false);
-                machine
-                    .store
-                    .set_latency(Duration::ZERO..=Duration::from_micros(self.plan.sync_max));
-            }
+            Undo::Unstall(host) => self.cluster.machines[host].lock().store.set_stalled(false),
+            Undo::FastDisks(number) => self.speed_up_disks(number),
+            Undo::Unshape(number) => self.net.unshape(number),
             Undo::Replay => self.replay()?,
             Undo::StartAgent(number) => {
                 self.load.restart_agent(number)?;
@@ -526,6 +516,16 @@ fn takes_a_disk(kind: FaultKind) -> bool {
         kind,
         FaultKind::ReplaceMember | FaultKind::Wipe | FaultKind::DiskError | FaultKind::Corrupt
     )
+}
+
+/// Whether its targets have to start, join or leave before it is over.
+fn stops_masters(kind: FaultKind) -> bool {
+    use FaultKind as K;
+    takes_a_disk(kind)
+        || matches!(
+            kind,
+            K::Kill | K::KillAll | K::Stop | K::Upgrade | K::DiskLost | K::AddMember | K::RemoveMember
+        )
 }
 
 /// Both directions between each of `left` and each of `right`.

@@ -128,6 +128,13 @@ impl Load {
                 Err(error) => state.failed = Some(format!("the agents cannot start: {error}")),
             }
         })?;
+        let World {
+            masters,
+            seams,
+            recorder,
+            ..
+        } = self.world.clone();
+        self.jobs.give(chaos::probe::run(masters, seams, recorder))?;
         if self.imports {
             self.jobs.give(imported::watch(self.world.clone()))?;
         }

@@ -9,6 +9,7 @@
 
 mod listener;
 mod seam;
+mod shaping;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 pub(crate) use self::seam::{WallClock, seams};
+pub(crate) use self::shaping::{Effect, Shape};
 use crate::coverage::Counters;
 use crate::trace::Trace;
 
@@ -41,6 +43,8 @@ struct State {
     ids: BTreeMap<IpAddr, HostId>,
     /// Closed directions, from and to, with how many faults close them and since when.
     closed: BTreeMap<(HostId, HostId), Closed>,
+    /// Distance, loss and bandwidth, by the number of their fault.
+    shapes: BTreeMap<u64, Shape>,
     ends: BTreeMap<u64, End>,
     next_end: u64,
     /// The port whose connections are kept to be said again, while that is asked for.
@@ -108,6 +112,7 @@ impl Net {
             hosts,
             ids,
             closed: BTreeMap::new(),
+            shapes: BTreeMap::new(),
             ends: BTreeMap::new(),
             next_end: 0,
             recorded_port: None,
@@ -155,6 +160,16 @@ impl Net {
         state.wake(given_up, |end| {
             (end.peer, end.me) == (from, to) || (end.me, end.peer) == (from, to)
         });
+    }
+
+    /// Applies a shape until [`Net::unshape`] is called with the same number.
+    pub(crate) fn shape(&self, number: u64, shape: Shape) {
+        self.state().shapes.insert(number, shape);
+    }
+
+    /// Removes a shape. Packets in flight stay late.
+    pub(crate) fn unshape(&self, number: u64) {
+        self.state().shapes.remove(&number);
     }
 
     /// Lets the process of a host stand still, or go on.
@@ -207,6 +222,13 @@ impl State {
             self.counters.add("network/reset", 1);
         }
         woken
+    }
+
+    /// Microseconds by which a packet that is sent now is late.
+    fn lateness(&mut self, from: HostId, to: HostId, bytes: usize) -> u64 {
+        let now = crate::time::now_micros();
+        let shapes = self.shapes.values_mut();
+        shapes.map(|shape| shape.lateness((from, to), bytes, now)).sum()
     }
 
     /// Whether `me` cannot open or accept connections with `peer` just now.

@@ -3,6 +3,9 @@
 //! A run is short and full: what finds defects is that faults meet each other and the load, not that time goes by. So every
 //! wait is shorter than in a real cluster ([`PACE`]), and a seed does not try everything there is, but some of it more often
 //! (Groce et al. 2012, "Swarm testing").
+//!
+//! Liveness needs time, though: a limping leader has 10 s to hand over. So some seeds are long, with little load and few faults
+//! that last.
 
 use chaos::fault::FaultKind;
 use chaos::workload::Workload;
@@ -34,6 +37,34 @@ const COMPANIONS: [(Workload, u64); 6] = [
 const IMPORTS_PERCENT: u64 = 10;
 const WITHOUT_CHECKPOINT_PERCENT: u64 = 10;
 
+/// Seeds of a hundred that have explicit Raft timers, and which ones. All others have the defaults.
+const EXPLICIT_TIMERS_PERCENT: u64 = 30;
+const EXPLICIT_TIMERS: [(u64, u64, u64); 3] = [(30, 100, 200), (50, 150, 300), (100, 300, 600)];
+/// Seeds of a hundred with default timers that are long.
+const LONG_PERCENT: u64 = 30;
+/// Load of a long seed.
+const LONG_LOAD: f64 = 0.1;
+/// Milliseconds after a change from which the liveness check expects the cluster to have adapted.
+const ADAPTED: u64 = 10_500;
+/// Conditions under which a long seed may bootstrap, with how many seeds of a hundred do.
+const THROUGHOUT: [(FaultKind, u64); 3] = [(FaultKind::Delay, 50), (FaultKind::DiskSlow, 30), (FaultKind::Loss, 15)];
+/// Faults of long seeds; one that is listed twice is drawn twice as often.
+const LASTING: &[FaultKind] = &[
+    FaultKind::Delay,
+    FaultKind::Delay,
+    FaultKind::DiskSlow,
+    FaultKind::DiskSlow,
+    FaultKind::Loss,
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Partition,
+    FaultKind::Partition,
+    FaultKind::PartitionOneWay,
+    FaultKind::PartitionRing,
+    FaultKind::PartitionMajorityRing,
+    FaultKind::ReplaceMember,
+];
+
 /// Faults that this simulator injects. All that [`FaultKind::in_simulation`] names, or a test fails.
 pub(crate) fn injectable() -> Vec<FaultKind> {
     FaultKind::ALL
@@ -41,6 +72,17 @@ pub(crate) fn injectable() -> Vec<FaultKind> {
         .copied()
         .filter(|kind| kind.in_simulation())
         .collect()
+}
+
+/// How long a fault is in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Span {
+    /// From before the bootstrap until everything is repaired.
+    Throughout,
+    /// Longer than the cluster may take to adapt.
+    Lasting,
+    /// A few seconds at most.
+    Brief,
 }
 
 /// One fault, before anybody knows who leads: the rest follows from `entropy` when it begins.
@@ -54,6 +96,8 @@ pub(crate) struct Fault {
     pub(crate) at: u64,
     /// How long it lasts, milliseconds.
     pub(crate) lasts: u64,
+    /// Whether it is brief or lasts.
+    pub(crate) span: Span,
     /// From which targets and amounts follow.
     pub(crate) entropy: u64,
 }
@@ -76,8 +120,8 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     /// Masters at the beginning.
     pub(crate) masters: usize,
-    /// Raft timers.
-    pub(crate) timers: Timers,
+    /// Explicit Raft timers; `None` for the defaults.
+    pub(crate) timers: Option<Timers>,
     /// Applied entries between two snapshots.
     pub(crate) snapshot_every: u64,
     /// Entries kept behind a snapshot.
@@ -109,15 +153,16 @@ impl Plan {
     pub(crate) fn of(seed: u64, masters: Option<usize>, kinds: &[FaultKind]) -> Plan {
         let mut random = Random::of(seed, "plan");
         let drawn = if random.percent(70) { 3 } else { 5 };
-        let timers = *random.one_of(&[(30, 100, 200), (50, 150, 300), (100, 300, 600)]);
+        let (heartbeat, election_min, election_max) = *random.one_of(&EXPLICIT_TIMERS);
+        let timers = random.percent(EXPLICIT_TIMERS_PERCENT).then_some(Timers {
+            heartbeat,
+            election_min,
+            election_max,
+        });
         let mut plan = Plan {
             seed,
             masters: masters.unwrap_or(drawn),
-            timers: Timers {
-                heartbeat: timers.0,
-                election_min: timers.1,
-                election_max: timers.2,
-            },
+            timers,
             snapshot_every: *random.one_of(&[10, 30, 100, 400]),
             entries_kept: *random.one_of(&[0, 5, 30]),
             latency_max: *random.one_of(&[2_000, 5_000, 15_000]),
@@ -133,6 +178,11 @@ impl Plan {
         };
         let companions = COMPANIONS.iter().filter(|(_, percent)| random.percent(*percent));
         plan.workloads.extend(companions.map(|(workload, _)| *workload));
+        let lasting: Vec<FaultKind> = LASTING.iter().copied().filter(|kind| kinds.contains(kind)).collect();
+        if timers.is_none() && !lasting.is_empty() && random.percent(LONG_PERCENT) {
+            plan.lengthen(&mut random, &lasting);
+            return plan;
+        }
         let count = random.between(FAULTS_MIN, FAULTS_MAX);
         let kinds = some(&mut random, kinds);
         if !kinds.is_empty() {
@@ -141,6 +191,35 @@ impl Plan {
             plan.faults.sort_by_key(|fault| (fault.at, fault.number));
         }
         plan
+    }
+
+    /// Makes it a long run: conditions from the start, then one or two faults that last.
+    fn lengthen(&mut self, random: &mut Random, kinds: &[FaultKind]) {
+        let mut drawn = Vec::new();
+        for (kind, percent) in THROUGHOUT {
+            if kinds.contains(&kind) && random.percent(percent) {
+                drawn.push((kind, Span::Throughout, 0, 0));
+            }
+        }
+        let mut at = random.between(0, 1_000) + if random.percent(60) { ADAPTED } else { 0 };
+        for _ in 0..random.between(1, 2) {
+            let lasts = ADAPTED + random.between(1_500, 8_000);
+            drawn.push((*random.one_of(kinds), Span::Lasting, at, lasts));
+            // The next one begins once the cluster has adapted to this one, and outlasts it.
+            at += ADAPTED + random.between(0, 1_000);
+        }
+        let phase = drawn.iter().map(|(_, _, at, lasts)| at + lasts).max().unwrap_or(0);
+        let fault = |((kind, span, at, lasts), number)| Fault {
+            number,
+            kind,
+            at,
+            lasts: if span == Span::Throughout { phase } else { lasts },
+            span,
+            entropy: random.next(),
+        };
+        self.faults = drawn.into_iter().zip(0..).map(fault).collect();
+        self.fault_phase = phase;
+        self.load = LONG_LOAD;
     }
 
     /// Leaves out every fault that is not named.
@@ -175,6 +254,7 @@ fn fault(seed: u64, number: u64, kinds: &[FaultKind], phase: u64) -> Fault {
         kind: *random.one_of(kinds),
         at: random.between(0, phase - LAST_FAULT),
         lasts,
+        span: Span::Brief,
         entropy: random.next(),
     }
 }
@@ -186,10 +266,11 @@ mod tests {
     #[test]
     fn leaving_faults_out_changes_no_other() {
         let whole = Plan::of(7, None, &injectable());
-        let number = whole.faults[1].number;
+        let last = whole.faults.last().unwrap();
+        let number = last.number;
         let mut small = Plan::of(7, None, &injectable());
         small.keep_only(&[number]);
-        assert_eq!(small.faults, [whole.faults[1].clone()]);
+        assert_eq!(small.faults, std::slice::from_ref(last));
         assert_eq!(
             (small.masters, small.snapshot_every),
             (whole.masters, whole.snapshot_every)
@@ -208,6 +289,22 @@ mod tests {
         assert!(plans.iter().any(|plan| plan.imports) && plans.iter().any(|plan| !plan.checkpoint));
         let few = [FaultKind::Kill, FaultKind::Transfer];
         assert_eq!(some(&mut Random::of(1, "x"), &few), few);
+    }
+
+    #[test]
+    fn most_seeds_have_default_timers_and_only_those_get_lasting_conditions() {
+        let plans: Vec<Plan> = (0..500).map(|seed| Plan::of(seed, None, &injectable())).collect();
+        let (default, explicit): (Vec<&Plan>, Vec<&Plan>) = plans.iter().partition(|plan| plan.timers.is_none());
+        assert!(default.len() > explicit.len() && !explicit.is_empty());
+        let has = |plans: &[&Plan], span| {
+            plans
+                .iter()
+                .flat_map(|plan| &plan.faults)
+                .any(|fault| fault.span == span)
+        };
+        for span in [Span::Throughout, Span::Lasting] {
+            assert!(has(&default, span) && !has(&explicit, span), "{span:?}");
+        }
     }
 
     #[test]

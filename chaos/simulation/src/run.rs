@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use chaos::conditions::Conditions;
 use chaos::fault::FaultKind;
 use chaos::history::{FORMAT, History, Micros, Phase, PhaseBegun, Record, Recorder};
 use seams::Seams;
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, Shared};
 use crate::coverage::Counters;
-use crate::faults::{Active, Loss, Replacement};
+use crate::faults::{Active, Loss, Replacement, SlowDisk};
 use crate::jobs::{Jobs, jobs};
 use crate::load::{Load, Places};
 use crate::network::{HostId, Net, WallClock, seams};
@@ -113,6 +114,9 @@ pub(crate) struct Run<'a> {
     /// When that is looked at again.
     pub(crate) next_look: u64,
     pub(crate) active: Vec<Active>,
+    /// Faults that are taken back, but whose masters do not take part yet.
+    pub(crate) recovering: Vec<Active>,
+    pub(crate) slow_disks: Vec<SlowDisk>,
     pub(crate) losses: Vec<Loss>,
     pub(crate) replacements: Vec<Replacement>,
     /// Masters still to be replaced by another build.
@@ -148,6 +152,7 @@ impl Run<'_> {
         self.watch_masters()?;
         self.load.is_over()?;
         self.replacements()?;
+        self.record_recoveries();
         if now >= self.next_sample {
             self.next_sample = now + machines::SAMPLE_EVERY;
             self.sample();
@@ -192,7 +197,7 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
         network: String::new(),
         masters: plan.masters,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        machine: String::new(),
+        machine: baseline(&plan).append_to(""),
         started_at: 0,
         workloads: plan
             .workloads
@@ -205,6 +210,12 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
     let mut run = build(plan, recorder, trace)?;
     run.phases()?;
     run.report()
+}
+
+/// The conditions without any fault. A message waits for the next step of its receiver.
+fn baseline(plan: &Plan) -> Conditions {
+    let one_way = Duration::from_micros(plan.latency_max) + TICK;
+    Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some())
 }
 
 fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
@@ -287,6 +298,8 @@ fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
         postponed: Vec::new(),
         next_look: 0,
         active: Vec::new(),
+        recovering: Vec::new(),
+        slow_disks: Vec::new(),
         losses: Vec::new(),
         replacements: Vec::new(),
         upgrades: Vec::new(),

@@ -39,6 +39,22 @@ impl Default for Story {
 }
 
 impl Story {
+    /// The story of a run on this machine.
+    pub(crate) fn on(machine: String) -> Story {
+        let mut story = Story::default();
+        if let Record::Run(run) = &mut story.history.records[0] {
+            run.machine = machine;
+        }
+        story
+    }
+
+    pub(crate) fn with_masters(mut self, masters: usize) -> Story {
+        if let Record::Run(run) = &mut self.history.records[0] {
+            run.masters = masters;
+        }
+        self
+    }
+
     fn tick(&mut self) -> Micros {
         self.now += 1;
         self.now
@@ -203,6 +219,10 @@ impl Story {
             sample.at = self.tick();
         }
         self.history.records.push(Record::Replica(sample));
+    }
+
+    pub(crate) fn record(&mut self, record: Record) {
+        self.history.records.push(record);
     }
 
     pub(crate) fn phase(&mut self, phase: Phase) {

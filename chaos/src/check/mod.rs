@@ -17,6 +17,7 @@ mod kills_arrive;
 mod launch_once;
 mod leaderships_in_order;
 mod linearizable;
+pub(crate) mod liveness;
 mod offers;
 mod out_of_use;
 pub mod porcupine;
@@ -68,6 +69,7 @@ pub const RULES: &[Rule] = &[
     leaderships_in_order::RULE,
     replica_never_goes_back::RULE,
     same_state::RULE,
+    liveness::RULE,
     heals::RULE,
     resources_return::RULE,
 ];

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::check::Facts;
+use crate::conditions::Conditions;
 use crate::history::{Call, Micros, Operation, Outcome, Phase, Run};
 
 /// Steps in which time is drawn: each is a few pixels wide.
@@ -221,7 +222,7 @@ fn spans(facts: &Facts<'_>) -> Vec<FaultSpan> {
             number: fault.is.number,
             kind: fault.is.kind.name().to_owned(),
             targets: fault.is.targets.clone(),
-            detail: fault.is.detail.clone(),
+            detail: Conditions::split(&fault.is.detail).0.to_owned(),
             from: fault.is.at,
             to: None,
             longest_gap: 0,

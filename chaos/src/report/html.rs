@@ -1,8 +1,10 @@
 //! The page as HTML, in one file. Every text that comes from a history goes through [`escape`].
 
+use super::availability::Availability;
 use super::svg::picture;
 use super::{Checked, Report};
 use crate::check::{Conclusion, Finding};
+use crate::conditions::Conditions;
 use crate::history::Micros;
 
 const STYLE: &str = include_str!("page.css");
@@ -49,16 +51,16 @@ fn trimmed(number: f64) -> String {
 }
 
 /// The page.
-pub(super) fn page(report: &Report) -> String {
+pub(super) fn page(report: &Report, availability: Option<&Availability>) -> String {
     let run = &report.run;
     let title = format!("Chaos run {} on {} masters", run.seed, run.masters);
     let body = [
         format!("<h1>{}</h1>", escape(&title)),
         format!("<p class='soft'>{}</p>", escape(&subtitle(report))),
         banner(report),
-        facts(report),
+        facts(report, availability),
         "<h2>What happened</h2>".to_owned(),
-        picture(report),
+        picture(report, availability),
         "<p class='soft'>Shaded: no write was acknowledged for half a second or longer. Point at a bar for details.</p>".to_owned(),
         checks(report),
         gaps(report),
@@ -82,10 +84,16 @@ pub(super) fn page(report: &Report) -> String {
 
 fn subtitle(report: &Report) -> String {
     let run = &report.run;
+    let (machine, conditions) = Conditions::split(&run.machine);
+    let timers = conditions.map(|conditions| match conditions.fixed_timers {
+        true => "explicit Raft timers",
+        false => "default Raft timers",
+    });
     let parts = [
         run.harness.clone(),
         format!("mesoraft {}", or_none(&run.version)),
-        run.machine.clone(),
+        timers.unwrap_or_default().to_owned(),
+        machine.to_owned(),
         date(run.started_at),
     ];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
@@ -151,7 +159,7 @@ fn banner(report: &Report) -> String {
     format!("<div class='banner {class}'><b>{word}</b>{lines}</div>")
 }
 
-fn facts(report: &Report) -> String {
+fn facts(report: &Report, availability: Option<&Availability>) -> String {
     let looked_at: u64 = report
         .checks
         .iter()
@@ -165,11 +173,14 @@ fn facts(report: &Report) -> String {
         .first()
         .map_or("–".to_owned(), |gap| span(gap.to - gap.from));
     let terms = report.leaderships.iter().map(|leadership| leadership.term).max();
+    let share = availability.and_then(|availability| availability.share);
+    let share = share.map_or("–".to_owned(), |share| format!("{:.1} %", share * 100.0));
     let boxes = [
         ("length", span(report.end)),
         ("acknowledged calls", report.acknowledged.to_string()),
         ("faults", report.faults.len().to_string()),
         ("last term", terms.map_or("–".to_owned(), |term| term.to_string())),
+        ("available for writes", share),
         ("longest write gap", longest),
         ("facts compared", looked_at.to_string()),
     ];

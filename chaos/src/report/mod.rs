@@ -1,16 +1,18 @@
 //! One page about a run: what was tried, what was seen, what held. As HTML for people and as JSON for programs.
 //!
 //! [`Report::of`] computes everything from a history and its verdicts; [`Report::json`] and [`Report::html`] only write it
-//! down, so that both say the same. The page needs no network and no script, and escapes all text of the history.
+//! down, so that both say the same. [`Page`] adds the availability over time. The page needs no network and no script, and escapes all text of the history.
 //!
 //! Must never judge: that is what the checks do.
 
+mod availability;
 mod figures;
 mod html;
 mod svg;
 
 use serde::Serialize;
 
+use self::availability::Availability;
 pub use self::figures::{Bucket, FaultSpan, Gap, Kind, Leadership};
 use crate::check::{Conclusion, Facts, RULES, Verdict, Verdicts};
 use crate::history::{History, Micros, Phase, Run};
@@ -97,7 +99,35 @@ impl Report {
 
     /// The page.
     pub fn html(&self) -> String {
-        html::page(self)
+        html::page(self, None)
+    }
+}
+
+/// A [`Report`] with the availability over time.
+#[derive(Clone, Debug, Serialize)]
+pub struct Page {
+    #[serde(flatten)]
+    report: Report,
+    availability: Availability,
+}
+
+impl Page {
+    /// Computes the page.
+    pub fn of(history: &History, verdicts: &Verdicts) -> Page {
+        Page {
+            report: Report::of(history, verdicts),
+            availability: Availability::of(&Facts::of(history)),
+        }
+    }
+
+    /// The fields of [`Report::json`], and `availability`.
+    pub fn json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("texts and numbers can always be written as JSON")
+    }
+
+    /// The page.
+    pub fn html(&self) -> String {
+        html::page(&self.report, Some(&self.availability))
     }
 }
 

@@ -1,9 +1,10 @@
-//! The picture of a run: phases, leaders, faults, calls per second and latency over one axis of time.
+//! The picture of a run: phases, leaders, faults, availability, calls per second and latency over one axis of time.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::Report;
+use super::availability::{Availability, OUTAGE_MIN};
 use super::html::{escape, span};
 use crate::history::{Micros, Phase};
 
@@ -15,8 +16,6 @@ const LEFT: f64 = 150.0;
 const ROW: f64 = 16.0;
 /// Height of a curve.
 const CURVE: f64 = 110.0;
-/// A gap at least so long is shaded: shorter ones are what an election costs.
-const SHADED_MIN: Micros = 500_000;
 /// Colours of leaders, by their order of node ids.
 const COLOURS: [&str; 5] = ["--blue", "--teal", "--sand", "--good", "--grey"];
 
@@ -27,7 +26,7 @@ struct Drawing<'a> {
 }
 
 /// The whole picture.
-pub(super) fn picture(report: &Report) -> String {
+pub(super) fn picture(report: &Report, availability: Option<&Availability>) -> String {
     let mut drawing = Drawing {
         report,
         text: String::new(),
@@ -36,12 +35,16 @@ pub(super) fn picture(report: &Report) -> String {
     drawing.phases();
     drawing.leaders();
     drawing.faults();
+    if let Some(availability) = availability {
+        drawing.availability(availability);
+        drawing.outages(availability);
+    }
     drawing.rates();
     drawing.latencies();
     drawing.axis();
     let bottom = drawing.y;
     let mut shades = String::new();
-    for gap in report.gaps.iter().filter(|gap| gap.to - gap.from >= SHADED_MIN) {
+    for gap in report.gaps.iter().filter(|gap| gap.to - gap.from >= OUTAGE_MIN) {
         let (from, to) = (drawing.x(gap.from), drawing.x(gap.to));
         let title = format!("{} without an acknowledged write", span(gap.to - gap.from));
         shades.push_str(&format!(
@@ -165,6 +168,54 @@ impl Drawing<'_> {
             self.y += ROW;
         }
         self.y += 14.0;
+    }
+
+    /// A row that is green while writes were acknowledged, and one that shows when none had to be.
+    fn availability(&mut self, availability: &Availability) {
+        self.name("availability");
+        self.bar(availability.from, availability.to, "--good", "writes were acknowledged");
+        for (from, to) in &availability.outages {
+            self.bar(*from, *to, "--bad", &format!("outage of {}", span(to - from)));
+        }
+        self.y += ROW;
+        let mut excused = availability
+            .bounds
+            .iter()
+            .filter(|bound| bound.pause.is_none())
+            .peekable();
+        if excused.peek().is_some() {
+            self.name("no progress required");
+            for bound in excused {
+                let title = "no majority could communicate and write, or the conditions set no bound";
+                self.bar(bound.from, bound.to, "--grey", title);
+            }
+            self.y += ROW;
+        }
+        self.y += 14.0;
+    }
+
+    /// Each outage as a ramp that rises with its length, below the bound of the liveness check.
+    fn outages(&mut self, availability: &Availability) {
+        let lengths = availability.outages.iter().map(|(from, to)| to - from);
+        let allowed = availability.bounds.iter().filter_map(|bound| bound.pause);
+        let most = lengths.chain(allowed).fold(2 * OUTAGE_MIN, Micros::max);
+        let top = self.frame("outages", &[(0.0, span(0)), (0.5, span(most / 2)), (1.0, span(most))]);
+        let y = |length: Micros| top + CURVE * (1.0 - length as f64 / most as f64);
+        for (from, to) in &availability.outages {
+            let (left, right, base, peak) = (self.x(*from), self.x(*to), y(0), y(to - from));
+            self.put(format_args!(
+                "<path d='M{left:.1} {base:.1}H{right:.1}V{peak:.1}Z' fill='var(--bad)' stroke='var(--bad)'/>"
+            ));
+        }
+        for bound in &availability.bounds {
+            let Some(pause) = bound.pause else { continue };
+            let (left, right, level) = (self.x(bound.from), self.x(bound.to), y(pause));
+            self.put(format_args!(
+                "<path d='M{left:.1} {level:.1}H{right:.1}' stroke='var(--sand)' stroke-width='2'><title>at most {}</title></path>",
+                span(pause)
+            ));
+        }
+        self.legend(top, &[("--bad", "length"), ("--sand", "bound")]);
     }
 
     /// A frame for a curve; returns its upper end.

@@ -185,10 +185,43 @@ fn the_page_is_well_formed_and_escapes_everything() {
 }
 
 #[test]
+fn availability_is_shown_with_the_bounds_of_a_run_that_states_its_conditions() {
+    let page = |history: &History| Page::of(history, &Verdicts::of(history, crate::check::check(history)));
+    let mut history = history();
+    let earlier: serde_json::Value = serde_json::from_str(&page(&history).json()).unwrap();
+    assert_eq!(earlier["kinds"][0]["kind"], "write");
+    assert_eq!(
+        earlier["availability"]["outages"],
+        serde_json::json!([[200_000, 1_301_000]])
+    );
+    assert_eq!(earlier["availability"]["bounds"], serde_json::json!([]));
+    for record in &mut history.records {
+        match record {
+            Record::Run(run) => run.machine = crate::conditions::Conditions::default().append_to("2 cores"),
+            Record::Call(call) => call.client = crate::probe::CLIENT.to_owned(),
+            Record::Fault(fault) => fault.targets = vec!["a".into(), "b".into()],
+            _ => {}
+        }
+    }
+    let page = page(&history);
+    let pauses: Vec<_> = page.availability.bounds.iter().map(|bound| bound.pause).collect();
+    assert_eq!(pauses, [Some(15_400_000), None, Some(15_400_000)]);
+    let text = well_formed(&page.html());
+    for words in [
+        "26.7 %",
+        "outage of 1.1 s",
+        "no progress required",
+        "default Raft timers · 2 cores ·",
+    ] {
+        assert!(text.contains(words), "{words}: {text}");
+    }
+}
+
+#[test]
 fn an_empty_history_makes_a_page_too() {
     let history = History::default();
     let verdicts = Verdicts::of(&history, crate::check::check(&history));
-    let page = Report::of(&history, &verdicts).html();
+    let page = Page::of(&history, &verdicts).html();
     assert!(well_formed(&page).contains("Not decided"));
 }
 

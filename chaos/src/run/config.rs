@@ -17,6 +17,8 @@ const REAL_AGENTS_MAX: usize = 20;
 const FAULTS_PER_MINUTE_MAX: f64 = 600.0;
 /// No history of more than a week fits into memory.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// One seed in so many runs the masters with explicit Raft timers.
+const EXPLICIT_TIMERS_ONE_IN: u64 = 5;
 
 /// A run of real processes, or against a cluster that is there.
 #[derive(Clone, Debug)]
@@ -71,6 +73,12 @@ pub struct Config {
 pub struct UsageError(pub String);
 
 impl Config {
+    /// Whether the masters get Raft timers, by the seed or because a flag names one; otherwise they have their defaults.
+    pub(crate) fn has_explicit_timers(&self) -> bool {
+        let is_timer = |flag: &String| flag.starts_with("--raft_heartbeat") || flag.starts_with("--raft_election_");
+        self.seed.is_multiple_of(EXPLICIT_TIMERS_ONE_IN) || self.master_flags.iter().any(is_timer)
+    }
+
     /// Checks each value and how they relate.
     ///
     /// # Errors

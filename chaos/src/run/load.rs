@@ -27,6 +27,7 @@ const TASK_DURATION: Duration = Duration::from_secs(3);
 pub(crate) struct Load {
     _fleet: Option<Fleet>,
     workloads: JoinSet<Result<Summary, HarnessError>>,
+    probe: JoinSet<()>,
     stop: CancellationToken,
 }
 
@@ -100,9 +101,14 @@ impl Load {
             };
             workloads.spawn(workload.run(world, options));
         }
+        let mut probe = JoinSet::new();
+        if config.cluster.is_none() {
+            probe.spawn(crate::probe::run(masters.clone(), clients, recorder.clone()));
+        }
         Ok(Load {
             _fleet: fleet,
             workloads,
+            probe,
             stop,
         })
     }
@@ -113,6 +119,7 @@ impl Load {
     /// One of them could not do its work.
     pub(crate) async fn end(mut self) -> Result<()> {
         self.stop.cancel();
+        self.probe.shutdown().await;
         while let Some(ended) = self.workloads.join_next().await {
             let summary = ended.context("a workload broke down")??;
             tracing::info!(workload = summary.workload, counts = ?summary.counts, "workload ended");

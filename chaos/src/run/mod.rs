@@ -48,6 +48,7 @@ pub use self::network::NetworkKind;
 use self::network::Switchboard;
 use self::network::wires::Wires;
 use self::sampler::Sampler;
+use crate::conditions::Conditions;
 use crate::fault::FaultKind;
 use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
@@ -223,6 +224,13 @@ fn recorder(config: &Config) -> Result<Recorder> {
 }
 
 fn describe(config: &Config, kinds: &[FaultKind]) -> Run {
+    // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown.
+    let machine = match config.cluster {
+        Some(_) => machine::describe(),
+        None => Conditions::default()
+            .fixed_timers(config.has_explicit_timers())
+            .append_to(&machine::describe()),
+    };
     Run {
         format: FORMAT,
         harness: "processes".to_owned(),
@@ -233,7 +241,7 @@ fn describe(config: &Config, kinds: &[FaultKind]) -> Run {
             .as_ref()
             .map_or(config.masters, |cluster| cluster.addresses().len()),
         version: config.version.clone(),
-        machine: machine::describe(),
+        machine,
         started_at: seams::Seams::real().clock.now_micros(),
         workloads: config
             .chosen_workloads()

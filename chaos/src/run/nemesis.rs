@@ -2,6 +2,8 @@
 //!
 //! Kinds come from a shuffled deck, so that every one comes up before any comes up much more often than its weight says.
 //! A fault that is not possible at the moment goes back to the end of the deck.
+//!
+//! Most faults are over before the liveness check's time to adapt. So once every kind has had its turn, one lasts now and then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,6 +23,12 @@ use crate::history::{FaultRecord, Record};
 const END_LIMIT: Duration = Duration::from_secs(300);
 /// As many times the duration asked for, faults go on at most until the leader has been killed as often as was asked for.
 const PATIENCE: u32 = 3;
+/// Length of a lasting fault.
+const LASTING: Duration = Duration::from_secs(30);
+/// Time at its begin in which no other fault begins: longer than the liveness check waits for the cluster to adapt.
+const UNDISTURBED: Duration = Duration::from_secs(22);
+/// Least time from the begin of one lasting fault to the next.
+const LASTING_EVERY: Duration = Duration::from_secs(90);
 /// Pause when no fault was possible.
 const IDLE: Duration = Duration::from_millis(50);
 
@@ -49,6 +57,8 @@ pub(crate) struct Nemesis {
     busy: BTreeMap<u64, Lane>,
     running: JoinSet<u64>,
     next: u64,
+    /// When the latest lasting fault began.
+    lasting_since: Option<Instant>,
 }
 
 impl Nemesis {
@@ -62,6 +72,7 @@ impl Nemesis {
             busy: BTreeMap::new(),
             running: JoinSet::new(),
             next: 0,
+            lasting_since: None,
         }
     }
 
@@ -80,8 +91,10 @@ impl Nemesis {
                 break;
             }
             let pause = self.dice.between(gap / 2, gap * 3 / 2);
+            let undisturbed = self.lasting_since.map_or(begin, |since| since + UNDISTURBED);
+            let next = (Instant::now() + pause).max(undisturbed);
             tokio::select! {
-                () = sleep_until((Instant::now() + pause).min(deadline)) => {}
+                () = sleep_until(next.min(deadline)) => {}
                 _ = stop.wait_for(|stop| *stop) => break,
             }
             self.collect_ended();
@@ -149,7 +162,20 @@ impl Nemesis {
         sleep(IDLE).await;
     }
 
-    fn hold(&mut self, kind: FaultKind, lane: Lane, begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
+    /// Explicit timers need not tolerate a lasting fault, and nothing is known of those of a hook.
+    fn is_time_to_last(&self) -> bool {
+        let (config, tally) = (&self.arena.config, lock(&self.tally));
+        config.cluster.is_none()
+            && !config.has_explicit_timers()
+            && self.kinds.iter().all(|kind| tally.done.contains_key(kind))
+            && self.lasting_since.is_none_or(|since| since.elapsed() >= LASTING_EVERY)
+    }
+
+    fn hold(&mut self, kind: FaultKind, lane: Lane, mut begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
+        if self.is_time_to_last() && faults::may_last(kind, &begun) {
+            begun.hold = LASTING;
+            self.lasting_since = Some(Instant::now());
+        }
         let number = self.next;
         self.next += 1;
         self.busy.insert(number, lane);

@@ -21,7 +21,8 @@ enum Wish {
     Small,
 }
 
-/// Each third place has a disk of each kind, as far as a fault needs it and this machine has it.
+/// Each third place has a disk of each kind, as far as a fault needs it and this machine has it. No disk is plain where
+/// disks get slow, so that a majority can be.
 fn wish(place: usize, kinds: &[FaultKind], around: &Surroundings) -> Wish {
     use FaultKind as K;
     let needs = |wanted: &[FaultKind]| kinds.iter().any(|kind| wanted.contains(kind));
@@ -31,6 +32,7 @@ fn wish(place: usize, kinds: &[FaultKind], around: &Surroundings) -> Wish {
         0 if wants_volume => Wish::Volume,
         1 if wants_small => Wish::Small,
         1 if wants_volume => Wish::Volume,
+        _ if wants_volume && needs(&[K::DiskSlow]) => Wish::Volume,
         _ => Wish::Plain,
     }
 }
@@ -108,6 +110,7 @@ mod tests {
             wishes(&full, around(false, true)),
             [Wish::Volume, Wish::Volume, Wish::Plain]
         );
+        assert_eq!(wishes(&[FaultKind::DiskSlow], around(true, true)), [Wish::Volume; 3]);
         assert_eq!(wishes(&[FaultKind::DiskLost], around(false, false)), plain);
     }
 }

@@ -43,6 +43,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::agents::fleet;
+pub(crate) use self::registers::write_weight;
+pub(crate) use self::scribe::{done, of_failed_write};
 pub(crate) use self::sights::hex;
 
 use crate::history::Recorder;

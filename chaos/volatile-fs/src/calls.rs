@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
@@ -17,6 +17,8 @@ use crate::nodes::{BLOCK_BYTES, Node};
 const TTL: Duration = Duration::ZERO;
 /// Blocks that seem to be there, and to be free unless the disk is full.
 const BLOCKS: u64 = 1 << 20;
+/// Pause between two checks whether a slow sync may complete.
+const SYNC_POLL: Duration = Duration::from_millis(2);
 
 impl VolatileFs {
     /// Waits as long as the disk takes at present.
@@ -52,6 +54,10 @@ impl VolatileFs {
 
     fn do_sync(&self, node: INodeNo, reply: ReplyEmpty) {
         self.take_time();
+        let began = Instant::now();
+        while began.elapsed() < self.disk().sync_time {
+            thread::sleep(SYNC_POLL);
+        }
         let mut disk = self.disk();
         let done = match disk.faults.fail_syncs {
             true => Err(Errno::EIO),

@@ -45,6 +45,8 @@ pub struct VolatileFs(Arc<Mutex<Disk>>);
 struct Disk {
     nodes: Nodes,
     faults: Faults,
+    /// Each sync takes so much longer than [`Faults::latency`]; one that is waiting sees changes.
+    sync_time: Duration,
 }
 
 impl Debug for VolatileFs {
@@ -65,6 +67,7 @@ impl VolatileFs {
         VolatileFs(Arc::new(Mutex::new(Disk {
             nodes: Nodes::new(),
             faults: Faults::default(),
+            sync_time: Duration::ZERO,
         })))
     }
 
@@ -81,7 +84,14 @@ impl VolatileFs {
 
     /// From now on this is wrong with the disk.
     pub fn set_faults(&self, faults: Faults) {
-        self.disk().faults = faults;
+        let mut disk = self.disk();
+        disk.faults = faults;
+        disk.sync_time = Duration::ZERO;
+    }
+
+    /// Until the next [`VolatileFs::set_faults`], each sync takes this much longer.
+    fn slow_down_syncs(&self, time: Duration) {
+        self.disk().sync_time = time;
     }
 
     /// Power is lost: everything is as it was made durable. With a number to draw from, some of what was not synced

@@ -21,6 +21,7 @@ const LOOK: Duration = Duration::from_millis(5);
 
 impl VolatileFs {
     /// Carries out one of these orders: `heal`, `cut`, `tear SEED`, `fail`, `fail-syncs`, `full`, `slow MICROSECONDS`,
+    /// `slow-syncs MICROSECONDS`, `hang` (no sync completes until `heal`),
     /// `copy DIRECTORY` and `copy-torn SEED DIRECTORY` (what `cut` and `tear SEED` would leave).
     ///
     /// # Errors
@@ -55,6 +56,8 @@ impl VolatileFs {
                 latency: Duration::from_micros(number()?),
                 ..healthy
             }),
+            "slow-syncs" => self.slow_down_syncs(Duration::from_micros(number()?)),
+            "hang" => self.slow_down_syncs(Duration::MAX),
             "copy" => copy(None, argument)?,
             "copy-torn" => {
                 let (seed, to) = argument.split_once(' ').unwrap_or((argument, ""));

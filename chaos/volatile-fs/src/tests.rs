@@ -47,6 +47,22 @@ fn only_what_was_synced_survives_and_a_name_only_with_its_directory() {
 }
 
 #[test]
+fn a_sync_on_a_hung_disk_completes_only_when_the_disk_is_healed() {
+    let Some((directory, disk, _session)) = mounted() else {
+        return;
+    };
+    let file = synced(&directory.path().join("file"), b"x");
+    disk.carry_out("hang").unwrap();
+    let (done, completed) = std::sync::mpsc::sync_channel(1);
+    let syncing = std::thread::spawn(move || done.send(file.sync_all()).unwrap());
+    let early = completed.recv_timeout(Duration::from_millis(100));
+    disk.carry_out("heal").unwrap();
+    syncing.join().unwrap();
+    assert!(early.is_err(), "{early:?}");
+    completed.recv().unwrap().unwrap();
+}
+
+#[test]
 fn a_torn_write_leaves_whole_sectors_and_a_length_between_the_old_and_the_new() {
     let Some((directory, disk, _session)) = mounted() else {
         return;
@@ -141,6 +157,7 @@ fn orders_are_carried_out_and_nonsense_is_refused() {
         "fail-syncs",
         "full",
         "slow 100",
+        "slow-syncs 100",
         &copy,
         &torn,
         "heal",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use chaos::fault::FaultKind;
-use planted::Bug;
+use planted::Defect;
 
 use super::VIOLATED;
 use crate::alone::report_of_aborted;
@@ -38,7 +38,7 @@ pub(super) struct Child {
     pub(super) seed: u64,
     pub(super) masters: Option<u8>,
     pub(super) faults: Vec<FaultKind>,
-    pub(super) planted: Option<Bug>,
+    pub(super) planted: Option<Defect>,
     pub(super) only: Option<Vec<u64>>,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chaos::fault::FaultKind;
-use planted::Bug;
+use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::summary::Book;
@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     faults: Vec<FaultKind>,
     /// A planted bug
     #[arg(long)]
-    planted: Option<Bug>,
+    planted: Option<Defect>,
     /// Goes on after violations and makes none small
     #[arg(long)]
     keep_going: bool,

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use chaos::fault::FaultKind;
-use planted::Bug;
+use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
@@ -10,7 +10,7 @@ use super::{HARNESS, HELD, VIOLATED};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Bugs; all by default
-    names: Vec<Bug>,
+    names: Vec<Defect>,
     /// Seeds after which a bug counts as not found
     #[arg(long, default_value_t = 200)]
     seeds_max: u64,
@@ -46,12 +46,12 @@ pub(super) fn main(arguments: &Arguments) -> u8 {
 
 fn planted(arguments: &Arguments) -> Result<u8> {
     let bugs = match arguments.names.is_empty() {
-        true => Bug::ALL,
-        false => &arguments.names,
+        true => Defect::all().collect(),
+        false => arguments.names.clone(),
     };
     println!("| planted bug | found by | seeds | first seed | wall seconds |\n| --- | --- | --- | --- | --- |");
     let mut missed = 0;
-    for bug in bugs {
+    for bug in &bugs {
         let began = wall_seconds()?;
         let found = find(arguments, *bug)?;
         let took = wall_seconds()? - began;
@@ -74,7 +74,7 @@ fn planted(arguments: &Arguments) -> Result<u8> {
 }
 
 /// Runs seeds until one shows the bug.
-fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Found>> {
+fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
     let end = arguments.seed.saturating_add(arguments.seeds_max);
     let mut next = arguments.seed;

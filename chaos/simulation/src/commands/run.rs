@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use chaos::fault::FaultKind;
-use planted::Bug;
+use planted::Defect;
 
 use super::{HARNESS, HELD, VIOLATED};
 use crate::alone::run_alone;
@@ -20,7 +20,7 @@ pub(crate) struct Arguments {
     masters: Option<u8>,
     /// A planted bug
     #[arg(long)]
-    planted: Option<Bug>,
+    planted: Option<Defect>,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
     faults: Vec<FaultKind>,

@@ -60,6 +60,21 @@ impl Run<'_> {
         })
     }
 
+    /// Whether the master of a machine votes or has left, and nothing that a fault began is still to happen to it.
+    pub(super) fn is_settled(&self, host: HostId) -> bool {
+        let machine = self.cluster.machines[host].lock();
+        let is_pending = self.replacements.iter().any(|replacement| replacement.host == host)
+            || self.restarts.iter().any(|(_, restarted)| *restarted == host)
+            || self.upgrades.contains(&host)
+            || machine.disk_fault == "disk-error";
+        let votes = machine.master.as_ref().is_some_and(|master| {
+            let status = master.status();
+            let status = status.borrow();
+            !status.is_joint && status.voters.contains_key(&machine.node)
+        });
+        !is_pending && (votes || !machine.is_member)
+    }
+
     /// Starts the master of an idle machine as a new member.
     pub(crate) fn add_member(&mut self) -> anyhow::Result<Option<HostId>> {
         let members = self.members();

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
@@ -43,6 +44,13 @@ impl HostNetwork {
             .is_some_and(|peer| state.hosts[*peer].refuses)
     }
 
+    /// Time that shapes add to the handshake of a connection.
+    fn handshake(&self, address: SocketAddr) -> Duration {
+        let mut state = self.net.state();
+        let peer = state.ids.get(&address.ip()).copied().unwrap_or(self.me);
+        Duration::from_micros(state.lateness(self.me, peer, 0) + state.lateness(peer, self.me, 0))
+    }
+
     fn is_shut(&self, address: SocketAddr) -> bool {
         let state = self.net.state();
         let peer = state.ids.get(&address.ip()).copied().unwrap_or(self.me);
@@ -63,6 +71,10 @@ impl Network for HostNetwork {
             let parsed = address.parse::<SocketAddr>();
             let address =
                 parsed.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{address}: {error}")))?;
+            let handshake = self.handshake(address);
+            if !handshake.is_zero() {
+                tokio::time::sleep(handshake).await;
+            }
             while self.is_shut(address) {
                 tokio::time::sleep(LOOK).await;
             }

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::TcpStream;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::shaping::{InFlight, PACKET_BYTES};
 use super::{End, HostId, Net, REPLAY_BYTES_MAX, Recording};
 use crate::time::now_micros;
 
@@ -20,6 +22,9 @@ pub(super) struct Wire {
     id: u64,
     /// The connection is gone in turmoil, but a closed gate hides that from this end.
     gone: bool,
+    /// Sender and receiver of what this end reads.
+    inbound: (HostId, HostId),
+    in_flight: InFlight,
 }
 
 /// What stands between an end and its connection just now.
@@ -74,6 +79,8 @@ impl Wire {
             net,
             id,
             gone: false,
+            inbound: (other, me),
+            in_flight: InFlight::default(),
         })
     }
 
@@ -116,6 +123,24 @@ impl Wire {
         end.is_some_and(|end| state.is_closed(end.peer, end.me))
     }
 
+    fn is_shaped(&self) -> bool {
+        self.net.state().shapes.values().any(|shape| shape.covers(self.inbound))
+    }
+
+    /// Takes all that turmoil has delivered, and notes when each packet of it may be read.
+    fn receive(&mut self, context: &mut Context<'_>) {
+        while !self.in_flight.has_end() {
+            let mut space = [0; PACKET_BYTES];
+            let mut packet = ReadBuf::new(&mut space);
+            let Poll::Ready(read) = Pin::new(&mut self.inner).poll_read(context, &mut packet) else {
+                return;
+            };
+            let ((from, to), bytes) = (self.inbound, Bytes::copy_from_slice(packet.filled()));
+            let due = now_micros() + self.net.state().lateness(from, to, bytes.len());
+            self.in_flight.push(due, read.map(|()| bytes));
+        }
+    }
+
     fn note_read(&self, bytes: &[u8]) {
         let state = self.net.state();
         let numbers = [self.id, bytes.len() as u64, xxh3_64(bytes)];
@@ -145,7 +170,12 @@ impl AsyncRead for Wire {
             Gate::Open => {}
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut this.inner).poll_read(context, buffer))?;
+        if this.in_flight.is_empty() && !this.is_shaped() {
+            ready!(Pin::new(&mut this.inner).poll_read(context, buffer))?;
+        } else {
+            this.receive(context);
+            ready!(this.in_flight.poll_read(context, buffer))?;
+        }
         this.note_read(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }

@@ -13,6 +13,8 @@ use crate::load;
 
 /// For how long the first leader may take, microseconds.
 const BEGIN_MAX: u64 = 10_000_000;
+/// The same on slow links and disks, where each of the steps of a bootstrap may take more than a second.
+const SLOW_BEGIN_MAX: u64 = 20_000_000;
 /// Within this time after healing a write is acknowledged, microseconds.
 const WRITE_WITHIN: u64 = 5_000_000;
 /// Within this time after healing all replicas are equal, microseconds.
@@ -24,11 +26,16 @@ impl Run<'_> {
     /// Runs all phases. Errors: the harness failed.
     pub(super) fn phases(&mut self) -> Result<()> {
         self.phase(Phase::Begin);
-        let deadline = self.now() + BEGIN_MAX;
+        let limit = if self.initial_faults()? {
+            SLOW_BEGIN_MAX
+        } else {
+            BEGIN_MAX
+        };
+        let deadline = self.now() + limit;
         while self.leader().is_none() {
             if self.now() > deadline {
                 self.oracle
-                    .violated("liveness", format!("no leader within {BEGIN_MAX} us of the start"));
+                    .violated("liveness-start", format!("no leader within {limit} us of the start"));
                 return Ok(());
             }
             self.step()?;

@@ -10,8 +10,7 @@ use crate::run::network::{Host, NetworkKind, wires};
 pub(crate) const SPARE_PLACES: usize = 2;
 /// The name of every cluster under test, told to its members.
 const CLUSTER: &str = "chaos";
-/// Patience with a silent leader, above that of masters on machines of their own: here all of them share one processor
-/// and one disk with everything else.
+/// Timers of the runs that have explicit ones. They allow for masters that share CPUs and a disk with everything else.
 const RAFT_TIMERS: [&str; 3] = [
     "--raft_heartbeat=50ms",
     "--raft_election_min=200ms",
@@ -120,7 +119,8 @@ pub(super) fn master_arguments(
             format!("--initial_cluster={}", members.collect::<Vec<_>>().join(","))
         }
     });
-    let defaults = RAFT_TIMERS.iter().chain(&SNAPSHOTS).chain(&PINGS);
+    let timers = RAFT_TIMERS.iter().filter(|_| config.has_explicit_timers());
+    let defaults = timers.chain(&SNAPSHOTS).chain(&PINGS);
     let is_given = |flag: &str| {
         let name = flag.split('=').next().unwrap_or(flag);
         config

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError, hold, not_now, whether_leads};
+use crate::conditions::{Conditions, SYNC_MAX};
 use crate::run::arena::Arena;
 use crate::run::cluster::master::Master;
 use crate::run::dice::Dice;
 use crate::run::disks::Disk;
 
-/// What a write and a sync take on a slow disk: from several heartbeats to some elections.
+/// Shortest sync of a slow disk.
 const SLOW_MIN: Duration = Duration::from_millis(5);
-const SLOW_MAX: Duration = Duration::from_millis(400);
-/// One power cut in so many hits the whole machine room.
+/// Longest write and sync of a disk on which both are slow.
+const SLOW_WRITE_MAX: Duration = Duration::from_millis(400);
+/// One power cut or slowdown in so many hits the whole machine room.
 const ALL_ONE_IN: usize = 4;
 /// How long a disk may be full.
 const FULL_MAX: Duration = Duration::from_secs(5);
@@ -148,18 +150,41 @@ pub(super) async fn fill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
     Ok(Begun::new(vec![name], whether_leads(leads), time, end))
 }
 
-/// The disk of one master takes long.
+/// The disk of one master is slow or hangs, or those of all masters that are on a volume.
 pub(super) async fn slow(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let (master, leads) = pick(arena, &mut dice, is_volume).await?;
-    let (place, name) = (master.place, master.name());
-    let latency = dice.between(SLOW_MIN, SLOW_MAX);
-    order(arena, place, &format!("slow {}", latency.as_micros())).await?;
-    let detail = format!(
-        "{}, {} ms for each write and sync",
-        whether_leads(leads),
-        latency.as_millis()
-    );
+    let (victim, leads) = pick(arena, &mut dice, is_volume).await?;
+    let hits_all = dice.below(ALL_ONE_IN) == 0;
+    let (command, what, conditions) = match dice.below(4) {
+        0 => ("hang".to_owned(), "no sync completes".to_owned(), Conditions::hung()),
+        1 => {
+            let latency = dice.between(SLOW_MIN, SLOW_WRITE_MAX);
+            let what = format!("{} ms for each write and sync", latency.as_millis());
+            // A flush takes any number of writes.
+            (format!("slow {}", latency.as_micros()), what, Conditions::erratic())
+        }
+        _ => {
+            let latency = dice.between(SLOW_MIN, SYNC_MAX);
+            let what = format!("{} ms for each sync", latency.as_millis());
+            let conditions = Conditions::slow(Duration::ZERO, latency);
+            (format!("slow-syncs {}", latency.as_micros()), what, conditions)
+        }
+    };
+    let (mut places, mut targets) = (Vec::new(), Vec::new());
+    for master in arena.cluster.members() {
+        if master.place == victim.place || (hits_all && arena.disks.get(master.place).is_some_and(is_volume)) {
+            order(arena, master.place, &command).await?;
+            places.push(master.place);
+            targets.push(master.name());
+        }
+    }
+    let whom = if hits_all { "everywhere" } else { whether_leads(leads) };
+    let detail = conditions.append_to(&format!("{whom}, {what}"));
     let again = Arc::clone(arena);
-    let end = async move { order(&again, place, "heal").await };
-    Ok(Begun::new(vec![name], detail, hold(&mut dice), end))
+    let end = async move {
+        for place in places {
+            order(&again, place, "heal").await?;
+        }
+        Ok(())
+    };
+    Ok(Begun::new(targets, detail, hold(&mut dice), end))
 }

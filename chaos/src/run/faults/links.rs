@@ -11,15 +11,16 @@ use tokio::time::timeout;
 
 use super::partition::begun;
 use super::{Begun, FaultError, hold, not_now};
+use crate::conditions::{BYTES_PER_SECOND_MIN, Conditions, LOSS_ONE_IN, QUEUEING, RETRANSMISSION, ROUND_TRIP_MAX};
 use crate::run::arena::Arena;
 use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host};
 
-/// Delays from below a heartbeat to above an election timeout.
+/// Shortest round trip of a distant master.
+const ROUND_TRIP_MIN: Duration = Duration::from_millis(16);
+/// Delays of an erratic link, in each direction.
 const DELAY_MIN: Duration = Duration::from_millis(5);
 const DELAY_MAX: Duration = Duration::from_millis(500);
-/// How a kernel repeats what was lost: first after 200 ms.
-const REPEAT_PAUSE: Duration = Duration::from_millis(200);
 /// How late a whole connection is at most.
 const REORDER_MAX: Duration = Duration::from_millis(400);
 /// How long somebody who says things again waits for answers, which nobody reads.
@@ -30,6 +31,10 @@ const REPLAY_LIMIT: Duration = Duration::from_secs(2);
 enum Scope {
     /// All links of this master.
     Of(Host),
+    /// What this master sends.
+    From(Host),
+    /// What this master receives.
+    To(Host),
     /// All links among masters.
     Masters,
 }
@@ -43,53 +48,108 @@ impl Scope {
         Ok(Scope::Of(Host::Master(master.place)))
     }
 
+    /// Narrows the links of one master to one direction in half of the cases.
+    fn or_one_way(self, dice: &mut Dice) -> Scope {
+        match (self, dice.below(4)) {
+            (Scope::Of(host), 0) => Scope::From(host),
+            (Scope::Of(host), 1) => Scope::To(host),
+            _ => self,
+        }
+    }
+
     fn holds(self, from: Host, to: Host) -> bool {
         match self {
             Scope::Of(host) => from == host || to == host,
+            Scope::From(host) => from == host,
+            Scope::To(host) => to == host,
             Scope::Masters => from.is_master() && to.is_master(),
         }
     }
 
     fn name(self) -> String {
         match self {
-            Scope::Of(host) => host.to_string(),
+            Scope::Of(host) | Scope::From(host) | Scope::To(host) => host.to_string(),
             Scope::Masters => "links among masters".to_owned(),
         }
     }
+
+    /// Applies an effect to these links.
+    fn begin(self, arena: &Arc<Arena>, dice: &mut Dice, effect: Effect, what: &str, conditions: Conditions) -> Begun {
+        let rule = arena.switchboard.add(effect, move |from, to| self.holds(from, to));
+        let direction = match self {
+            Scope::From(_) => ", outbound",
+            Scope::To(_) => ", inbound",
+            Scope::Of(_) | Scope::Masters => "",
+        };
+        let everywhere = conditions.everywhere || matches!(self, Scope::Masters);
+        let detail = conditions
+            .everywhere(everywhere)
+            .append_to(&format!("{what}{direction}"));
+        begun(arena, dice, vec![self.name()], detail, rule)
+    }
 }
 
-/// Everything a master sends and receives is late.
+/// Links are long, narrow or erratic.
 pub(super) async fn delay(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let scope = Scope::draw(arena, &mut dice).await?;
-    let low = dice.between(DELAY_MIN, DELAY_MAX / 2);
-    let high = dice.between(low, DELAY_MAX);
-    let rule = arena
-        .switchboard
-        .add(Effect::Delay { low, high }, move |from, to| scope.holds(from, to));
-    let detail = format!("{} to {} ms", low.as_millis(), high.as_millis());
-    Ok(begun(arena, &mut dice, vec![scope.name()], detail, rule))
+    let scope = Scope::draw(arena, &mut dice).await?.or_one_way(&mut dice);
+    let slow = |round_trip| Conditions::slow(round_trip, Duration::ZERO);
+    let (low, high, conditions) = match dice.below(6) {
+        0 if arena.wires.is_none() => {
+            let bytes_per_second = BYTES_PER_SECOND_MIN;
+            let effect = Effect::Throttle { bytes_per_second };
+            return Ok(scope.begin(arena, &mut dice, effect, "10 Mbit/s", slow(QUEUEING)));
+        }
+        1 => {
+            let low = dice.between(DELAY_MIN, DELAY_MAX / 2);
+            (low, dice.between(low, DELAY_MAX), Conditions::erratic())
+        }
+        _ => {
+            let round_trip = dice.between(ROUND_TRIP_MIN, ROUND_TRIP_MAX);
+            let jitter = dice.between(Duration::ZERO, round_trip / 3);
+            let directions = if matches!(scope, Scope::From(_) | Scope::To(_)) {
+                1
+            } else {
+                2
+            };
+            let (low, high) = (round_trip - jitter, round_trip + jitter);
+            (low / directions, high / directions, slow(high))
+        }
+    };
+    let conditions = match arena.wires {
+        // netem delays all that the masters at both ends of a link send and receive: four times for each round trip.
+        Some(_) if conditions.erratic => conditions.everywhere(true),
+        Some(_) => slow(4 * high).everywhere(true),
+        None => conditions,
+    };
+    let what = format!("{} to {} ms", low.as_millis(), high.as_millis());
+    Ok(scope.begin(arena, &mut dice, Effect::Delay { low, high }, &what, conditions))
 }
 
 /// Pieces are lost and come after a pause, with all that is behind them.
 pub(super) async fn loss(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let scope = Scope::draw(arena, &mut dice).await?;
-    let one_in = dice.pick(&[2, 5, 20]).unwrap_or(5);
+    let scope = Scope::draw(arena, &mut dice).await?.or_one_way(&mut dice);
+    let (one_in, conditions) = match dice.coin() {
+        // Most pieces are on time, so the leader need not hand over.
+        true => (
+            LOSS_ONE_IN,
+            Conditions::slow(RETRANSMISSION, Duration::ZERO).everywhere(true),
+        ),
+        false => (dice.pick(&[2, 5, 20]).unwrap_or(5), Conditions::erratic()),
+    };
     let effect = Effect::Lose {
         one_in,
-        pause: REPEAT_PAUSE,
+        pause: RETRANSMISSION,
     };
-    let rule = arena.switchboard.add(effect, move |from, to| scope.holds(from, to));
-    let detail = format!("one piece in {one_in}");
-    Ok(begun(arena, &mut dice, vec![scope.name()], detail, rule))
+    Ok(scope.begin(arena, &mut dice, effect, &format!("one piece in {one_in}"), conditions))
 }
 
 /// Connections overtake each other.
 pub(super) async fn reorder(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
     let scope = Scope::draw(arena, &mut dice).await?;
     let effect = Effect::Reorder { high: REORDER_MAX };
-    let rule = arena.switchboard.add(effect, move |from, to| scope.holds(from, to));
-    let detail = format!("by up to {} ms", REORDER_MAX.as_millis());
-    Ok(begun(arena, &mut dice, vec![scope.name()], detail, rule))
+    let what = format!("by up to {} ms", REORDER_MAX.as_millis());
+    let conditions = Conditions::slow(2 * REORDER_MAX, Duration::ZERO);
+    Ok(scope.begin(arena, &mut dice, effect, &what, conditions))
 }
 
 /// Connections of a live master are reset.

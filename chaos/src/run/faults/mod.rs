@@ -24,6 +24,7 @@ use futures_util::future::BoxFuture;
 pub(crate) use self::availability::{Surroundings, unavailable};
 use super::arena::Arena;
 use super::dice::Dice;
+use crate::conditions::Conditions;
 use crate::fault::FaultKind;
 
 /// Shortest and longest time that most faults hold: some elections long.
@@ -133,6 +134,15 @@ pub(crate) fn weight(kind: FaultKind) -> usize {
         FaultKind::Kill => 4,
         FaultKind::Pause | FaultKind::Partition => 2,
         _ => 1,
+    }
+}
+
+/// Whether a fault leaves the cluster in conditions in which the default settings have to make progress for any length of time.
+pub(crate) fn may_last(kind: FaultKind, begun: &Begun) -> bool {
+    match Conditions::split(&begun.detail).1 {
+        Some(conditions) if conditions.hangs => begun.targets.len() == 1,
+        Some(conditions) => !conditions.erratic && kind != FaultKind::Reorder,
+        None => kind == FaultKind::Partition || (kind == FaultKind::Pause && begun.targets.len() == 1),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Begun, FaultError, hold, not_now};
+use crate::conditions::Conditions;
 use crate::run::arena::Arena;
 use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host, RuleId};
@@ -41,9 +42,43 @@ pub(super) fn begun(arena: &Arc<Arena>, dice: &mut Dice, targets: Vec<String>, d
     Begun::new(targets, detail, hold(dice), end)
 }
 
+/// Cuts the directions between masters for which `is_cut` holds, given the positions of sender and receiver in `places`.
+fn partial(
+    arena: &Arc<Arena>,
+    dice: &mut Dice,
+    places: &[usize],
+    targets: usize,
+    detail: &str,
+    is_cut: impl Fn(usize, usize) -> bool,
+) -> Begun {
+    let positions = (0..places.len()).flat_map(|from| (0..places.len()).map(move |to| (from, to)));
+    let cut: BTreeSet<(Host, Host)> = positions
+        .filter(|(from, to)| from != to && is_cut(*from, *to))
+        .map(|(from, to)| (Host::Master(places[from]), Host::Master(places[to])))
+        .collect();
+    let conditions = Conditions::cut(cut.iter().map(|(from, to)| (from.to_string(), to.to_string())));
+    let rule = arena
+        .switchboard
+        .add(Effect::Block, move |from, to| cut.contains(&(from, to)));
+    let targets = names(places.iter().copied().take(targets));
+    begun(arena, dice, targets, conditions.append_to(detail), rule)
+}
+
 /// Two groups of masters, the first one smaller than a majority. In half of the cases clients reach only one of them.
+/// Or a partial partition, in which one master reaches only one other.
 pub(super) async fn halves(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
+    if dice.below(4) == 0 {
+        let is_cut = |from: usize, to: usize| from.min(to) == 0 && from.max(to) > 1;
+        return Ok(partial(
+            arena,
+            &mut dice,
+            &places,
+            1,
+            "reaches one other master only",
+            is_cut,
+        ));
+    }
     let minority_max = (places.len() - 1) / 2;
     let size = 1 + dice.below(minority_max);
     let minority: BTreeSet<usize> = places[..size].iter().copied().collect();
@@ -63,39 +98,29 @@ pub(super) async fn halves(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, 
     Ok(begun(arena, &mut dice, targets, detail.to_owned(), rule))
 }
 
-/// One master hears the others and is not heard, or is heard and does not hear.
+/// One master hears the others and is not heard, or is heard and does not hear; on all of its links or on one.
 pub(super) async fn one_way(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let victim = Host::Master(members(arena, &mut dice).await?[0]);
-    let is_deaf = dice.coin();
-    let rule = arena.switchboard.add(Effect::Block, move |from: Host, to: Host| {
-        let silent = if is_deaf { to } else { from };
-        silent == victim && from.is_master() && to.is_master()
-    });
-    let detail = if is_deaf {
-        "hears no other master"
-    } else {
-        "is heard by no other master"
+    let places = members(arena, &mut dice).await?;
+    let (is_deaf, on_all) = (dice.coin(), dice.coin());
+    let detail = match (is_deaf, on_all) {
+        (true, true) => "hears no other master",
+        (true, false) => "does not hear one other master",
+        (false, true) => "is heard by no other master",
+        (false, false) => "is not heard by one other master",
     };
-    Ok(begun(
-        arena,
-        &mut dice,
-        vec![victim.to_string()],
-        detail.to_owned(),
-        rule,
-    ))
+    let is_cut = |from, to| {
+        let (victim, other) = if is_deaf { (to, from) } else { (from, to) };
+        victim == 0 && (on_all || other == 1)
+    };
+    Ok(partial(arena, &mut dice, &places, 1, detail, is_cut))
 }
 
-/// Everybody reaches both neighbours and nobody else. With three masters a ring is whole, so that one link is cut then.
+/// Everybody reaches both neighbours and nobody else, in a ring or a chain. A ring of three would have every link.
 pub(super) async fn ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
     let places = members(arena, &mut dice).await?;
-    let is_closed = places.len() > 3;
-    let reach = 1;
-    let detail = if is_closed {
-        "a ring"
-    } else {
-        "a chain: a ring of three has every link"
-    };
-    Ok(around(arena, &mut dice, places, reach, is_closed, detail))
+    let is_closed = places.len() > 3 && dice.below(3) != 0;
+    let detail = if is_closed { "a ring" } else { "a chain" };
+    Ok(around(arena, &mut dice, &places, 1, is_closed, detail))
 }
 
 /// Everybody reaches as many of the nearest as make a majority, each another one.
@@ -107,33 +132,16 @@ pub(super) async fn majority_ring(arena: &Arc<Arena>, mut dice: Dice) -> Result<
     Ok(around(
         arena,
         &mut dice,
-        places,
+        &places,
         reach,
         is_closed,
         "each has a majority of its own",
     ))
 }
 
-fn around(
-    arena: &Arc<Arena>,
-    dice: &mut Dice,
-    places: Vec<usize>,
-    reach: usize,
-    is_closed: bool,
-    detail: &str,
-) -> Begun {
-    let targets = names(places.iter().copied());
-    let rule = arena.switchboard.add(Effect::Block, move |from: Host, to: Host| {
-        let at = |host| match host {
-            Host::Master(place) => places.iter().position(|other| *other == place),
-            _ => None,
-        };
-        match (at(from), at(to)) {
-            (Some(from), Some(to)) => distance(from, to, places.len(), is_closed) > reach,
-            _ => false,
-        }
-    });
-    begun(arena, dice, targets, detail.to_owned(), rule)
+fn around(arena: &Arc<Arena>, dice: &mut Dice, places: &[usize], reach: usize, is_closed: bool, detail: &str) -> Begun {
+    let is_cut = |from, to| distance(from, to, places.len(), is_closed) > reach;
+    partial(arena, dice, places, places.len(), detail, is_cut)
 }
 
 /// Steps between two places of a ring, or of a row.

@@ -46,7 +46,9 @@ pub(super) async fn pump(way: Way, mut reader: OwnedReadHalf, writer: &mut Owned
             if let Some(upstream) = way.record_for {
                 way.switchboard.record(way.connection, upstream, &piece);
             }
-            let late = way.switchboard.lateness(way.from, way.to, way.connection, dice.next());
+            let late = way
+                .switchboard
+                .lateness(way.from, way.to, way.connection, dice.next(), piece.len());
             // Bytes of one connection never overtake each other.
             due = due.max(Instant::now() + late);
             if sender.send((due, piece.freeze())).await.is_err() {

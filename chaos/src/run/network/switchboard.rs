@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::Host;
 use super::identity::Identities;
@@ -36,6 +37,11 @@ pub(crate) enum Effect {
         /// Time until it is sent again.
         pause: Duration,
     },
+    /// The pieces of all connections from one host to another queue behind each other.
+    Throttle {
+        /// Rate of each direction.
+        bytes_per_second: u64,
+    },
     /// Each connection is late by a time of its own, so that connections overtake each other.
     Reorder {
         /// The latest.
@@ -54,6 +60,8 @@ type Matches = Box<dyn Fn(Host, Host) -> bool + Send + Sync>;
 struct Rule {
     matches: Matches,
     effect: Effect,
+    /// For a throttle: until when each direction is busy.
+    busy_until: BTreeMap<(Host, Host), Instant>,
 }
 
 /// One end of a proxied connection, as far as it can be cut.
@@ -105,6 +113,7 @@ impl Switchboard {
         let rule = Rule {
             matches: Box::new(matches),
             effect,
+            busy_until: BTreeMap::new(),
         };
         lock(&self.rules).insert(id, rule);
         self.changes.send_modify(|version| *version += 1);
@@ -176,13 +185,20 @@ impl Switchboard {
     }
 
     /// By how much a piece is late; `chance` is a fresh random number, `connection` the same for all its pieces.
-    pub(super) fn lateness(&self, from: Host, to: Host, connection: u64, chance: u64) -> Duration {
-        let rules = lock(&self.rules);
-        let matching = rules.values().filter(|rule| (rule.matches)(from, to));
+    pub(super) fn lateness(&self, from: Host, to: Host, connection: u64, chance: u64, bytes: usize) -> Duration {
+        let mut rules = lock(&self.rules);
+        let matching = rules.values_mut().filter(|rule| (rule.matches)(from, to));
         matching
             .map(|rule| match rule.effect {
                 Effect::Delay { low, high } => low + part(high.saturating_sub(low), chance),
                 Effect::Lose { one_in, pause } if chance.is_multiple_of(one_in.max(1)) => pause,
+                Effect::Throttle { bytes_per_second } => {
+                    let now = Instant::now();
+                    let busy_until = rule.busy_until.entry((from, to)).or_insert(now);
+                    let sending = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_second);
+                    *busy_until = now.max(*busy_until) + sending;
+                    *busy_until - now
+                }
                 Effect::Reorder { high } => part(high, connection.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20),
                 Effect::Lose { .. } | Effect::Block | Effect::Record => Duration::ZERO,
             })

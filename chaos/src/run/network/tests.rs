@@ -80,6 +80,19 @@ async fn one_direction_is_held_and_goes_on_when_the_rule_is_gone() {
     drop(second);
 }
 
+#[tokio::test(start_paused = true)]
+async fn connections_share_a_throttled_direction_and_the_other_one_is_free() {
+    let switchboard = Switchboard::new();
+    let throttle = Effect::Throttle {
+        bytes_per_second: 1_000,
+    };
+    switchboard.add(throttle, |from, _| from == Host::Clients);
+    let late = |from, to, connection| switchboard.lateness(from, to, connection, 0, 500).as_millis();
+    assert_eq!(late(Host::Clients, Host::Hollow, 1), 500);
+    assert_eq!(late(Host::Clients, Host::Hollow, 2), 1_000);
+    assert_eq!(late(Host::Hollow, Host::Clients, 1), 0);
+}
+
 #[tokio::test]
 async fn a_reset_reaches_both_ends() {
     let mut pair = Pair::new().await;

@@ -30,6 +30,11 @@ const PAIRS_PERCENT: usize = 15;
 const SETS_PERCENT: usize = 20;
 const REMOVALS_PERCENT: usize = 20;
 
+/// The call that sets the weight of a role.
+pub(crate) fn write_weight(role: String, value: u32) -> Call {
+    kinds::Kind::Weight.write(&[(role, value)])
+}
+
 /// Runs `options.clients` clients on `options.objects` registers of each kind.
 pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
     let workload = Workload::Registers;

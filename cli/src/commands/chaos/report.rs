@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use chaos::check::Verdicts;
 use chaos::history::History;
-use chaos::report::Report;
+use chaos::report::Page;
 
 use super::Failure;
 use super::verdict::PorcupineFlags;
@@ -42,7 +42,7 @@ pub(super) fn main(args: &Args) -> Result<ExitCode, Failure> {
 
 /// Writes the page and its twin into a folder, which is made, and says where.
 pub(super) fn write(history: &History, verdicts: &Verdicts, folder: &Path) -> anyhow::Result<()> {
-    let report = Report::of(history, verdicts);
+    let report = Page::of(history, verdicts);
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     for (name, text) in [(PAGE, report.html()), (TWIN, report.json())] {
         let path = folder.join(name);

@@ -1,0 +1,54 @@
+//! Every defect that can be injected. New ones go here: [`Bug`] is exhaustive and released, so it gets no more variants.
+
+use std::fmt::{Display, Formatter};
+use std::str::FromStr;
+
+use crate::{Bug, UnknownBug};
+
+/// A defect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Defect {
+    /// One of those that [`Bug`] lists.
+    Bug(Bug),
+    /// The default Raft timers stay at 15, 50 and 100 ms, however slow the network and the disks are.
+    FixedTimers,
+}
+
+impl Defect {
+    /// All of them.
+    pub fn all() -> impl Iterator<Item = Defect> {
+        Bug::ALL.iter().copied().map(Defect::Bug).chain([Defect::FixedTimers])
+    }
+
+    /// As it is typed and reported.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Defect::Bug(bug) => bug.name(),
+            Defect::FixedTimers => "fixed-timers",
+        }
+    }
+
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) const fn number(self) -> u32 {
+        match self {
+            Defect::Bug(bug) => bug as u32,
+            Defect::FixedTimers => Bug::ALL.len() as u32,
+        }
+    }
+}
+
+impl Display for Defect {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(self.name())
+    }
+}
+
+impl FromStr for Defect {
+    type Err = UnknownBug;
+
+    fn from_str(name: &str) -> Result<Self, UnknownBug> {
+        let found = Defect::all().find(|defect| defect.name() == name);
+        found.ok_or_else(|| UnknownBug { name: name.to_owned() })
+    }
+}
