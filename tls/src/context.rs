@@ -1,30 +1,26 @@
 //! From settings and their files to OpenSSL's context. What would fail every handshake later is refused here, with the file's name.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
 use openssl::ssl::{SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslSessionCacheMode, SslVersion};
-use openssl::stack::Stack;
 use openssl::x509::store::X509StoreRef;
 use openssl::x509::verify::X509VerifyFlags;
-use openssl::x509::{X509, X509StoreContext, X509VerifyResult};
+use openssl::x509::{X509, X509VerifyResult};
 
-use crate::{Error, Identity, Purpose, Settings};
+use crate::{Error, Identity, Purpose, Settings, inspection};
 
 /// Longest file read; all public authorities together take a twentieth of it.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// A certificate is reported so long before it expires, but only in the last fifth of its life: short-lived ones are always near it.
-const EXPIRY_NOTICE_DAYS: i32 = 30;
 
 /// What handshakes are made with.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) ssl: SslContext,
-    /// Its own certificate and the authorities above that, each with its file.
-    relied_on: Vec<(PathBuf, X509)>,
+    /// Its own certificate, then intermediate authorities; empty without an identity.
+    pub(crate) chain: Vec<X509>,
 }
 
 impl Context {
@@ -34,33 +30,14 @@ impl Context {
         let identity = settings.identity.as_ref();
         let chain = identity.map(|identity| show(&mut builder, identity)).transpose()?;
         let ssl = builder.build();
-        let mut relied_on = Vec::new();
-        if let Some((identity, chain)) = identity.zip(chain) {
-            if settings.purpose != Purpose::Api {
-                check_own(ssl.cert_store(), &chain, &identity.cert_file)?;
-            }
-            let above = authorities.iter().filter(|authority| has_issued(authority, &chain));
-            relied_on.extend(above.filter_map(|authority| Some((settings.ca_file.clone()?, authority.clone()))));
-            relied_on.extend(chain.into_iter().map(|own| (identity.cert_file.clone(), own)));
+        if let Some((identity, chain)) = identity.zip(chain.as_ref())
+            && settings.purpose != Purpose::Api
+        {
+            check_own(ssl.cert_store(), chain, &identity.cert_file)?;
         }
         check_kept_apart(&settings.purpose, &authorities)?;
-        Ok(Context { ssl, relied_on })
-    }
-
-    /// A sentence for each certificate that has expired or soon will.
-    pub(crate) fn expiring(&self) -> Result<Vec<String>, ErrorStack> {
-        let now = Asn1Time::days_from_now(0)?;
-        let mut sentences = Vec::new();
-        for (file, certificate) in &self.relied_on {
-            let end = certificate.not_after();
-            let notice = EXPIRY_NOTICE_DAYS.min(certificate.not_before().diff(end)?.days / 5);
-            if end < now {
-                sentences.push(format!("a certificate in {} expired on {end}", file.display()));
-            } else if now.diff(end)?.days < notice {
-                sentences.push(format!("a certificate in {} expires on {end}", file.display()));
-            }
-        }
-        Ok(sentences)
+        let chain = chain.unwrap_or_default();
+        Ok(Context { ssl, chain })
     }
 }
 
@@ -132,13 +109,7 @@ fn show(builder: &mut SslContextBuilder, identity: &Identity) -> Result<Vec<X509
 
 /// Replicas trust the same authorities: one that would refuse its own certificate would be refused by all others.
 fn check_own(trusted: &X509StoreRef, chain: &[X509], file: &Path) -> Result<(), Error> {
-    let mut intermediates = Stack::new()?;
-    for intermediate in &chain[1..] {
-        intermediates.push(intermediate.clone())?;
-    }
-    let problem = X509StoreContext::new()?.init(trusted, &chain[0], &intermediates, |check| {
-        Ok((!check.verify_cert()?).then(|| check.error()))
-    })?;
+    let (_, problem) = inspection::verify(trusted, chain)?;
     problem.map_or(Ok(()), |problem| {
         Err(Error::file(file, format!("not valid for the Raft port: {problem}")))
     })
@@ -212,34 +183,4 @@ pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Error> {
 pub(crate) fn reason(error: &ErrorStack) -> String {
     let first = error.errors().iter().find_map(|error| error.reason());
     first.map_or_else(|| error.to_string(), str::to_owned)
-}
-
-#[cfg(test)]
-mod tests {
-    use seams::{Clock, SystemClock};
-
-    use super::*;
-
-    #[test]
-    fn a_certificate_is_reported_near_its_end_and_after_it() {
-        let now = (SystemClock.now_micros() / 1_000_000).cast_signed();
-        let day = |days: i64| Asn1Time::from_unix(now + days * 86_400).unwrap();
-        for (from, to, expected) in [
-            (-700, 32, None),
-            (-700, 29, Some("expires on")),
-            (-4, 6, None),
-            (-9, 1, Some("expires on")),
-            (-9, -1, Some("expired on")),
-        ] {
-            let mut draft = X509::builder().unwrap();
-            draft.set_not_before(&day(from)).unwrap();
-            draft.set_not_after(&day(to)).unwrap();
-            let context = Context {
-                ssl: SslContext::builder(SslMethod::tls()).unwrap().build(),
-                relied_on: vec![("cert.pem".into(), draft.build())],
-            };
-            let expected = expected.map(|verb| format!("a certificate in cert.pem {verb} {}", &*day(to)));
-            assert_eq!(context.expiring().unwrap().pop(), expected);
-        }
-    }
 }

@@ -1,12 +1,14 @@
 //! TLS as a layer around the network seam: what is given a [`TlsNetwork`] speaks TLS without knowing it.
 //!
 //! `settings` says what is asked for, `variables` reads that under the names of Mesos, `context` turns the files into OpenSSL's
-//! contexts and `reload` keeps those current. `network` connects, `listener` accepts, [`pki`] makes certificates.
+//! contexts, `reload` keeps those current and `inspection` checks that peers would accept them. `network` connects, `listener`
+//! accepts, [`pki`] makes certificates.
 //!
 //! The library is OpenSSL because agents and drivers of Apache Mesos offer, by default, only suites that rustls does not have.
 //! Only programs depend on this crate, so that the simulation and the fuzzer build without it. It must never know what is sent.
 
 mod context;
+mod inspection;
 mod listener;
 mod names;
 mod network;
@@ -23,6 +25,7 @@ use std::sync::Arc;
 
 use seams::Seams;
 
+pub use inspection::CertificateStatus;
 pub use network::TlsNetwork;
 pub use settings::{Identity, NameCheck, Purpose, Settings};
 pub use variables::{Side, Variables};

@@ -39,6 +39,15 @@ impl Names {
         }
     }
 
+    fn are_allowed(&self, settings: &Settings) -> bool {
+        match &settings.purpose {
+            Purpose::Raft { allowed_names, .. } if !allowed_names.is_empty() => {
+                allowed_names.iter().any(|allowed| self.has(allowed))
+            }
+            _ => true,
+        }
+    }
+
     fn are_not(&self, expected: &str) -> io::Error {
         let addresses = self.addresses.iter().map(IpAddr::to_string);
         let all: Vec<String> = self.hosts.iter().cloned().chain(addresses).collect();
@@ -51,14 +60,16 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
+/// Whether the certificate has one of the allowed names, where the port has such a list.
+pub(crate) fn is_allowed(settings: &Settings, certificate: &X509) -> bool {
+    Names::of(certificate).are_allowed(settings)
+}
+
 /// Checks the verified certificate of the peer at `host`, a name or an address.
 pub(crate) async fn check(settings: &Settings, certificate: Option<X509>, host: &str) -> io::Result<()> {
     // Anonymous suites, if somebody allows them, pass verification without a certificate.
     let names = Names::of(&certificate.ok_or_else(|| refusal("the peer has no certificate"))?);
-    if let Purpose::Raft { allowed_names, .. } = &settings.purpose
-        && !allowed_names.is_empty()
-        && !allowed_names.iter().any(|allowed| names.has(allowed))
-    {
+    if !names.are_allowed(settings) {
         return Err(names.are_not("one of --raft_allowed_names"));
     }
     let NameCheck::ReverseLookup { or_address } = settings.name_check else {

@@ -14,7 +14,7 @@ use tokio_openssl::SslStream;
 use crate::listener::TlsListener;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake};
-use crate::{Error, NameCheck, Settings, names};
+use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 
 /// Adds TLS to another network. Changed certificates and authorities count for new connections within seconds.
 ///
@@ -44,7 +44,18 @@ impl TlsNetwork {
         &self.current.settings
     }
 
-    /// Certificates that expire soon and changed files that cannot be used, a sentence each. They are logged, too.
+    /// Declares the name or IP address at which peers reach this port. From now on its certificate, and each renewal, is also
+    /// checked as that of a server at `host`.
+    pub fn advertise(&self, host: &str) {
+        self.current.advertise(host);
+    }
+
+    /// The state of the certificates in use, at most a second old.
+    pub fn certificate_status(&self) -> CertificateStatus {
+        self.current.status()
+    }
+
+    /// All messages of [`TlsNetwork::certificate_status`]. They are logged, too.
     pub fn warnings(&self) -> Vec<String> {
         self.current.warnings()
     }

@@ -1,15 +1,16 @@
 //! Keeps the context in step with its files. Open connections are not touched, so that a new certificate costs no election.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use openssl::ssl::{Ssl, SslVerifyMode};
 use tracing::{info, warn};
 
 use crate::context::{self, Context};
-use crate::{Error, Settings};
+use crate::inspection::Inspection;
+use crate::{CertificateStatus, Error, Settings};
 
 /// Between two looks at the files. Looking works for every way to replace them: in place, by renaming, by a symbolic link.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -19,17 +20,26 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Current {
     pub(crate) settings: Settings,
     context: ArcSwap<Context>,
-    /// Why the files as they are now are not used.
-    problem: ArcSwapOption<String>,
+    checked: Mutex<Checked>,
+}
+
+/// The last inspection of the context in use.
+#[derive(Debug)]
+struct Checked {
+    /// See [`Current::advertise`].
+    host: Option<String>,
+    status: CertificateStatus,
 }
 
 impl Current {
     /// Reads the files, and watches them for as long as the result lives.
     pub(crate) fn start(settings: Settings) -> Result<Arc<Self>, Error> {
         let loaded = fingerprint(&settings);
+        let context = Context::load(&settings)?;
+        let status = Inspection::of(&context, &settings, None).status(None);
         let current = Arc::new(Current {
-            context: ArcSwap::from_pointee(Context::load(&settings)?),
-            problem: ArcSwapOption::empty(),
+            context: ArcSwap::from_pointee(context),
+            checked: Mutex::new(Checked { host: None, status }),
             settings,
         });
         let watched = Arc::downgrade(&current);
@@ -47,30 +57,48 @@ impl Current {
         Ok(session)
     }
 
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let expiring = self.context.load().expiring();
-        let mut warnings = expiring.unwrap_or_else(|error| vec![format!("a certificate has no valid dates: {error}")]);
-        warnings.extend(self.problem.load().as_deref().cloned());
-        warnings
+    /// Sets the name or address that peers dial, which the certificate has to be for.
+    pub(crate) fn advertise(&self, host: &str) {
+        self.checked().host = Some(host.to_owned());
+        self.inspect(self.status().reload_error);
     }
 
-    /// Returns whether the files could be used.
-    fn reload(&self) -> bool {
-        match Context::load(&self.settings) {
-            Ok(context) => {
-                self.context.store(Arc::new(context));
-                self.problem.store(None);
-                let identity = self.settings.identity.as_ref();
-                let cert_file = identity.map(|identity| identity.cert_file.display().to_string());
-                info!(cert_file, "certificates reloaded");
-                true
-            }
-            Err(error) => {
-                let problem = format!("the former certificates stay in use: {error}");
-                self.problem.store(Some(Arc::new(problem)));
-                false
-            }
+    pub(crate) fn status(&self) -> CertificateStatus {
+        self.checked().status.clone()
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let status = self.status();
+        let certificates = status.defects.into_iter().chain(status.expiring);
+        certificates.chain(status.reload_error).collect()
+    }
+
+    fn checked(&self) -> MutexGuard<'_, Checked> {
+        self.checked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn inspection(&self, context: &Context) -> Inspection {
+        let host = self.checked().host.clone();
+        Inspection::of(context, &self.settings, host.as_deref())
+    }
+
+    fn inspect(&self, reload_error: Option<String>) {
+        let status = self.inspection(&self.context.load()).status(reload_error);
+        self.checked().status = status;
+    }
+
+    /// Errors: why the files cannot be loaded, or would work worse than those in use.
+    fn reload(&self) -> Result<(), String> {
+        let context = Context::load(&self.settings).map_err(|error| error.to_string())?;
+        let former = self.inspection(&self.context.load());
+        if let Some(defect) = self.inspection(&context).regression_from(&former) {
+            return Err(defect.to_owned());
         }
+        self.context.store(Arc::new(context));
+        let identity = self.settings.identity.as_ref();
+        let cert_file = identity.map(|identity| identity.cert_file.display().to_string());
+        info!(cert_file, "certificates reloaded");
+        Ok(())
     }
 }
 
@@ -81,10 +109,14 @@ fn watch(current: &Weak<Current>, loaded: u64) {
         std::thread::sleep(INTERVAL);
         let Some(current) = current.upgrade() else { return };
         let found = fingerprint(&current.settings);
+        let mut rejected = None;
         if loaded != Some(found) {
-            // What was refused is tried again: it may only have been too early for it.
-            loaded = current.reload().then_some(found);
+            rejected = current.reload().err();
+            // Rejected files are retried: their certificate may not be valid yet.
+            loaded = rejected.is_none().then_some(found);
         }
+        current
+            .inspect(rejected.map(|reason| format!("the former certificates stay in use until a restart: {reason}")));
         let warnings = current.warnings();
         for warning in warnings.iter().filter(|warning| !said.contains(*warning)) {
             warn!("{warning}");
