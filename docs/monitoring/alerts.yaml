@@ -15,6 +15,18 @@ groups:
         labels: { severity: page }
         annotations: { summary: "The next master that fails stops the cluster: only {{ $value }} answer." }
 
+      - alert: MesoraftNoFailover
+        expr: max(mesoraft_raft_health_findings{kind="no_failover"}) > 0
+        for: 2m
+        labels: { severity: page }
+        annotations: { summary: "The cluster would not survive losing its leader; mesoraft status names the cause." }
+
+      - alert: MesoraftPeerUnreachable
+        expr: mesoraft_raft_peers_unreachable > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations: { summary: "The master {{ $labels.instance }} cannot reach {{ $value }} other members." }
+
       - alert: MesoraftMasterDown
         expr: up{job="mesoraft"} == 0
         for: 2m
@@ -25,6 +37,28 @@ groups:
         expr: mesoraft_raft_disk_full == 1
         labels: { severity: page }
         annotations: { summary: "The disk of the master {{ $labels.instance }} is full; it takes no part in decisions." }
+
+      - alert: MesoraftDiskHangs
+        expr: mesoraft_raft_sync_seconds >= 3
+        for: 1m
+        labels: { severity: page }
+        annotations: { summary: "A sync on the master {{ $labels.instance }} takes {{ $value }} s." }
+
+      - alert: MesoraftCertificateDefect
+        expr: mesoraft_tls_certificate_defects > 0
+        labels: { severity: page }
+        annotations: { summary: "Peers reject the {{ $labels.port }} certificate of the master {{ $labels.instance }}." }
+
+      - alert: MesoraftCertificateExpiring
+        expr: mesoraft_tls_certificates_expiring > 0
+        labels: { severity: ticket }
+        annotations: { summary: "A {{ $labels.port }} certificate or authority of the master {{ $labels.instance }} expires soon." }
+
+      - alert: MesoraftRenewalRejected
+        expr: mesoraft_tls_renewal_rejected == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations: { summary: "The master {{ $labels.instance }} rejects its new {{ $labels.port }} certificate files; fix them before it restarts." }
 
       - alert: MesoraftMasterLags
         expr: scalar(max(mesoraft_raft_commit_index)) - mesoraft_raft_applied_index > 10000

@@ -70,17 +70,24 @@ fn principal_messages(name: &str) -> Option<Series> {
     })
 }
 
+/// Families whose next segment is a label: `raft/peer/2/reachable` is `mesoraft_raft_peer_reachable{peer="2"}`.
+const LABELLED: [(&str, &str); 3] = [("raft/health/", "kind"), ("raft/peer/", "peer"), ("tls/", "port")];
+
+/// The name without the segment that is a label, and that label.
+fn split_label(name: &str) -> Option<(String, String)> {
+    LABELLED.iter().find_map(|(family, label)| {
+        let (value, rest) = name.strip_prefix(family)?.split_once('/')?;
+        Some((format!("{family}{rest}"), format!("{{{label}=\"{value}\"}}")))
+    })
+}
+
 fn series(sample: &Sample) -> Series {
     if let Some(series) = task_reason(&sample.name).or_else(|| principal_messages(&sample.name)) {
         return series;
     }
+    let (path, labels) = split_label(&sample.name).unwrap_or_else(|| (sample.name.clone(), String::new()));
     let mut name = String::from("mesoraft_");
-    name.extend(
-        sample
-            .name
-            .chars()
-            .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }),
-    );
+    name.extend(path.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }));
     if let Some(stem) = name.strip_suffix("_secs") {
         name = format!("{stem}_seconds");
     }
@@ -93,10 +100,7 @@ fn series(sample: &Sample) -> Series {
         }
         Kind::Counter | Kind::Gauge => {}
     }
-    Series {
-        name,
-        labels: String::new(),
-    }
+    Series { name, labels }
 }
 
 /// `master/task_failed/source_executor/reason_command_executor_failed` is one metric with three labels.

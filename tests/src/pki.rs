@@ -27,7 +27,8 @@ impl Pki {
         Ok(pki)
     }
 
-    fn certs(&self, words: &[&str]) -> Result<()> {
+    /// Runs `mesoraft certs` in its folder.
+    pub fn certs(&self, words: &[&str]) -> Result<()> {
         let output = Command::new(binary()?)
             .arg("certs")
             .args(words)

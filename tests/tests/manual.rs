@@ -212,7 +212,15 @@ fn every_metric_exists() -> Result<()> {
     let for_prometheus = http::get(master, "/metrics", PATIENCE)?.text();
     let page = fs::read_to_string(root().join("docs/monitoring.md"))?;
     let (_, code) = split_code(&page);
-    let families = ["master/", "slave/", "raft/", "registrar/", "detection/", "allocator/"];
+    let families = [
+        "master/",
+        "slave/",
+        "raft/",
+        "registrar/",
+        "detection/",
+        "allocator/",
+        "tls/",
+    ];
     let named = code
         .iter()
         .filter(|code| families.iter().any(|family| code.starts_with(family)));
@@ -236,7 +244,7 @@ fn every_metric_exists() -> Result<()> {
     ensure!(watched.len() > 5, "no metrics are watched");
     for name in watched {
         ensure!(
-            for_prometheus.contains(&format!("\n{name} ")),
+            for_prometheus.contains(&format!("# TYPE {name} ")),
             "alerts.yaml watches {name}, which is not there"
         );
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
 use detection::ZnodePath;
+use master_server::health::CertificateSource;
 use master_server::{
     Config, DetectionConfig, FollowerMode, InitialState, InitialStateError, LogControl, Master, RemovalRate,
 };
@@ -398,9 +399,9 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     };
     let detection_threads = detection_runtime.as_ref().map(|runtime| runtime.handle().clone());
     let code = super::run_member(&args.log.clone(), notes, || {
-        let (seams, encryption) = args.encryption.clone().apply(patient_network::seams())?;
+        let encryption = args.encryption.clone();
         let mut config = args.into_config()?;
-        config.encryption = encryption;
+        let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
         config.validate()?;
         config.log_runtime = Some(log_threads);
         let mut open_files = process::raise_open_files()?;
@@ -411,7 +412,10 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
             open_files -= open_files / DETECTION_SHARE;
         }
         config.max_connections = connections(open_files).min(config.max_connections);
-        Ok(with_last_lines(config.audit_log.clone(), serve(config, seams)))
+        Ok(with_last_lines(
+            config.audit_log.clone(),
+            serve(config, seams, certificates),
+        ))
     });
     log_runtime.shutdown_background();
     if let Some(runtime) = detection_runtime {
@@ -439,10 +443,12 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
         .with_context(|| format!("cannot start the threads of {name}"))
 }
 
-async fn serve(config: Config, seams: Seams) -> anyhow::Result<ExitCode> {
+async fn serve(config: Config, seams: Seams, certificates: CertificateSource) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let node_id = config.node_id;
-    let master = Master::start(config, seams).await.context("cannot start the master")?;
+    let master = Master::start_with_certificates(config, seams, certificates)
+        .await
+        .context("cannot start the master")?;
     info!(node_id, address = %master.local_addr(), "master started");
     tokio::select! {
         signal = stop.next() => {

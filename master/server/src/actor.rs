@@ -74,6 +74,7 @@ pub(crate) struct Context {
     /// Counts of the detection port, if it is open.
     pub(crate) detection: Option<Arc<detection::Statistics>>,
     pub(crate) logging_level: Arc<LoggingLevel>,
+    pub(crate) health: crate::health::Monitor,
     /// When this process started, in microseconds of the wall clock.
     pub(crate) started_at: u64,
 }

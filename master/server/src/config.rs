@@ -285,6 +285,13 @@ pub struct ConfigError {
 }
 
 impl Config {
+    /// `host:port` at which the other members reach the Raft port of this one.
+    pub fn raft_address(&self) -> String {
+        let named = self.raft_advertise.as_ref();
+        let named = named.or_else(|| self.initial_cluster.get(&self.node_id)).cloned();
+        named.unwrap_or_else(|| format!("{}:{}", self.advertise_ip.unwrap_or(self.ip), self.raft_port))
+    }
+
     /// What this master says of its program.
     pub(crate) fn support(&self) -> Support {
         Support {

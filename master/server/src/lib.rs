@@ -15,6 +15,7 @@ mod detection;
 mod event_log;
 mod explain;
 mod exposure;
+pub mod health;
 mod http;
 mod in_doubt;
 mod initial_state;

@@ -20,6 +20,7 @@ use crate::authentication::Authentication;
 use crate::config::{Config, ConfigError};
 use crate::detection::{Detection, Port};
 use crate::event_log::{EVENT_BYTES_MAX, EventLog};
+use crate::health::{CertificateSource, Monitor};
 use crate::http::Edge;
 use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
@@ -112,15 +113,24 @@ impl Master {
     ///
     /// Errors: a wrong flag, a port in use, or a data directory that must not be used; each says what to do.
     pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Master, StartError>> {
+        Self::start_with_certificates(config, seams, Arc::new(Vec::new))
+    }
+
+    /// [`Master::start`] for a master with TLS: the state of its certificates becomes part of its health.
+    pub fn start_with_certificates(
+        config: Config,
+        seams: Seams,
+        certificates: CertificateSource,
+    ) -> BoxFuture<'static, Result<Master, StartError>> {
         for warning in crate::exposure::warnings(&config) {
             tracing::warn!("{warning}");
         }
         // The body of an `async fn` is compiled anew in every program that awaits it, and with this one all of Raft. Behind a
         // pointer it is compiled here.
-        Box::pin(Self::open(config, seams))
+        Box::pin(Self::open(config, seams, certificates))
     }
 
-    async fn open(config: Config, seams: Seams) -> Result<Master, StartError> {
+    async fn open(config: Config, seams: Seams, certificates: CertificateSource) -> Result<Master, StartError> {
         config.validate()?;
         let authentication = Authentication::start(&config, &seams)?;
         let listen = SocketAddr::new(config.ip.into(), config.port);
@@ -193,6 +203,7 @@ impl Master {
             last_leader: watch::Sender::new(None),
             detection: detection_port.as_ref().map(Port::statistics),
             logging_level: Arc::default(),
+            health: Monitor::new(certificates),
             started_at: seams.clock.now_micros(),
             seams,
             config,
@@ -205,6 +216,7 @@ impl Master {
             announced,
         };
         let actor = tokio::spawn(actor::run(context.clone(), inbox));
+        Monitor::start(&context);
         if starting.0.set(Edge::new(context.clone())).is_err() {
             tracing::error!("the port was handed to two masters");
         }
@@ -362,15 +374,9 @@ async fn start_log(
 }
 
 fn log_config(config: &Config) -> replicated_log::Config {
-    let advertise = config
-        .raft_advertise
-        .as_ref()
-        .or_else(|| config.initial_cluster.get(&config.node_id))
-        .cloned()
-        .unwrap_or_else(|| format!("{}:{}", config.advertise_ip.unwrap_or(config.ip), config.raft_port));
     let listen = SocketAddr::new(config.ip.into(), config.raft_port);
     let mut log = replicated_log::Config::new(config.node_id, config.cluster.clone(), listen);
-    log.advertise = advertise;
+    log.advertise = config.raft_address();
     log.data_dir = config.work_dir.as_ref().map(|dir| dir.join(LOG_DIRECTORY));
     log.initial_members = config.initial_cluster.clone();
     log.founding_terms = config

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, optional, tile};
 use super::{Page, Visit, charts};
-use crate::view::{Leader, Master, Masters, Quorum, Word};
+use crate::view::{Leader, Master, MasterHealth, Masters, MastersWithHealth, Quorum, Word};
 use crate::{path, text};
 
 /// Who leads, and how many masters may fail.
@@ -40,12 +40,60 @@ fn cells(master: &Master, asked: u64) -> Markup {
     }
 }
 
+/// One row for each master: its sync time, its round trip to each of the others, and its certificates.
+fn measurements(masters: &[Master], health: &[MasterHealth], visit: &Visit<'_>) -> Markup {
+    let targets: Vec<String> = masters
+        .iter()
+        .map(|it| format!("Round trip to {}", it.node_id))
+        .collect();
+    let mut headings = vec!["Master", "Sync"];
+    headings.extend(targets.iter().map(String::as_str));
+    headings.push("Certificates expire");
+    parts::table(&headings, health, "No master has measured anything yet.", |own| {
+        html! {
+            td { strong { "Master " (own.node_id) } }
+            td { (optional(own.sync_micros.map(text::duration))) }
+            @for other in masters {
+                td {
+                    @if own.unreachable.contains_key(&other.node_id) {
+                        (badge("unreachable"))
+                    } @else {
+                        (optional(own.round_trip_micros.get(&other.node_id).copied().map(text::duration)))
+                    }
+                }
+            }
+            td { (optional(own.certificates_expire_at.map(|at| parts::time(at, visit)))) }
+        }
+    })
+}
+
+impl Page for MastersWithHealth {
+    fn title(&self) -> String {
+        self.masters.title()
+    }
+
+    fn content(&self, visit: &Visit<'_>) -> Markup {
+        let more = html! {
+            h2 { "Disks, network and certificates" }
+            (measurements(&self.masters.masters, &self.health, visit))
+        };
+        self.masters.content_with(&more, visit)
+    }
+}
+
 impl Page for Masters {
     fn title(&self) -> String {
         "Masters".to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
+        self.content_with(&html! {}, visit)
+    }
+}
+
+impl Masters {
+    /// `more` follows the table of the masters.
+    fn content_with(&self, more: &Markup, visit: &Visit<'_>) -> Markup {
         let headings = [
             "Master",
             "Role",
@@ -62,6 +110,7 @@ impl Page for Masters {
             div.tiles { (tiles(self.leader.as_ref(), &self.quorum, visit)) }
             (parts::table(&headings, &self.masters, "This master has not joined a cluster yet.", |master| cells(master, self.node_id)))
             p.dim { "As master " (self.node_id) " sees it. Cluster version " (self.cluster_version) "." }
+            (more)
             @if !self.leaderships.is_empty() {
                 h2 { "Who led when" }
                 (charts::timeline(&self.leaderships, visit.now))

@@ -84,6 +84,30 @@ pub struct Masters {
     pub leaderships: Vec<Failover>,
 }
 
+/// The page of the masters.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MastersWithHealth {
+    #[serde(flatten)]
+    pub masters: Masters,
+    /// Of the masters that respond and measure themselves; releases up to 0.2.0 do not.
+    #[serde(default)]
+    pub health: Vec<MasterHealth>,
+}
+
+/// One master's own measurements.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MasterHealth {
+    pub node_id: u64,
+    /// Recent time of one sync of its log.
+    pub sync_micros: Option<u64>,
+    /// To each other master that responds, by node id.
+    pub round_trip_micros: BTreeMap<u64, u64>,
+    /// The other masters, with the reason.
+    pub unreachable: BTreeMap<u64, String>,
+    /// When the first of its certificates and authorities expires.
+    pub certificates_expire_at: Option<Time>,
+}
+
 words! {
     /// What a master does.
     MasterRole {

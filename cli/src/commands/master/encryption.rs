@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use master_server::{Encryption, Protection};
+use master_server::health::{CertificateSource, Certificates, Port};
+use master_server::{Config, Encryption, Protection};
 use seams::{Network, Seams};
 use tls::{Purpose, Settings, TlsNetwork};
 
@@ -26,10 +27,10 @@ pub(super) struct EncryptionFlags {
 }
 
 impl EncryptionFlags {
-    /// `seams` with the TLS of the APIs, and what else the master has to know.
+    /// Sets the encryption of `config`. Returns `seams` with the TLS of the APIs, and the state of the certificates.
     ///
     /// Errors: flags that make no sense, or a file that cannot be used.
-    pub(super) fn apply(self, mut seams: Seams) -> anyhow::Result<(Seams, Encryption)> {
+    pub(super) fn apply(self, mut seams: Seams, config: &mut Config) -> anyhow::Result<(Seams, CertificateSource)> {
         let api = self.api.settings(false)?.map(|settings| Settings {
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings
@@ -49,16 +50,37 @@ impl EncryptionFlags {
         let api = tls_flags::network(&seams, api)?;
         let raft = tls_flags::network(&seams, raft.map(|settings| Settings { purpose, ..settings }))?;
         if let Some(api) = &api {
+            api.advertise(&config.advertise_ip.unwrap_or(config.ip).to_string());
             seams.network = api.clone();
         }
-        let encryption = Encryption {
+        if let Some((raft, (host, _))) = raft.as_ref().zip(config.raft_address().rsplit_once(':')) {
+            raft.advertise(host.trim_matches(['[', ']']));
+        }
+        let ports = [(Port::Api, api.clone()), (Port::Raft, raft.clone())];
+        let source = move || {
+            let secured = ports
+                .iter()
+                .filter_map(|(port, network)| Some((*port, network.as_ref()?)));
+            secured.map(|(port, network)| certificates(port, network)).collect()
+        };
+        config.encryption = Encryption {
             api: protection(api.as_deref()),
             raft: protection(raft.as_deref()),
             raft_network: raft.clone().map(|network| network as Arc<dyn Network>),
             certificate_warnings: Arc::new(move || api.iter().chain(&raft).flat_map(|port| port.warnings()).collect()),
         };
-        Ok((seams, encryption))
+        Ok((seams, Arc::new(source)))
     }
+}
+
+fn certificates(port: Port, network: &TlsNetwork) -> Certificates {
+    let status = network.certificate_status();
+    let mut certificates = Certificates::new(port);
+    certificates.expires_at = status.expires_at.map(|seconds| seconds.saturating_mul(1_000_000));
+    certificates.defects = status.defects;
+    certificates.expiring = status.expiring;
+    certificates.reload_error = status.reload_error;
+    certificates
 }
 
 fn protection(network: Option<&TlsNetwork>) -> Protection {

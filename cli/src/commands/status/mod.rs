@@ -1,6 +1,7 @@
 //! `mesoraft status`: who leads, how the replicas stand, and what runs; for people and for monitoring.
 
 mod began_with;
+mod members;
 mod quorum;
 mod replica;
 mod report;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use client::{Encoding, MasterList, Operator};
 use futures_util::future::join_all;
+use master_server::health::Member;
 use tokio::time::timeout;
 
 use self::quorum::{Quorum, leader};
@@ -20,8 +22,9 @@ use self::report::{Fleet, Report, Unseen};
 use crate::credential::CredentialFlag;
 use crate::output::{Form, complain, say};
 
-/// Limit of one question to one replica; one that needs longer counts as absent.
-const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit of one question to one replica; one that needs longer counts as absent. TCP, TLS and the request take four round
+/// trips of up to 300 ms, and a lost packet adds a second.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long a directory may name nobody: an election or two.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit of the questions to the leader.
@@ -30,7 +33,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, best all of them: host:port[,host:port…]. Members not named are shown as the leader sees them
+    /// Masters, best all of them: host:port[,host:port…]. Members not named are asked through the leader
     #[arg(
         long = "master",
         env = "MESOS_MASTER",
@@ -100,7 +103,21 @@ pub(super) async fn look(masters: &MasterList) -> Report {
         Some(_) => Err(Unseen::Failed("the leader has lost its majority".to_owned())),
         None => Err(Unseen::Failed("no leader is known".to_owned())),
     };
-    Report::new(replicas, fleet, named)
+    let relayed = relayed(&operator.with_limit(LEADER_TIMEOUT), &replicas).await;
+    Report::new(replicas, fleet, named, relayed)
+}
+
+/// The health of the members as one master collects it, if some were not named or did not respond.
+async fn relayed(operator: &Operator, replicas: &[Replica]) -> Result<Vec<Member>, String> {
+    let able = replicas.iter().filter(|replica| replica.health.is_some());
+    let Some(relay) = able.max_by_key(|replica| (replica.term, replica.leads())) else {
+        return Ok(Vec::new());
+    };
+    let has_responded = |node_id: &u64| replicas.iter().any(|replica| replica.node_id == *node_id);
+    if relay.voters.keys().chain(relay.learners.keys()).all(has_responded) {
+        return Ok(Vec::new());
+    }
+    relay.relay(operator).await.map_err(|error| error.to_string())
 }
 
 async fn ask(operator: &Operator, masters: &MasterList, addresses: Vec<String>) -> Vec<Replica> {

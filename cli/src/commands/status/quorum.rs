@@ -37,23 +37,31 @@ pub(super) fn mark_removed(leader: &Replica, replicas: &mut [Replica]) -> Vec<St
     sentences
 }
 
+/// The replica whose list of members counts: the leader, or else the one with the most entries.
+pub(super) fn membership<'a>(leader: Option<&'a Replica>, replicas: &'a [Replica]) -> Option<&'a Replica> {
+    let informed = replicas.iter().filter(|replica| !replica.voters.is_empty());
+    leader.or_else(|| informed.max_by_key(|replica| replica.last_log_index))
+}
+
+/// Whether a member is known, or has to be assumed, to take no part.
+pub(super) fn is_down(node_id: u64, leader: Option<&Replica>, replicas: &[Replica]) -> bool {
+    let silent = membership(leader, replicas).and_then(|newest| newest.silent.as_ref());
+    match replicas.iter().find(|replica| replica.node_id == node_id) {
+        _ if silent.is_some_and(|silent| silent.contains(&node_id)) => true,
+        Some(replica) => replica.error.is_some(),
+        // Up if the leader hears of it, or does not say and nobody was asked in vain.
+        None => leader.is_none() || (silent.is_none() && replicas.iter().any(Replica::is_absent)),
+    }
+}
+
 impl Quorum {
     pub(super) fn of(leader: Option<&Replica>, replicas: &[Replica]) -> Quorum {
-        // Without a leader, whoever has the most entries knows best.
-        let newest = replicas.iter().filter(|replica| !replica.voters.is_empty());
-        let Some(newest) = leader.or_else(|| newest.max_by_key(|replica| replica.last_log_index)) else {
-            return Quorum::new(
-                replicas.len(),
-                replicas.iter().filter(|replica| replica.takes_part()).count(),
-            );
+        let Some(newest) = membership(leader, replicas) else {
+            let present = replicas.iter().filter(|replica| replica.error.is_none());
+            return Quorum::new(replicas.len(), present.count());
         };
-        let takes_part = |voter: &&u64| match replicas.iter().find(|replica| replica.node_id == **voter) {
-            _ if newest.silent.as_ref().is_some_and(|silent| silent.contains(voter)) => false,
-            Some(replica) => replica.takes_part(),
-            // The leader hears of it, or does not say, and nobody was asked in vain.
-            None => leader.is_some() && (newest.silent.is_some() || !replicas.iter().any(Replica::is_absent)),
-        };
-        Quorum::new(newest.voters.len(), newest.voters.keys().filter(takes_part).count())
+        let present = newest.voters.keys().filter(|voter| !is_down(**voter, leader, replicas));
+        Quorum::new(newest.voters.len(), present.count())
     }
 
     fn new(voters: usize, present: usize) -> Quorum {

@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Operator, OperatorError};
+use master_server::health::{self, Member};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 
 use super::began_with::BeganWith;
 use crate::ports::{self, Found, Port};
-
-/// A follower this many log entries behind would take noticeable time to take part in a decision again.
-pub(super) const LAG_MAX: u64 = 10_000;
 
 /// What a replica answers to `/raft/status`; fields this command does not need are left out.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -34,6 +32,8 @@ pub(super) struct RaftStatus {
     state_hash: StateHash,
     versions: Versions,
     began_with: Option<BeganWith>,
+    health: Option<health::Report>,
+    members: Vec<Member>,
 }
 
 /// Programs that know nothing of cluster versions leave this out; they support version 0.
@@ -102,6 +102,10 @@ pub(super) struct Replica {
     pub(super) notices: Vec<String>,
     /// Its open ports and certificates that need attention, a sentence each.
     pub(super) warnings: Vec<String>,
+    /// Its sync time, round trips and certificates; `None` when it does not respond, and for releases up to 0.2.0.
+    pub(super) health: Option<health::Report>,
+    #[serde(skip)]
+    pub(super) disk_full: bool,
     #[serde(skip)]
     pub(super) voters: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -158,6 +162,8 @@ impl Replica {
             began_with: status.began_with,
             notices: status.notices,
             warnings: status.warnings,
+            health: status.health,
+            disk_full: status.disk_full,
             voters: status.voters,
             learners: status.learners,
             matched: status.matched,
@@ -178,9 +184,10 @@ impl Replica {
         self.role == "refuses"
     }
 
-    /// Whether it certainly takes part in decisions.
-    pub(super) fn takes_part(&self) -> bool {
-        self.error.is_none() && self.lag.is_none_or(|lag| lag <= LAG_MAX)
+    /// Asks it for the health of all members.
+    pub(super) async fn relay(&self, operator: &Operator) -> anyhow::Result<Vec<Member>> {
+        let body = operator.get_from(&self.address, "/raft/status?members=true").await?;
+        Ok(serde_json::from_slice::<RaftStatus>(&body)?.members)
     }
 }
 

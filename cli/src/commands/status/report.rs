@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use client::{Operator, OperatorError};
+use master_server::health::{self, Member, assess};
+use pages::text::duration;
 use proto::v1::TaskState;
 use serde::Serialize;
 
 use super::quorum::{Quorum, leader, mark_removed};
-use super::replica::{LAG_MAX, Replica, not_asked};
-use super::{began_with, upgrade, warnings};
+use super::replica::{Replica, not_asked};
+use super::{began_with, members, upgrade, warnings};
 use crate::output::table;
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
@@ -114,6 +116,8 @@ pub(crate) struct Report {
     pub(super) quorum: u64,
     /// How many more replicas may fail without the cluster stopping.
     pub(super) failures_tolerated: u64,
+    /// Whether the others could elect a leader if this one failed now.
+    pub(super) survives_leader_loss: bool,
     pub(super) replicas: Vec<Replica>,
     pub(super) fleet: Option<Fleet>,
     /// What is wrong, one sentence each.
@@ -123,22 +127,37 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// `named` is the leader that masters name which say nothing else.
-    pub(super) fn new(mut replicas: Vec<Replica>, fleet: Result<Fleet, Unseen>, named: Option<String>) -> Report {
+    /// `named` is the leader that masters name which say nothing else; `relayed` has the members that were not asked.
+    pub(super) fn new(
+        mut replicas: Vec<Replica>,
+        fleet: Result<Fleet, Unseen>,
+        named: Option<String>,
+        relayed: Result<Vec<Member>, String>,
+    ) -> Report {
         let leader = leader(&replicas).cloned();
         let mut notes = warnings::notes(&replicas);
+        let others = relayed.as_deref().unwrap_or_default();
         if let Some(leader) = &leader {
             notes.extend(mark_removed(leader, &mut replicas));
-            for replica in replicas.iter_mut().filter(|replica| replica.state_hash.is_some()) {
-                replica.lag = Some(leader.last_log_index.saturating_sub(replica.applied_index));
-            }
-            let others = not_asked(leader, &replicas);
-            replicas.extend(others);
+            complete(&mut replicas, leader, others);
         }
         let quorum = Quorum::of(leader.as_ref(), &replicas);
+        let members = members::of(leader.as_ref(), &replicas, others);
         // One that lost its majority goes on calling itself leader, but has nothing left to decide.
         let leader = leader.filter(|_| fleet.is_ok() || quorum.is_there());
-        let mut problems = problems(&replicas, leader.as_ref());
+        let assessment = assess(leader.as_ref().map(|leader| leader.node_id), &members);
+        let mut problems = problems(&replicas);
+        for finding in (assessment.findings.iter()).filter(|finding| !members::is_repeated(finding, &replicas)) {
+            match finding.degrades {
+                true => problems.push(finding.text.clone()),
+                false => notes.push(format!("warning: {}", finding.text)),
+            }
+        }
+        problems.extend(
+            relayed
+                .err()
+                .map(|error| format!("the health of the other masters is not known: {error}")),
+        );
         let is_hidden = leader.is_none() && replicas.iter().any(Replica::refuses);
         if is_hidden {
             problems.insert(0, "the masters do not say how they stand".to_owned());
@@ -150,9 +169,6 @@ impl Report {
             } = quorum;
             let text = format!("nobody leads: {present} of {voters} masters answer, {needed} are needed");
             problems.insert(0, text);
-        } else if quorum.voters.is_multiple_of(2) {
-            let (voters, fewer) = (quorum.voters, quorum.voters - 1);
-            problems.push(format!("{voters} masters bear no more failures than {fewer}: add one"));
         }
         let fleet = match fleet {
             Ok(fleet) => Some(fleet),
@@ -168,7 +184,7 @@ impl Report {
         let verdict = match &leader {
             None if is_hidden => Verdict::Unknown,
             None => Verdict::NoLeader,
-            Some(_) if problems.is_empty() => Verdict::Healthy,
+            Some(_) if assessment.is_healthy && problems.is_empty() => Verdict::Healthy,
             Some(_) => Verdict::Degraded,
         };
         let term = leader.as_ref().map(|leader| leader.term);
@@ -178,7 +194,8 @@ impl Report {
             leader: leader.map(|leader| leader.address).or(named.filter(|_| is_hidden)),
             voters: quorum.voters,
             quorum: quorum.needed,
-            failures_tolerated: quorum.present.saturating_sub(quorum.needed),
+            failures_tolerated: assessment.failure_tolerance as u64,
+            survives_leader_loss: assessment.survives_leader_loss,
             replicas,
             fleet,
             problems,
@@ -220,9 +237,19 @@ impl Report {
         lines.extend(upgrade::line(&self.replicas, self.leader.as_deref()));
         lines.extend(began_with::line(&self.replicas, self.leader.as_deref()));
         lines.push(String::new());
-        let head = ["master", "node", "role", "term", "last log", "applied", "lag"]
-            .map(str::to_owned)
-            .to_vec();
+        let head = [
+            "master",
+            "node",
+            "role",
+            "term",
+            "last log",
+            "applied",
+            "lag",
+            "sync",
+            "round trip to node",
+        ]
+        .map(str::to_owned)
+        .to_vec();
         let rows = self
             .replicas
             .iter()
@@ -232,8 +259,20 @@ impl Report {
     }
 }
 
-/// What is wrong with replicas, one sentence each.
-fn problems(replicas: &[Replica], leader: Option<&Replica>) -> Vec<String> {
+/// Adds each replica's lag, and rows for the members that were not asked.
+fn complete(replicas: &mut Vec<Replica>, leader: &Replica, relayed: &[Member]) {
+    for replica in replicas.iter_mut().filter(|replica| replica.state_hash.is_some()) {
+        replica.lag = Some(leader.last_log_index.saturating_sub(replica.applied_index));
+    }
+    for mut other in not_asked(leader, replicas) {
+        let member = relayed.iter().find(|member| member.node_id == other.node_id);
+        other.health = member.and_then(|member| member.health.clone());
+        replicas.push(other);
+    }
+}
+
+/// What only this command can see, one sentence each: errors of its requests, notices, and state that differs.
+fn problems(replicas: &[Replica]) -> Vec<String> {
     let mut problems = Vec::new();
     for replica in replicas {
         let name = &replica.address;
@@ -243,17 +282,10 @@ fn problems(replicas: &[Replica], leader: Option<&Replica>) -> Vec<String> {
             Some(error) => problems.push(format!("master {name} does not take part: {error}")),
             None => {}
         }
-        if let Some(lag) = replica.lag.filter(|lag| *lag > LAG_MAX) {
-            problems.push(format!("master {name} is {lag} log entries behind"));
-        }
         if replica.role == "removed" {
             continue;
         }
         problems.extend(replica.notices.iter().map(|notice| format!("master {name}: {notice}")));
-        let answers = replica.state_hash.is_some() && replica.error.is_none();
-        if leader.is_some() && answers && replica.leader_id.is_none() {
-            problems.push(format!("master {name} knows no leader"));
-        }
         let Some(hash) = &replica.state_hash else { continue };
         let differs = |other: &&Replica| {
             let other = other.state_hash.as_ref();
@@ -280,6 +312,7 @@ fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {
     };
     let number = |known: bool, number: u64| if known { number.to_string() } else { "-".to_owned() };
     let answers = replica.state_hash.is_some();
+    let health = replica.health.as_ref();
     vec![
         replica.address.clone(),
         number(replica.node_id > 0, replica.node_id),
@@ -288,7 +321,18 @@ fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {
         number(replica.node_id > 0, replica.last_log_index),
         number(answers, replica.applied_index),
         replica.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+        (health.and_then(|health| health.sync_micros)).map_or_else(|| "-".to_owned(), duration),
+        health.and_then(round_trips).unwrap_or_else(|| "-".to_owned()),
     ]
+}
+
+/// `2: 0.3 ms, 3: unreachable`; `None` without other members.
+fn round_trips(health: &health::Report) -> Option<String> {
+    let times = health.round_trip_micros.iter().map(|(id, time)| (id, duration(*time)));
+    let unreachable = health.unreachable.keys().map(|id| (id, "unreachable".to_owned()));
+    let peers: BTreeMap<_, _> = times.chain(unreachable).collect();
+    let peers: Vec<String> = peers.iter().map(|(id, text)| format!("{id}: {text}")).collect();
+    (!peers.is_empty()).then(|| peers.join(", "))
 }
 
 fn fleet_lines(fleet: &Fleet) -> Vec<String> {
@@ -324,160 +368,4 @@ fn short(state: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::replica::StateHash;
-    use super::*;
-
-    fn replica(node_id: u64, role: &str, applied: u64) -> Replica {
-        with(node_id, role, applied, serde_json::json!({}))
-    }
-
-    /// With further fields of `/raft/status`, or others than usual.
-    fn with(node_id: u64, role: &str, applied: u64, others: serde_json::Value) -> Replica {
-        let mut status = serde_json::json!({
-            "node_id": node_id, "role": role, "term": 4, "leader": 1, "last_log": 100, "applied": {"term": 4, "index": applied},
-            "voters": {"1": "a:9", "2": "b:9", "3": "c:9"}, "matched": {"1": 100, "2": 90, "3": null},
-            "state_hash": {"applied_index": applied, "hash": "ab"}, "committed": null,
-        });
-        for (field, value) in others.as_object().unwrap() {
-            status[field] = value.clone();
-        }
-        Replica::read(
-            format!("{}:1", ["a", "b", "c"][node_id as usize - 1]),
-            serde_json::from_value(status).unwrap(),
-        )
-    }
-
-    fn unanswered(address: &str, role: &str) -> Replica {
-        Replica {
-            address: address.to_owned(),
-            role: role.to_owned(),
-            error: Some("refused".to_owned()),
-            ..Replica::default()
-        }
-    }
-
-    fn absent(address: &str) -> Replica {
-        unanswered(address, "absent")
-    }
-
-    fn failed(text: &str) -> Unseen {
-        Unseen::Failed(text.to_owned())
-    }
-
-    fn report(replicas: Vec<Replica>) -> Report {
-        Report::new(replicas, Ok(Fleet::default()), None)
-    }
-
-    #[test]
-    fn three_good_replicas_are_healthy_and_tolerate_one_failure() {
-        let report = report(vec![
-            replica(1, "leader", 100),
-            replica(2, "follower", 98),
-            replica(3, "follower", 100),
-        ]);
-        assert_eq!(
-            (report.exit_code(), report.quorum, report.failures_tolerated),
-            (0, 2, 1)
-        );
-        assert_eq!(report.replicas[1].lag, Some(2));
-        assert_eq!(report.leader.as_deref(), Some("a:1"));
-        let lines = report.lines().join("\n");
-        assert!(lines.starts_with("status    healthy\nleader    a:1, term 4"), "{lines}");
-    }
-
-    #[test]
-    fn an_absent_replica_degrades_and_is_named() {
-        let report = report(vec![
-            replica(1, "leader", 100),
-            absent("b:1"),
-            replica(3, "follower", 100),
-        ]);
-        assert_eq!((report.exit_code(), report.failures_tolerated), (1, 0));
-        assert_eq!(report.problems, ["master b:1 does not answer: refused"]);
-    }
-
-    #[test]
-    fn without_a_leader_the_verdict_says_so() {
-        let report = Report::new(vec![absent("a:1"), absent("b:1")], Err(failed("no")), None);
-        assert_eq!(report.exit_code(), 2);
-        assert!(report.problems[0].starts_with("nobody leads: 0 of 2 masters answer"));
-    }
-
-    #[test]
-    fn masters_that_demand_a_credential_are_not_taken_for_dead() {
-        let replicas = vec![unanswered("a:1", "refuses"), unanswered("b:1", "refuses")];
-        let report = Report::new(replicas, Err(failed("no")), Some("a:1".to_owned()));
-        assert_eq!((report.exit_code(), report.leader.as_deref()), (3, Some("a:1")));
-        assert!(report.problems.iter().all(|problem| !problem.contains("nobody leads")));
-    }
-
-    #[test]
-    fn a_leader_that_lost_its_majority_and_answers_nothing_does_not_count() {
-        let replicas = || vec![replica(1, "leader", 100), absent("b:1"), absent("c:1")];
-        let report = Report::new(replicas(), Err(failed("503")), None);
-        assert_eq!((report.exit_code(), report.leader.as_deref()), (2, None));
-        assert!(report.problems[0].starts_with("nobody leads: 1 of 3 masters answer, 2 are needed"));
-        // Another member that was not named answers the leader, or it could not have answered.
-        let report = Report::new(replicas(), Ok(Fleet::default()), None);
-        assert_eq!((report.exit_code(), report.leader.as_deref()), (1, Some("a:1")));
-    }
-
-    #[test]
-    fn of_two_that_call_themselves_leader_the_newer_term_counts() {
-        let mut old = replica(1, "leader", 100);
-        old.term = 3;
-        let replicas = vec![old, replica(2, "leader", 100), replica(3, "follower", 100)];
-        let report = Report::new(replicas, Err(failed("x")), None);
-        assert_eq!(report.leader.as_deref(), Some("b:1"));
-        assert!(report.lines().join("\n").contains("deposed"));
-    }
-
-    #[test]
-    fn members_that_were_not_asked_count_as_the_leader_knows_them() {
-        let alone = report(vec![with(1, "leader", 100, serde_json::json!({"silent": []}))]);
-        assert_eq!(alone.replicas.len(), 3);
-        assert_eq!(
-            (alone.replicas[1].address.as_str(), alone.replicas[1].lag),
-            ("b:9 (raft)", Some(10))
-        );
-        assert_eq!((alone.exit_code(), alone.voters, alone.failures_tolerated), (0, 3, 1));
-        let alone = report(vec![with(1, "leader", 100, serde_json::json!({"silent": [3]}))]);
-        assert_eq!((alone.exit_code(), alone.failures_tolerated), (1, 0));
-        assert_eq!(
-            alone.problems,
-            ["master c:9 (raft) does not answer: the leader hears nothing of it"]
-        );
-    }
-
-    #[test]
-    fn a_removed_master_counts_for_nothing() {
-        let two = serde_json::json!({"voters": {"1": "a:9", "2": "b:9"}, "silent": []});
-        let report = report(vec![
-            with(1, "leader", 100, two.clone()),
-            with(2, "follower", 100, two),
-            replica(3, "follower", 100),
-        ]);
-        assert_eq!(
-            (report.voters, report.failures_tolerated, report.exit_code()),
-            (2, 0, 1)
-        );
-        assert_eq!(report.replicas[2].role, "removed");
-        assert_eq!(report.problems, ["2 masters bear no more failures than 1: add one"]);
-        assert_eq!(report.notes.len(), 1);
-    }
-
-    #[test]
-    fn replicas_that_differ_at_the_same_index_are_named() {
-        let mut other = replica(2, "follower", 100);
-        other.state_hash = Some(StateHash {
-            applied_index: 100,
-            hash: "cd".to_owned(),
-        });
-        let report = report(vec![replica(1, "leader", 100), other, replica(3, "follower", 99)]);
-        assert_eq!(
-            report.problems,
-            ["masters a:1 and b:1 differ in what they applied up to index 100"]
-        );
-    }
-}
+mod tests;

@@ -1,4 +1,4 @@
-//! What masters say of their open ports and their certificates. The verdict does not depend on it.
+//! What masters say of their open ports, and releases up to 0.2.0 of their certificates. The verdict does not depend on it.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,9 @@ use super::replica::Replica;
 pub(super) fn notes(replicas: &[Replica]) -> Vec<String> {
     let mut masters: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for replica in replicas {
-        for warning in &replica.warnings {
+        let certificates = replica.health.iter().flat_map(|health| &health.certificates);
+        let assessed: Vec<&String> = certificates.flat_map(|port| port.messages()).collect();
+        for warning in replica.warnings.iter().filter(|warning| !assessed.contains(warning)) {
             masters.entry(warning).or_default().push(&replica.address);
         }
     }

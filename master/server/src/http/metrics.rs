@@ -71,6 +71,7 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     let uptime = context.seams.clock.now_micros().saturating_sub(context.started_at);
     let gauges = process_gauges(context.metrics.is_elected(), uptime, &context.log.status().borrow());
     all.extend(gauges.into_iter().map(gauge));
+    all.extend(crate::health::samples::collect(context));
     let versions = [
         ("raft/cluster_version", context.log.version()),
         ("raft/supported_version", context.config.supported_version),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use libprocess::{HttpRequest, HttpResponse};
+use libprocess::{HttpClient, HttpRequest, HttpResponse};
 use master_core::registry::Restoration;
 use replicated_log::{LogPosition, Role, Status, Support, Survey};
 use serde::Serialize;
@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::answer::{json, parameters};
 use crate::actor::Context;
 use crate::exposure;
+use crate::health::{self, Member, Report, Responses};
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -116,6 +117,11 @@ struct StatusJson<'a> {
     versions: VersionsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     began_with: Option<BeganWithJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<Report>,
+    /// With `?members=true`: every member as this replica finds it now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<Vec<Member>>,
 }
 
 /// The snapshot with which the cluster began; times are microseconds since the Unix epoch.
@@ -185,11 +191,29 @@ fn status_json<'a>(
         },
         versions,
         began_with: None,
+        health: None,
+        members: None,
     }
 }
 
 /// The answer of this replica.
-pub(super) fn status(context: &Context, request: &HttpRequest) -> HttpResponse {
+pub(super) async fn status(context: &Context, client: &HttpClient, request: &HttpRequest) -> HttpResponse {
+    let parameters = parameters(request);
+    let responses = match parameters.get("members").map(String::as_str) {
+        None | Some("false") => None,
+        Some("true") => {
+            let mut responses = Responses::collect(context).await;
+            let authorization = request.headers.get("Authorization");
+            responses.add_certificates(context, client, authorization).await;
+            Some(responses)
+        }
+        Some(other) => {
+            return HttpResponse::text(
+                400,
+                format!("The parameter 'members' must be true or false, not '{other}'."),
+            );
+        }
+    };
     let published = context.published.load();
     let status = context.log.status().borrow().clone();
     let survey = context.log.survey().borrow().clone();
@@ -201,10 +225,12 @@ pub(super) fn status(context: &Context, request: &HttpRequest) -> HttpResponse {
     warnings.extend((context.config.encryption.certificate_warnings)());
     let answer = StatusJson {
         warnings,
+        health: Some(health::own_report(context)),
+        members: responses.map(|responses| responses.members(&status)),
         began_with: began_with.map(|restoration| BeganWithJson::from(&**restoration)),
         ..status_json(&status, applied, versions)
     };
-    json(&parameters(request), &answer)
+    json(&parameters, &answer)
 }
 
 fn role(role: Role) -> &'static str {

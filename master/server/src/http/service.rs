@@ -178,7 +178,7 @@ impl Edge {
             Route::Flags => return legacy::flags(&self.context, &request),
             Route::MetricsSnapshot => return Box::pin(metrics::snapshot(&self.context, &request)).await,
             Route::Prometheus => return Box::pin(metrics::exposition(&self.context)).await,
-            Route::RaftStatus => return raft_status::status(&self.context, &request),
+            Route::RaftStatus => return Box::pin(raft_status::status(&self.context, &self.web.client, &request)).await,
             Route::Snapshot => {
                 caller.record("snapshot");
                 caller.audit.describe_change("GET /raft/snapshot", || Value::Null);

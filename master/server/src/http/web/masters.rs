@@ -4,40 +4,58 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use libprocess::HttpClient;
 use master_core::Encoded;
-use pages::view::{Leader, Master, MasterRole, Masters, Problem, Quorum, Severity};
-use pages::{path, text};
+use pages::path;
+use pages::view::{Leader, Master, MasterHealth, MasterRole, Masters, MastersWithHealth, Problem, Quorum, Severity};
 use proto::v1::MasterInfo;
 use replicated_log::{Presence, Status};
 use tokio::time::Instant;
 
+use super::query::Query;
 use super::{Web, failovers, locked};
 use crate::actor::Context;
+use crate::health::{Assessment, Finding, Kind, Member, Responses, assess};
 use crate::leader::LeaderView;
 
-/// For how long a master may take to answer, and for how long the answers are used.
-const ROLL_CALL: Duration = Duration::from_secs(1);
-/// A follower so many entries behind would take noticeable time to take part in a decision again.
-const LAG_MAX: u64 = 10_000;
+/// For how long the responses to a roll call are used.
+const ROLL_CALL_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The last roll call.
 #[derive(Debug, Default)]
 pub(super) struct Roll {
-    /// Held during a roll call, so that all who ask meanwhile share it.
-    called_at: tokio::sync::Mutex<Option<Instant>>,
-    present: Mutex<BTreeMap<u64, Presence>>,
+    /// Its time, and whether it included certificates. Held during a roll call, so that all who ask meanwhile share it.
+    called: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    responses: Mutex<Responses>,
     /// Also of those that do not answer now.
     addresses: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Roll {
+    /// Without the other members' certificates.
     pub(super) async fn refresh(&self, context: &Context) {
-        let mut called_at = self.called_at.lock().await;
-        if called_at.is_some_and(|at| at.elapsed() < ROLL_CALL) {
+        self.call(context, None).await;
+    }
+
+    /// With the other members' certificates, which are read in the name of the page's reader.
+    pub(super) async fn refresh_for(&self, web: &Web, query: &Query) {
+        self.call(&web.context, Some((&web.client, query))).await;
+    }
+
+    async fn call(&self, context: &Context, reader: Option<(&HttpClient, &Query)>) {
+        let mut called = self.called.lock().await;
+        if called
+            .is_some_and(|(at, is_complete)| at.elapsed() < ROLL_CALL_LIFETIME && (is_complete || reader.is_none()))
+        {
             return;
         }
-        let present = context.log.roll_call(ROLL_CALL).await;
-        let said = present
+        let mut responses = Responses::collect(context).await;
+        if let Some((client, query)) = reader {
+            let authorization = query.authorization.as_deref();
+            responses.add_certificates(context, client, authorization).await;
+        }
+        let said = responses
+            .present
             .iter()
             .filter_map(|(node_id, it)| Some((*node_id, it.client_address.clone()?)));
         // They become part of the content security policy.
@@ -47,8 +65,8 @@ impl Roll {
                 .all(|it| it.is_ascii_alphanumeric() || ".-_:".contains(it))
         };
         locked(&self.addresses).extend(said.filter(|(_, address)| is_plain(address)));
-        *locked(&self.present) = present;
-        *called_at = Some(Instant::now());
+        *locked(&self.responses) = responses;
+        *called = Some((Instant::now(), reader.is_some()));
     }
 
     /// Where the members' pages are; they are asked while one is not known.
@@ -79,6 +97,10 @@ fn address(info: &Encoded<MasterInfo>) -> String {
 }
 
 pub(super) fn masters(web: &Web) -> Masters {
+    with_health(web).masters
+}
+
+pub(super) fn with_health(web: &Web) -> MastersWithHealth {
     let context = &web.context;
     let status = context.log.status().borrow().clone();
     // A master that has died before anybody asked it is known if it has ever led.
@@ -98,96 +120,76 @@ pub(super) fn masters(web: &Web) -> Masters {
             term: record.term,
             since: record.announced_at.0,
         });
-    let masters = members(&status, &locked(&web.roll.present), &addresses);
-    let quorum = quorum(&masters);
-    Masters {
+    let responses = locked(&web.roll.responses).clone();
+    let members = responses.members(&status);
+    let verdict = assess(responses.leader(), &members);
+    let row = |member: &Member| {
+        let (presence, address) = (responses.present.get(&member.node_id), addresses.get(&member.node_id));
+        master(member, presence, address.cloned(), &status)
+    };
+    let masters = Masters {
         node_id: status.node_id,
         term: status.term,
         cluster_version: context.log.version(),
-        problems: problems(&status, leader.is_some(), &masters, &quorum),
+        problems: problems(&status, leader.is_some(), &verdict),
         leader,
-        quorum,
-        masters,
+        quorum: Quorum {
+            voters: status.voters.len(),
+            healthy: verdict.ready,
+            needed: status.voters.len() / 2 + 1,
+            failure_tolerance: verdict.failure_tolerance,
+        },
+        masters: members.iter().map(row).collect(),
         leaderships: failovers::failovers(web).failovers,
-    }
-}
-
-fn members(status: &Status, present: &BTreeMap<u64, Presence>, addresses: &BTreeMap<u64, String>) -> Vec<Master> {
-    let longest = present
-        .values()
-        .filter_map(|presence| presence.last_log)
-        .max()
-        .unwrap_or(0);
-    let member = |(node_id, raft_address): (u64, &str)| {
-        let presence = present.get(&node_id);
-        let votes = status.voters.contains_key(&node_id);
-        let last_log_index = presence.and_then(|presence| presence.last_log);
-        Master {
-            node_id,
-            role: match presence.map(|presence| presence.leader) {
-                None => MasterRole::Unreachable,
-                Some(None) => MasterRole::Leaderless,
-                Some(Some(leader)) if leader == node_id => MasterRole::Leader,
-                Some(_) if votes => MasterRole::Follower,
-                Some(_) => MasterRole::Learner,
-            },
-            votes,
-            address: addresses.get(&node_id).cloned(),
-            raft_address: raft_address.to_owned(),
-            term: presence.and_then(|presence| presence.term),
-            last_log_index,
-            lag: presence.map(|_| longest - last_log_index.unwrap_or(0)),
-            disk_full: presence.and_then(|presence| presence.disk_full),
-            version: presence
-                .map(|presence| presence.program.clone())
-                .filter(|program| !program.is_empty()),
-        }
     };
-    status.members().map(member).collect()
-}
-
-/// What keeps a master from taking part in decisions, and what to do about it.
-fn ailment(master: &Master, masters: &[Master]) -> Option<(String, &'static str)> {
-    let node_id = master.node_id;
-    if master.role == MasterRole::Unreachable {
-        let text = format!("Master {node_id} does not answer at {}.", master.raft_address);
-        return Some((
-            text,
-            "Start it, or check the network. If its disk is lost, replace the member.",
-        ));
-    }
-    if master.disk_full == Some(true) {
-        let text = format!("The disk of master {node_id} is full.");
-        return Some((text, "Free space on the disk of its --work_dir; it resumes by itself."));
-    }
-    if master.role == MasterRole::Leaderless && masters.iter().any(|other| other.role == MasterRole::Leader) {
-        return Some((
-            format!("Master {node_id} does not hear from the leader."),
-            "Check the network between their Raft ports.",
-        ));
-    }
-    let lag = master.lag.filter(|lag| *lag > LAG_MAX)?;
-    let text = format!("Master {node_id} is {} log entries behind.", text::number(lag));
-    Some((text, "If it does not catch up, check its disk and its network."))
-}
-
-fn quorum(masters: &[Master]) -> Quorum {
-    let voters = masters.iter().filter(|master| master.votes);
-    let healthy = voters
-        .clone()
-        .filter(|master| ailment(master, masters).is_none())
-        .count();
-    let voters = voters.count();
-    let needed = voters / 2 + 1;
-    Quorum {
-        voters,
-        healthy,
-        needed,
-        failure_tolerance: healthy.saturating_sub(needed),
+    MastersWithHealth {
+        masters,
+        health: members.iter().filter_map(health).collect(),
     }
 }
 
-fn problems(status: &Status, has_leader: bool, masters: &[Master], quorum: &Quorum) -> Vec<Problem> {
+fn master(member: &Member, presence: Option<&Presence>, address: Option<String>, status: &Status) -> Master {
+    let Member { node_id, votes, .. } = *member;
+    Master {
+        node_id,
+        role: match presence.map(|presence| presence.leader) {
+            None => MasterRole::Unreachable,
+            Some(None) => MasterRole::Leaderless,
+            Some(Some(leader)) if leader == node_id => MasterRole::Leader,
+            Some(_) if votes => MasterRole::Follower,
+            Some(_) => MasterRole::Learner,
+        },
+        votes,
+        address,
+        raft_address: status.address_of(node_id).unwrap_or_default().to_owned(),
+        term: presence.and_then(|presence| presence.term),
+        last_log_index: presence.and_then(|presence| presence.last_log),
+        lag: member.lag,
+        disk_full: presence.and_then(|presence| presence.disk_full),
+        version: presence
+            .map(|presence| presence.program.clone())
+            .filter(|program| !program.is_empty()),
+    }
+}
+
+fn health(member: &Member) -> Option<MasterHealth> {
+    let report = member.health.as_ref()?;
+    Some(MasterHealth {
+        node_id: member.node_id,
+        sync_micros: report.sync_micros,
+        round_trip_micros: report.round_trip_micros.clone(),
+        unreachable: report.unreachable.clone(),
+        certificates_expire_at: report.certificates.iter().filter_map(|it| it.expires_at).min(),
+    })
+}
+
+/// The text of a finding with a capital letter and a full stop.
+fn sentence(finding: &Finding) -> String {
+    let (first, rest) = finding.text.split_at_checked(1).unwrap_or(("", &finding.text));
+    format!("{}{rest}.", first.to_ascii_uppercase())
+}
+
+fn problems(status: &Status, has_leader: bool, verdict: &Assessment) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut say = |severity, text: &str, advice: &str| {
         problems.push(Problem {
@@ -204,12 +206,8 @@ fn problems(status: &Status, has_leader: bool, masters: &[Master], quorum: &Quor
             "See its log.",
         );
     }
-    let Quorum {
-        voters,
-        healthy,
-        needed,
-        ..
-    } = *quorum;
+    let (voters, working) = (status.voters.len(), verdict.working);
+    let needed = voters / 2 + 1;
     if voters == 0 {
         let advice = "Start every master of --initial_cluster, or check --join.";
         say(
@@ -217,8 +215,8 @@ fn problems(status: &Status, has_leader: bool, masters: &[Master], quorum: &Quor
             "This master is waiting for the others to form a cluster.",
             advice,
         );
-    } else if healthy < needed {
-        let text = format!("No quorum: {healthy} of {voters} masters healthy, {needed} needed.");
+    } else if working < needed {
+        let text = format!("No quorum: {working} of {voters} masters healthy, {needed} needed.");
         say(
             Severity::Critical,
             &text,
@@ -230,15 +228,20 @@ fn problems(status: &Status, has_leader: bool, masters: &[Master], quorum: &Quor
             "No leader is elected.",
             "If this lasts, check that the masters reach each other's Raft ports.",
         );
-    } else if healthy == needed && healthy < voters {
+    } else if verdict.failure_tolerance == 0 && voters > 2 {
         say(
             Severity::Critical,
             "No other master may fail.",
-            "Do not restart one until the rest are healthy.",
+            Kind::NoFailover.advice(),
         );
     }
-    for (text, advice) in masters.iter().filter_map(|master| ailment(master, masters)) {
-        say(Severity::Warning, &text, advice);
+    // The headline above stands for `NoFailover`.
+    for finding in verdict
+        .findings
+        .iter()
+        .filter(|finding| finding.kind != Kind::NoFailover)
+    {
+        say(Severity::Warning, &sentence(finding), finding.kind.advice());
     }
     for notice in &status.notices {
         say(Severity::Warning, &format!("Master {}: {notice}", status.node_id), "");
@@ -284,10 +287,13 @@ mod tests {
             ),
         ] {
             let present = (1..).zip([well(), well()].into_iter().chain(third)).collect();
-            let masters = members(&status, &present, &BTreeMap::new());
-            let quorum = quorum(&masters);
-            assert_eq!(quorum.failure_tolerance, usize::from(expected.is_none()));
-            let problems = problems(&status, true, &masters, &quorum);
+            let responses = Responses {
+                present,
+                ..Responses::default()
+            };
+            let verdict = assess(responses.leader(), &responses.members(&status));
+            assert_eq!(verdict.failure_tolerance, usize::from(expected.is_none()));
+            let problems = problems(&status, true, &verdict);
             assert_eq!(problems.last().map(|problem| problem.text.as_str()), expected);
         }
     }

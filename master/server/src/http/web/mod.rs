@@ -48,8 +48,8 @@ const STREAMS_MAX: usize = 512;
 pub(super) struct Web {
     context: Arc<Context>,
     pub(super) forwarder: Forwarder,
-    /// Reaches agents.
-    client: HttpClient,
+    /// Reaches agents and the other masters.
+    pub(super) client: HttpClient,
     agent_totals: Derived<totals::AgentTotals>,
     task_totals: Derived<totals::TaskTotals>,
     task_index: Derived<task_index::TaskIndex>,
@@ -125,7 +125,7 @@ impl Web {
     /// The part of a page that waits for other masters.
     async fn prepare(&self, query: &Query) -> Result<(), Answer> {
         if matches!(query.path.as_str(), path::OVERVIEW | path::MASTERS) {
-            self.roll.refresh(&self.context).await;
+            self.roll.refresh_for(self, query).await;
         }
         if query::is_local(&query.path) {
             Ok(())
@@ -137,7 +137,7 @@ impl Web {
     async fn view(self: &Arc<Self>, query: &Query) -> Result<Box<dyn View>, Answer> {
         Ok(match query.path.as_str() {
             path::OVERVIEW => Box::new(self.scene(query).await?.read(overview::overview).await?),
-            path::MASTERS => Box::new(masters::masters(self)),
+            path::MASTERS => Box::new(masters::with_health(self)),
             path::FAILOVERS => Box::new(failovers::history(self)),
             path::WHY_NOT => Box::new(why_not::explanation(self, query).await?),
             path::AGENTS => Box::new(agents::list(self.scene(query).await?).await?),

@@ -1,0 +1,45 @@
+//! The replicas as input of the verdict that all surfaces share, and its findings as lines of `status`.
+
+use master_server::health::{Finding, Kind, Member};
+
+use super::quorum::{is_down, membership};
+use super::replica::Replica;
+
+/// Every member. One that was asked speaks for itself; for the others `relayed` has what another master has collected.
+pub(super) fn of(leader: Option<&Replica>, replicas: &[Replica], relayed: &[Member]) -> Vec<Member> {
+    let Some(newest) = membership(leader, replicas) else {
+        return Vec::new();
+    };
+    let member = |(&node_id, raft_address): (&u64, &String)| {
+        let row = replicas.iter().find(|replica| replica.node_id == node_id);
+        let name = row.map_or_else(|| format!("{raft_address} (raft)"), |row| row.address.clone());
+        let mut member = Member::new(node_id, format!("master {name}"), newest.voters.contains_key(&node_id));
+        member.lag = row.and_then(|row| row.lag);
+        if let Some(own) = row.filter(|row| row.state_hash.is_some()) {
+            member.disk_full = own.disk_full;
+            member.leaderless = own.leader_id.is_none();
+            member.health = own.health.clone();
+        } else if let Some(relayed) = relayed.iter().find(|relayed| relayed.node_id == node_id) {
+            member.failure = relayed.failure.clone();
+            member.disk_full = relayed.disk_full;
+            member.leaderless = relayed.leaderless;
+            member.health = relayed.health.clone();
+        }
+        if is_down(node_id, leader, replicas) && !member.disk_full {
+            member.failure = Some("does not answer the leader".to_owned());
+        }
+        member
+    };
+    newest.voters.iter().chain(&newest.learners).map(member).collect()
+}
+
+/// Whether the error of a replica already says the same, with the address at which it was asked.
+pub(super) fn is_repeated(finding: &Finding, replicas: &[Replica]) -> bool {
+    let row = replicas.iter().find(|replica| Some(replica.node_id) == finding.node_id);
+    let has_error = match row {
+        Some(row) => row.error.is_some(),
+        // One that gave no response has no node id.
+        None => replicas.iter().any(|replica| replica.node_id == 0),
+    };
+    has_error && matches!(finding.kind, Kind::Down | Kind::DiskFull)
+}

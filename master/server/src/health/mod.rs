@@ -1,0 +1,14 @@
+//! Whether the cluster would survive losing its leader now, and what would prevent that.
+//!
+//! Each master describes itself in a [`Report`]. [`assess`] is the only place that turns reports into a verdict: `mesoraft status`,
+//! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
+
+mod monitor;
+mod report;
+pub(crate) mod samples;
+mod verdict;
+
+pub use monitor::CertificateSource;
+pub(crate) use monitor::{Monitor, Responses, own_report};
+pub use report::{Certificates, Member, Port, Report};
+pub use verdict::{Assessment, Finding, Kind, assess};

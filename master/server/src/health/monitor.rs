@@ -1,0 +1,245 @@
+//! Collects the input of the verdict inside a master. Needs no leader.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::{join, join_all};
+use libprocess::{ClientError, HttpClient, Request};
+use replicated_log::{Health, Presence, Status};
+use seams::Network;
+use serde::Deserialize;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{sleep, timeout};
+
+use super::{Assessment, Certificates, Member, Port, Report, assess};
+use crate::actor::Context;
+use crate::exposure::Protection;
+
+/// Between two checks in the background.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// A member that is next door has this long to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A distant one has this many round trips more: TCP, TLS and the request, with a retransmission.
+const RESPONSE_ROUND_TRIPS: u32 = 6;
+/// Far above any `/raft/status`.
+const STATUS_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the current state of a master's certificates. It must not block.
+pub type CertificateSource = Arc<dyn Fn() -> Vec<Certificates> + Send + Sync>;
+
+/// The results of the background checks.
+pub(crate) struct Monitor {
+    certificates: CertificateSource,
+    /// Members with which a new TLS connection cannot be made, with the reason.
+    rejections: ArcSwap<BTreeMap<u64, String>>,
+    /// For metrics, which must not wait for other members.
+    pub(super) assessment: ArcSwap<Assessment>,
+}
+
+impl Monitor {
+    pub(crate) fn new(certificates: CertificateSource) -> Self {
+        Monitor {
+            certificates,
+            rejections: ArcSwap::default(),
+            assessment: ArcSwap::default(),
+        }
+    }
+
+    /// Runs the background checks until the log stops.
+    pub(crate) fn start(context: &Arc<Context>) {
+        let (context, mut status) = (context.clone(), context.log.status());
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = status.wait_for(|status| !status.running) => {}
+                () = keep_checking(&context) => {}
+            }
+        });
+    }
+}
+
+async fn keep_checking(context: &Context) {
+    loop {
+        let ((), responses) = join(check_handshakes(context), Responses::collect(context)).await;
+        let status = context.log.status().borrow().clone();
+        let assessment = assess(responses.leader(), &responses.members(&status));
+        context.health.assessment.store(Arc::new(assessment));
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Open connections outlive the certificates and authorities they were made with, so only a new one shows whether two members
+/// still accept each other. Other failures are left to the log's own probes.
+async fn check_handshakes(context: &Context) {
+    let encryption = &context.config.encryption;
+    let Some(network) = (encryption.raft_network.as_deref()).filter(|_| encryption.raft != Protection::Plain) else {
+        return;
+    };
+    let (status, limit) = (context.log.status().borrow().clone(), response_timeout(context));
+    let others = status.members().filter(|(node_id, _)| *node_id != status.node_id);
+    let attempts = others.map(|(node_id, address)| async move {
+        let error = timeout(limit, handshake(network, address)).await.ok()?.err()?;
+        (error.kind() == ErrorKind::InvalidData).then(|| (node_id, format!("new connections fail: {error}")))
+    });
+    let rejections: BTreeMap<u64, String> = join_all(attempts).await.into_iter().flatten().collect();
+    let former = context.health.rejections.swap(Arc::new(rejections.clone()));
+    for (member, reason) in rejections.iter().filter(|(member, _)| !former.contains_key(member)) {
+        tracing::warn!(node_id = status.node_id, member, reason, "TLS with a member fails");
+    }
+}
+
+async fn handshake(network: &dyn Network, address: &str) -> io::Result<()> {
+    let mut stream = network.connect(address).await?;
+    stream.shutdown().await?;
+    // In TLS 1.3 a client learns only by reading that its certificate was rejected.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}
+
+fn response_timeout(context: &Context) -> Duration {
+    let slowest = context.log.health().round_trips.into_values().max();
+    RESPONSE_TIMEOUT + slowest.unwrap_or_default() * RESPONSE_ROUND_TRIPS
+}
+
+/// This master's report.
+pub(crate) fn own_report(context: &Context) -> Report {
+    let mut report = report_of(context.log.health());
+    for (node_id, reason) in context.health.rejections.load().iter() {
+        report.unreachable.entry(*node_id).or_insert_with(|| reason.clone());
+    }
+    report.certificates = (context.health.certificates)();
+    report
+}
+
+fn report_of(health: Health) -> Report {
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    Report {
+        sync_micros: health.sync_time.map(micros),
+        round_trip_micros: (health.round_trips.into_iter().map(|(id, time)| (id, micros(time)))).collect(),
+        unreachable: health.unreachable,
+        leader: health.leader,
+        ..Report::default()
+    }
+}
+
+/// The responses of the members, this one included, by node id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Responses {
+    pub(crate) present: BTreeMap<u64, Presence>,
+    /// Releases up to 0.2.0 are present without one.
+    pub(crate) reports: BTreeMap<u64, Report>,
+}
+
+impl Responses {
+    /// Asks over the Raft port, which knows nothing of the other members' certificates.
+    pub(crate) async fn collect(context: &Context) -> Self {
+        let limit = response_timeout(context);
+        let (present, health) = join(context.log.roll_call(limit), context.log.health_of_members(limit)).await;
+        let mut reports: BTreeMap<_, _> = health.into_iter().map(|(id, it)| (id, report_of(it))).collect();
+        reports.insert(context.config.node_id, own_report(context));
+        Responses { present, reports }
+    }
+
+    /// Adds the other members' certificates from their HTTP ports. Masters have no principal, so the request carries the reader's
+    /// `authorization`, like a page that is forwarded to the leader.
+    pub(crate) async fn add_certificates(
+        &mut self,
+        context: &Context,
+        client: &HttpClient,
+        authorization: Option<&str>,
+    ) {
+        let encryption = &context.config.encryption;
+        if (encryption.api, encryption.raft) == (Protection::Plain, Protection::Plain) {
+            return;
+        }
+        let (present, limit) = (&self.present, RESPONSE_TIMEOUT + response_timeout(context));
+        let others = self.reports.iter_mut().filter(|(id, _)| **id != context.config.node_id);
+        join_all(others.map(|(node_id, report)| async move {
+            let Some(address) = present.get(node_id).and_then(|it| it.client_address.as_deref()) else {
+                return;
+            };
+            match timeout(limit, fetch_report(client, *node_id, address, authorization)).await {
+                Ok(Ok(complete)) => *report = complete,
+                Ok(Err(FetchError::Client(ClientError::Connect { source, .. })))
+                    if source.kind() == ErrorKind::InvalidData =>
+                {
+                    report.certificates.push(Certificates {
+                        defects: vec![format!("new connections to {address} fail: {source}")],
+                        ..Certificates::new(Port::Api)
+                    });
+                }
+                Ok(Err(error)) => report.certificates_error = Some(error.to_string()),
+                Err(_) => report.certificates_error = Some(format!("{address} does not respond within {limit:.1?}")),
+            }
+        }))
+        .await;
+    }
+
+    /// The member that says it leads. A deposed leader that has not noticed yet has an older term.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        let leaders = self.present.iter().filter(|(id, it)| it.leader == Some(**id));
+        leaders.max_by_key(|(_, it)| it.term).map(|(id, _)| *id)
+    }
+
+    /// Every member of `status`, in the order of [`Status::members`].
+    pub(crate) fn members(&self, status: &Status) -> Vec<Member> {
+        let longest = self.present.values().filter_map(|it| it.last_log).max().unwrap_or(0);
+        let member = |(node_id, address): (u64, &str)| {
+            let mut member = Member::new(
+                node_id,
+                format!("master {node_id}"),
+                status.voters.contains_key(&node_id),
+            );
+            let Some(presence) = self.present.get(&node_id) else {
+                member.failure = Some(format!("does not answer at {address}"));
+                return member;
+            };
+            member.disk_full = presence.disk_full == Some(true);
+            member.leaderless = presence.leader.is_none();
+            member.lag = Some(longest - presence.last_log.unwrap_or(0));
+            member.health = self.reports.get(&node_id).cloned();
+            member
+        };
+        status.members().map(member).collect()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("its HTTP port responds with status {0}")]
+    Status(u16),
+    #[error("its response cannot be read: {0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error("master {0} responds at its HTTP address")]
+    OtherMaster(u64),
+}
+
+async fn fetch_report(
+    client: &HttpClient,
+    node_id: u64,
+    address: &str,
+    authorization: Option<&str>,
+) -> Result<Report, FetchError> {
+    #[derive(Deserialize)]
+    struct RaftStatus {
+        node_id: u64,
+        health: Report,
+    }
+    let mut request = Request::get("/raft/status");
+    if let Some(authorization) = authorization {
+        request = request.header("Authorization", authorization);
+    }
+    let response = client.request(address, request).await?;
+    if response.status != 200 {
+        return Err(FetchError::Status(response.status));
+    }
+    let status: RaftStatus = serde_json::from_slice(&response.body.collect(STATUS_BYTES_MAX).await?)?;
+    if status.node_id != node_id {
+        return Err(FetchError::OtherMaster(status.node_id));
+    }
+    Ok(status.health)
+}

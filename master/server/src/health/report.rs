@@ -1,0 +1,106 @@
+//! The input of the verdict, which is also JSON of `/raft/status`: fields may be added, never renamed or removed.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// One member, as far as an observer knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Member {
+    /// Raft node id.
+    pub node_id: u64,
+    /// Its name in messages, such as `master 2`.
+    #[serde(skip)]
+    pub name: String,
+    /// False for a learner.
+    pub votes: bool,
+    /// Why it is down, as the rest of a sentence that begins with its name.
+    pub failure: Option<String>,
+    /// It acknowledges nothing for lack of space.
+    pub disk_full: bool,
+    /// It says that it knows no leader.
+    pub leaderless: bool,
+    /// Log entries that it is behind.
+    pub lag: Option<u64>,
+    /// `None` for releases up to 0.2.0, which are assumed to be fine unless others cannot reach them.
+    pub health: Option<Report>,
+}
+
+impl Member {
+    /// A member of which nothing bad is known.
+    pub fn new(node_id: u64, name: String, votes: bool) -> Self {
+        Member {
+            node_id,
+            name,
+            votes,
+            ..Member::default()
+        }
+    }
+}
+
+/// A master's own measurements.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// Recent time of one sync of its log. A sync that hangs counts with its age.
+    pub sync_micros: Option<u64>,
+    /// To each other member that responds, by node id.
+    pub round_trip_micros: BTreeMap<u64, u64>,
+    /// Other members that do not respond or reject new connections, with the reason.
+    pub unreachable: BTreeMap<u64, String>,
+    /// The leader that it has heard from lately, or itself if it leads.
+    pub leader: Option<u64>,
+    /// One for each port with TLS.
+    pub certificates: Vec<Certificates>,
+    /// Why an observer could not read `certificates`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates_error: Option<String>,
+}
+
+/// A port of a master that can have TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Port {
+    /// The HTTP port.
+    Api,
+    /// The Raft port.
+    Raft,
+}
+
+/// The certificates that one port uses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Certificates {
+    /// Which port.
+    pub port: Port,
+    /// When the first of its certificate and authorities expires, in microseconds since the Unix epoch.
+    pub expires_at: Option<u64>,
+    /// Why peers reject new connections now.
+    pub defects: Vec<String>,
+    /// Certificates that expire soon.
+    pub expiring: Vec<String>,
+    /// Why the files on disk were rejected in favour of the former ones.
+    pub reload_error: Option<String>,
+}
+
+impl Certificates {
+    /// Certificates of which nothing bad is known.
+    pub fn new(port: Port) -> Self {
+        Certificates {
+            port,
+            expires_at: None,
+            defects: Vec::new(),
+            expiring: Vec::new(),
+            reload_error: None,
+        }
+    }
+
+    /// Defects and warnings.
+    pub fn messages(&self) -> impl Iterator<Item = &String> {
+        self.defects.iter().chain(&self.expiring).chain(&self.reload_error)
+    }
+}

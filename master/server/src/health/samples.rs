@@ -1,0 +1,60 @@
+//! Health as metrics: this master's own measurements, and its latest verdict on the cluster.
+
+use metrics::Sample;
+
+use super::{Kind, Port, own_report};
+use crate::actor::Context;
+
+/// Each kind of finding with its name in metrics.
+const KINDS: [(Kind, &str); 10] = [
+    (Kind::NoFailover, "no_failover"),
+    (Kind::EvenVoters, "even_voters"),
+    (Kind::Down, "down"),
+    (Kind::DiskFull, "disk_full"),
+    (Kind::DiskHangs, "disk_hangs"),
+    (Kind::NoLeaderContact, "no_leader_contact"),
+    (Kind::Lag, "lag"),
+    (Kind::Unreachable, "unreachable"),
+    (Kind::CertificateDefect, "certificate_defect"),
+    (Kind::CertificateWarning, "certificate_warning"),
+];
+
+pub(crate) fn collect(context: &Context) -> Vec<Sample> {
+    let (report, verdict) = (own_report(context), context.health.assessment.load());
+    let (flag, seconds) = (|set: bool| f64::from(u8::from(set)), |micros: u64| micros as f64 / 1e6);
+    let mut samples = vec![
+        Sample::gauge("raft/healthy", flag(verdict.is_healthy)),
+        Sample::gauge("raft/survives_leader_loss", flag(verdict.survives_leader_loss)),
+        Sample::gauge("raft/failure_tolerance", verdict.failure_tolerance as f64),
+        Sample::gauge("raft/sync_secs", report.sync_micros.map_or(0.0, seconds)),
+        Sample::gauge("raft/peers_unreachable", report.unreachable.len() as f64),
+    ];
+    let mut push = |name: String, value| samples.push(Sample::gauge(name, value));
+    for (kind, name) in KINDS {
+        let count = verdict.findings.iter().filter(|finding| finding.kind == kind).count();
+        push(format!("raft/health/{name}/findings"), count as f64);
+    }
+    for (peer, time) in &report.round_trip_micros {
+        push(format!("raft/peer/{peer}/round_trip_secs"), seconds(*time));
+        if !report.unreachable.contains_key(peer) {
+            push(format!("raft/peer/{peer}/reachable"), 1.0);
+        }
+    }
+    for peer in report.unreachable.keys() {
+        push(format!("raft/peer/{peer}/reachable"), 0.0);
+    }
+    let now = seconds(context.seams.clock.now_micros());
+    for (port, name) in [(Port::Api, "api"), (Port::Raft, "raft")] {
+        let certificates = report.certificates.iter().find(|it| it.port == port);
+        let (defects, expiring, rejected) = certificates.map_or((0, 0, false), |it| {
+            (it.defects.len(), it.expiring.len(), it.reload_error.is_some())
+        });
+        push(format!("tls/{name}/certificate_defects"), defects as f64);
+        push(format!("tls/{name}/certificates_expiring"), expiring as f64);
+        push(format!("tls/{name}/renewal_rejected"), flag(rejected));
+        if let Some(end) = certificates.and_then(|it| it.expires_at) {
+            push(format!("tls/{name}/expires_in_secs"), seconds(end) - now);
+        }
+    }
+    samples
+}

@@ -1,0 +1,268 @@
+//! The verdict on the masters. Pure: it must never do I/O or read a clock.
+//!
+//! Slow links and disks are no findings, because elections adapt to them. Only what would stop an election is.
+
+#[cfg(test)]
+mod tests;
+
+use pages::text;
+
+use super::report::{Member, Port, Report};
+
+/// A follower this many log entries behind would take noticeable time to take part in a decision again.
+const LAG_MAX: u64 = 10_000;
+/// A sync that takes this long counts as hanging. Several times the slowest supported disk, whose syncs take 500 ms; the alert
+/// `MesoraftDiskHangs` has the same limit.
+const SYNC_MICROS_MAX: u64 = 3_000_000;
+
+/// The kind of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// No majority without the leader could elect another.
+    NoFailover,
+    /// The last voter adds no tolerance.
+    EvenVoters,
+    /// A member does not respond, or its log has failed.
+    Down,
+    /// A member's disk is full.
+    DiskFull,
+    /// A member's sync does not return.
+    DiskHangs,
+    /// A member does not hear from the leader.
+    NoLeaderContact,
+    /// A member is far behind.
+    Lag,
+    /// A voter cannot reach other voters that are up.
+    Unreachable,
+    /// Peers reject a member's certificate.
+    CertificateDefect,
+    /// A certificate still works, but needs attention.
+    CertificateWarning,
+}
+
+impl Kind {
+    /// What an operator can do about it.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Kind::NoFailover => "Do not restart a master until the rest are healthy.",
+            Kind::EvenVoters => "Start another master with --join.",
+            Kind::Down => "Start it, or check the network. If its disk is lost, replace the member.",
+            Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes by itself.",
+            Kind::DiskHangs => "Check the disk of its --work_dir.",
+            Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
+            Kind::Lag => "If it does not catch up, check its disk and its network.",
+            Kind::CertificateDefect | Kind::CertificateWarning => {
+                "Replace the certificate files; they are reloaded without a restart."
+            }
+        }
+    }
+}
+
+/// One thing that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// Its kind.
+    pub kind: Kind,
+    /// The member that has it; `None` for the cluster as a whole.
+    pub node_id: Option<u64>,
+    /// Whether the cluster is degraded by it. Otherwise it is a warning.
+    pub degrades: bool,
+    /// For people: in lower case, without a full stop.
+    pub text: String,
+}
+
+/// The verdict.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Assessment {
+    /// Those of the whole cluster first.
+    pub findings: Vec<Finding>,
+    /// Voters that take part in decisions now.
+    pub working: usize,
+    /// Those of them that could also take part in the next election.
+    pub ready: usize,
+    /// How many voters may fail, whichever they are, with the rest still able to elect a leader.
+    pub failure_tolerance: usize,
+    /// Whether there is a leader, and the others could elect its successor.
+    pub survives_leader_loss: bool,
+    /// Whether there is a leader and no finding degrades the cluster. A single master can be healthy without surviving its own loss.
+    pub is_healthy: bool,
+}
+
+/// Judges a cluster by all its members, learners included.
+pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
+    let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
+    let up: Vec<&Member> = voters.iter().copied().filter(|it| it.failure.is_none()).collect();
+    let (mut findings, mut working, mut ready) = (Vec::new(), 0, Vec::new());
+    for member in members {
+        let outage = outage(member, leader);
+        let certificates = certificates(member);
+        let has_defect = certificates.iter().any(|(kind, _)| *kind == Kind::CertificateDefect);
+        if member.votes && outage.is_none() {
+            working += 1;
+            if !has_defect && !is_isolated(member, &up) {
+                ready.push(member);
+            }
+        }
+        let all = outage.into_iter().chain(certificates).chain(broken_links(member, &up));
+        findings.extend(all.map(|(kind, text)| Finding {
+            kind,
+            node_id: Some(member.node_id),
+            degrades: match kind {
+                Kind::CertificateWarning => false,
+                // A single master has no election to lose.
+                Kind::CertificateDefect => members.len() > 1,
+                // A learner may be announced before it runs.
+                Kind::Down => member.votes,
+                _ => true,
+            },
+            text,
+        }));
+    }
+
+    let needed = voters.len() / 2 + 1;
+    let followers: Vec<&Member> = ready.iter().copied().filter(|it| Some(it.node_id) != leader).collect();
+    let survives_leader_loss = leader.is_some() && can_elect(&followers, needed);
+    if leader.is_some() {
+        findings.splice(0..0, cluster_findings(voters.len(), survives_leader_loss));
+    }
+    Assessment {
+        working,
+        ready: ready.len(),
+        failure_tolerance: (1..ready.len())
+            .take_while(|failures| tolerates(&ready, 0, *failures, needed))
+            .count(),
+        survives_leader_loss,
+        is_healthy: leader.is_some() && findings.iter().all(|finding| !finding.degrades),
+        findings,
+    }
+}
+
+fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
+    let no_failover = (voters > 2 && !survives_leader_loss).then(|| {
+        let needed = voters / 2 + 1;
+        let text = format!("the cluster would not survive losing its leader: an election needs {needed} other masters that are healthy and reach each other");
+        (Kind::NoFailover, text)
+    });
+    let even = (voters > 0 && voters.is_multiple_of(2)).then(|| {
+        let text = format!("{voters} masters bear no more failures than {}: add one", voters - 1);
+        (Kind::EvenVoters, text)
+    });
+    let finding = |(kind, text)| Finding {
+        kind,
+        node_id: None,
+        degrades: true,
+        text,
+    };
+    no_failover.into_iter().chain(even).map(finding).collect()
+}
+
+/// Why a member takes no part in decisions. Only the first cause is named: the later ones follow from it.
+fn outage(member: &Member, leader: Option<u64>) -> Option<(Kind, String)> {
+    let (name, health) = (&member.name, member.health.as_ref());
+    if let Some(failure) = &member.failure {
+        return Some((Kind::Down, format!("{name} {failure}")));
+    }
+    if member.disk_full {
+        return Some((Kind::DiskFull, format!("the disk of {name} is full")));
+    }
+    let sync_micros = health.and_then(|health| health.sync_micros);
+    if let Some(time) = sync_micros.filter(|time| *time >= SYNC_MICROS_MAX).map(text::duration) {
+        return Some((
+            Kind::DiskHangs,
+            format!("the disk of {name} hangs: a sync takes {time}"),
+        ));
+    }
+    if leader.is_some() && (member.leaderless || health.is_some_and(|health| health.leader != leader)) {
+        return Some((Kind::NoLeaderContact, format!("{name} does not hear from the leader")));
+    }
+    let lag = text::number(member.lag.filter(|lag| *lag > LAG_MAX)?);
+    Some((Kind::Lag, format!("{name} is {lag} log entries behind")))
+}
+
+fn certificates(member: &Member) -> Vec<(Kind, String)> {
+    let (name, Some(health)) = (&member.name, &member.health) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    for certificates in &health.certificates {
+        let port = match certificates.port {
+            Port::Api => "HTTP",
+            Port::Raft => "Raft",
+        };
+        let text = |message| format!("{name}, {port} port: {message}");
+        let warnings = certificates.expiring.iter().chain(&certificates.reload_error);
+        found.extend(
+            certificates
+                .defects
+                .iter()
+                .map(|it| (Kind::CertificateDefect, text(it))),
+        );
+        found.extend(warnings.map(|it| (Kind::CertificateWarning, text(it))));
+    }
+    let unknown = |error| format!("the certificates of {name} are not known: {error}");
+    found.extend((health.certificates_error.iter()).map(|error| (Kind::CertificateWarning, unknown(error))));
+    found
+}
+
+/// Why `from` does not reach `to`. A link counts only once it has been measured, so a restarted member starts with none.
+fn link_error<'a>(from: &'a Member, to: &Member) -> Option<&'a str> {
+    let health: &Report = from.health.as_ref().filter(|_| from.node_id != to.node_id)?;
+    match health.unreachable.get(&to.node_id) {
+        Some(reason) => Some(reason),
+        None => (!health.round_trip_micros.contains_key(&to.node_id)).then_some("no response yet"),
+    }
+}
+
+fn is_isolated(member: &Member, up: &[&Member]) -> bool {
+    let mut others = up.iter().filter(|other| other.node_id != member.node_id).peekable();
+    others.peek().is_some() && others.all(|other| link_error(member, other).is_some())
+}
+
+fn broken_links(member: &Member, up: &[&Member]) -> Option<(Kind, String)> {
+    if !member.votes || member.failure.is_some() {
+        return None;
+    }
+    let isolated = is_isolated(member, up);
+    // An isolated member has its own finding, which the others need not repeat.
+    let targets = up.iter().filter(|other| isolated || !is_isolated(other, up));
+    let broken: Vec<String> = targets
+        .filter_map(|other| Some(format!("{} ({})", other.name, link_error(member, other)?)))
+        .collect();
+    let verb = if isolated {
+        "reaches no other master: neither"
+    } else {
+        "cannot reach"
+    };
+    let text = match &broken[..] {
+        [] => return None,
+        [only] => format!("{} cannot reach {only}", member.name),
+        all => format!(
+            "{} {verb} {}",
+            member.name,
+            all.join(if isolated { " nor " } else { " or " })
+        ),
+    };
+    Some((Kind::Unreachable, text))
+}
+
+/// Whether one of `voters` is linked in both directions to enough of them to win their votes and then lead them.
+fn can_elect(voters: &[&Member], needed: usize) -> bool {
+    voters.iter().any(|candidate| {
+        let linked = |voter: &&&Member| link_error(candidate, voter).or(link_error(voter, candidate)).is_none();
+        voters.iter().filter(linked).count() >= needed
+    })
+}
+
+/// Whether `voters` can elect a leader after any `failures` of those from index `from` on.
+fn tolerates(voters: &[&Member], from: usize, failures: usize, needed: usize) -> bool {
+    if failures == 0 {
+        return can_elect(voters, needed);
+    }
+    (from..voters.len()).all(|lost| {
+        let rest = [&voters[..lost], &voters[lost + 1..]].concat();
+        tolerates(&rest, lost, failures - 1, needed)
+    })
+}
