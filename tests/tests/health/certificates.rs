@@ -75,7 +75,8 @@ fn expired_certificates_degrade_the_cluster_until_they_are_renewed() -> Result<(
         "\nmesoraft_tls_certificate_defects{port=\"raft\"} 1\n",
         "\nmesoraft_tls_expires_in_seconds{port=\"raft\"} -",
     ];
-    shows(&cluster, 0, "/metrics", &metrics)?;
+    let follower = (cluster.wait_for_leader()? + 1) % 3;
+    shows(&cluster, follower, "/metrics", &metrics)?;
     renew_all(VALID)?;
     status_becomes(&cluster, ALL, 0, &[])?;
 
@@ -160,7 +161,11 @@ fn a_master_that_trusts_another_authority_is_named_before_and_right_after_its_re
     wait_until("the restarted master is named", PATIENCE, || {
         let (code, _, errors) = crate::status(&cluster, ALL, "table")?;
         codes.extend([code, crate::status(&cluster, &[leader], "table")?.0]);
-        Ok(errors.contains("reaches no other master") && errors.contains("does not hear from the leader"))
+        ensure!(
+            errors.contains("reaches no other master") && errors.contains("does not hear from the leader"),
+            "{errors}"
+        );
+        Ok(true)
     })?;
     ensure!(!codes.contains(&Some(0)), "{codes:?}");
     cluster.passed()

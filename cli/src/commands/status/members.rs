@@ -15,17 +15,23 @@ pub(super) fn of(leader: Option<&Replica>, replicas: &[Replica], relayed: &[Memb
         let name = row.map_or_else(|| format!("{raft_address} (raft)"), |row| row.address.clone());
         let mut member = Member::new(node_id, format!("master {name}"), newest.voters.contains_key(&node_id));
         member.lag = row.and_then(|row| row.lag);
+        let is_down = is_down(node_id, leader, replicas);
         if let Some(own) = row.filter(|row| row.state_hash.is_some()) {
+            let failure = own.error.as_ref().filter(|_| !own.disk_full);
+            member.failure = failure.map(|error| format!("does not take part: {error}"));
             member.disk_full = own.disk_full;
-            member.leaderless = own.leader_id.is_none();
+            // It runs, so its own report says best why the leader gets no response.
+            member.leaderless = own.leader_id.is_none() || is_down;
             member.health = own.health.clone();
-        } else if let Some(relayed) = relayed.iter().find(|relayed| relayed.node_id == node_id) {
+            return member;
+        }
+        if let Some(relayed) = relayed.iter().find(|relayed| relayed.node_id == node_id) {
             member.failure = relayed.failure.clone();
             member.disk_full = relayed.disk_full;
             member.leaderless = relayed.leaderless;
             member.health = relayed.health.clone();
         }
-        if is_down(node_id, leader, replicas) && !member.disk_full {
+        if is_down {
             member.failure = Some("does not answer the leader".to_owned());
         }
         member
