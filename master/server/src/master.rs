@@ -135,18 +135,11 @@ impl Master {
         let authentication = Authentication::start(&config, &seams)?;
         let listen = SocketAddr::new(config.ip.into(), config.port);
         let starting = Arc::new(Starting::default());
-        let limits = Limits {
-            max_body_bytes: config.max_body_bytes,
-            max_bodies_bytes: config.max_bodies_bytes,
-            requires_peer_address: config.require_peer_address_ip_match,
-            max_connections: config.max_connections,
-            ..Limits::default()
-        };
         let bound = |source| StartError::Listen {
             address: listen,
             source,
         };
-        let server = Server::start(seams.clone(), listen, limits, starting.clone())
+        let server = Server::start(seams.clone(), listen, limits(&config), starting.clone())
             .await
             .map_err(bound)?;
         let pid = advertised(&config, server.local_addr());
@@ -331,6 +324,16 @@ impl Master {
         }
         tokio::time::sleep(LINGER).await;
         true
+    }
+}
+
+fn limits(config: &Config) -> Limits {
+    Limits {
+        max_body_bytes: config.max_body_bytes,
+        max_bodies_bytes: config.max_bodies_bytes,
+        requires_peer_address: config.require_peer_address_ip_match,
+        max_connections: config.max_connections,
+        ..Limits::default()
     }
 }
 
