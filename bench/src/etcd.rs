@@ -1,9 +1,10 @@
-//! The rival: three etcd members on loopback with their default settings, but for the space they may take, and a client of their
+//! The rival: etcd members with their default settings, but for the space they may take, and a client of their
 //! key-value API.
 //!
 //! Only what the benchmark needs of etcd's API is written down here, anew: `KV.Put` with key and value.
 
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -56,34 +57,11 @@ pub struct Etcd {
 impl Etcd {
     /// Starts the members in folders below `folder` and waits until one leads.
     pub async fn start(folder: &Path) -> Result<Etcd> {
-        let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
-        let cluster: Vec<String> = ports
-            .iter()
-            .enumerate()
-            .map(|(index, (_, peer))| format!("m{index}=http://127.0.0.1:{peer}"))
-            .collect();
-        let cluster = cluster.join(",");
-        let mut members = Vec::new();
-        for (index, (client, peer)) in ports.iter().enumerate() {
-            let arguments = vec![
-                format!("--name=m{index}"),
-                format!("--data-dir={}", folder.join(format!("etcd-{index}")).display()),
-                format!("--listen-client-urls=http://127.0.0.1:{client}"),
-                format!("--advertise-client-urls=http://127.0.0.1:{client}"),
-                format!("--listen-peer-urls=http://127.0.0.1:{peer}"),
-                format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"),
-                format!("--initial-cluster={cluster}"),
-                "--initial-cluster-state=new".to_owned(),
-                format!("--quota-backend-bytes={BACKEND_BYTES_MAX}"),
-                "--logger=zap".to_owned(),
-                "--log-level=error".to_owned(),
-            ];
-            let log = folder.join(format!("etcd-{index}.log"));
-            let mut member = Node::new(format!("etcd-{index}"), "etcd", arguments, log);
-            member.start()?;
-            members.push(member);
-        }
-        let clients: Vec<u16> = ports.iter().map(|(client, _)| *client).collect();
+        let address = || SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let addresses: Vec<_> = (0..3).map(|_| (address(), address())).collect();
+        let mut members = members(folder, &addresses);
+        members.iter_mut().try_for_each(Node::start)?;
+        let clients: Vec<u16> = addresses.iter().map(|(client, _)| client.port()).collect();
         let leader = find_leader(&clients).await?;
         Ok(Etcd { members, leader })
     }
@@ -118,6 +96,37 @@ impl Etcd {
     }
 }
 
+/// Where a member keeps its data.
+pub fn data_folder(folder: &Path, index: usize) -> PathBuf {
+    folder.join(format!("etcd-{index}"))
+}
+
+/// The members of a new cluster in `folder`, not started yet: one for each pair of addresses, for clients and for peers.
+pub fn members(folder: &Path, addresses: &[(SocketAddr, SocketAddr)]) -> Vec<Node> {
+    let peers = addresses.iter().enumerate();
+    let cluster: Vec<String> = peers
+        .map(|(index, (_, peer))| format!("m{index}=http://{peer}"))
+        .collect();
+    let member = |(index, (client, peer)): (usize, &(SocketAddr, SocketAddr))| {
+        let arguments = vec![
+            format!("--name=m{index}"),
+            format!("--data-dir={}", data_folder(folder, index).display()),
+            format!("--listen-client-urls=http://{client}"),
+            format!("--advertise-client-urls=http://{client}"),
+            format!("--listen-peer-urls=http://{peer}"),
+            format!("--initial-advertise-peer-urls=http://{peer}"),
+            format!("--initial-cluster={}", cluster.join(",")),
+            "--initial-cluster-state=new".to_owned(),
+            format!("--quota-backend-bytes={BACKEND_BYTES_MAX}"),
+            "--logger=zap".to_owned(),
+            "--log-level=error".to_owned(),
+        ];
+        let log = folder.join(format!("etcd-{index}.log"));
+        Node::new(format!("etcd-{index}"), "etcd", arguments, log)
+    };
+    addresses.iter().enumerate().map(member).collect()
+}
+
 async fn find_leader(ports: &[u16]) -> Result<String> {
     let http = HttpClient::new(Seams::real());
     let begin = Instant::now();
@@ -138,11 +147,25 @@ async fn find_leader(ports: &[u16]) -> Result<String> {
 }
 
 /// One client: unary puts, one after the other.
+#[derive(Clone)]
 pub struct EtcdClient {
     grpc: Grpc<Channel>,
     number: usize,
     calls: u64,
     value: Bytes,
+}
+
+impl EtcdClient {
+    /// A client of one member, leader or not, that connects when it has to. To be called within a runtime.
+    pub fn of_member(address: SocketAddr, value_bytes: usize) -> Result<EtcdClient> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
+        Ok(EtcdClient {
+            grpc: Grpc::new(endpoint.connect_lazy()),
+            number: 0,
+            calls: 0,
+            value: Bytes::from(vec![0x61; value_bytes]),
+        })
+    }
 }
 
 impl Client for EtcdClient {

@@ -138,6 +138,7 @@ pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_
     let masters = secured::masters(cluster)?;
     let seams = masters.seams();
     let config = FleetConfig {
+        ip: cluster.client_ip(),
         starting_updates: false,
         agents_per_port,
         ..FleetConfig::new(masters, agents, resources(AGENT_RESOURCES)?.to_proto())

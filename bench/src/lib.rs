@@ -5,6 +5,7 @@
 //! failure. A benchmark fails only when it could not measure.
 
 pub mod cost;
+pub mod deployment;
 pub mod disk;
 pub mod download;
 pub mod etcd;

@@ -47,6 +47,16 @@ const BENCHES: &[Bench] = &[
         quick: &["--trials=3"],
     },
     Bench {
+        name: "conditions",
+        package: "bench",
+        program: "bench-conditions",
+        what: "failover, hand-over and needless elections on slow links and disks, beside etcd",
+        needs: packages::ETCD,
+        has_control_plane: false,
+        without: Some("--without_etcd"),
+        quick: &["--trials=1", "--seconds=5", "--only=rtt-30,sync-80,leader-rtt-32"],
+    },
+    Bench {
         name: "steady",
         package: "bench",
         program: "bench-steady",

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bench::cost::{Meter, per};
+use bench::deployment::Deployment;
 use bench::failover::journal::{Journal, Watch};
 use bench::failover::tasks::{self, Board, Times};
 use bench::failover::writer::Writer;
@@ -63,6 +64,8 @@ struct Arguments {
     /// TLS on every connection, mutual between replicas
     #[arg(long = "tls")]
     tls: bool,
+    #[command(flatten)]
+    deployment: Deployment,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -157,7 +160,13 @@ struct Figures {
 
 impl Run {
     fn start(arguments: &Arguments) -> Result<Run> {
-        let mut cluster = secured::cluster(arguments.tls).own_timers().agents(1).start()?;
+        let mut cluster = arguments
+            .deployment
+            .apply(secured::cluster(arguments.tls))
+            .own_timers()
+            .agents(1)
+            .start()?;
+        arguments.deployment.apply_to_clients(&cluster)?;
         let addresses: Vec<String> = cluster.addresses().split(',').map(str::to_owned).collect();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)

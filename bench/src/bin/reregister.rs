@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bench::cost::{Meter, per};
+use bench::deployment::Deployment;
 use bench::download::download;
 use bench::fleet::{AGENTS_PER_PORT, FilledCluster, come_back, fail_over, wait_for};
 use bench::spread::{Spread, show};
@@ -54,6 +55,8 @@ struct Arguments {
     /// One master, which is killed and started again, in place of three
     #[arg(long = "restart")]
     restart: bool,
+    #[command(flatten)]
+    deployment: Deployment,
 }
 
 fn main() -> Result<()> {
@@ -62,11 +65,15 @@ fn main() -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, open_files, open_files)?;
     let agents = (arguments.agents, arguments.agents_per_port);
     let mut run = FilledCluster::start_with(
-        secured::cluster(arguments.tls).masters(if arguments.restart { 1 } else { 3 }),
+        arguments
+            .deployment
+            .apply(secured::cluster(arguments.tls))
+            .masters(if arguments.restart { 1 } else { 3 }),
         agents,
         arguments.tasks,
         arguments.frameworks,
     )?;
+    arguments.deployment.apply_to_clients(&run.cluster)?;
     run.wait_until_calm()?;
     let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
     if !arguments.tls {
