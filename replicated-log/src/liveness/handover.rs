@@ -3,9 +3,9 @@
 //! From the members' reports the leader computes what a commit would take with each of them in the lead: the longer of its own sync
 //! and the time in which enough others have received and synced an entry.
 //!
-//! Slowness may also come from leading itself, as when the load fills every member's uplink. The next leader would then be as slow,
-//! and the lead would go round for ever. So a member whose slowness ends with its handover reports it as a *handicap* for ten
-//! minutes, and counts as that slow.
+//! Slowness may also come from leading itself, as when the load fills every member's uplink or all are short of CPU. The lead would
+//! then go round for ever. So a member that hands over reports what a commit took as a *handicap* of the role, and any successor is
+//! expected to be that slow. It withdraws that if its successor turns out to be fast, and otherwise after ten minutes.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,8 +30,8 @@ const PERSISTENCE: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 3;
 /// Time for the handover to begin. openraft's core is blocked once a disk that hangs has filled its queue.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the slowness has to outlast a handover to count as the member's own. The measurements lag by half of this.
-const SETTLING_TIME: Duration = Duration::from_secs(4);
+/// Time after a handover until the successor's speed shows: its clients have to come back, and the measurements lag.
+const SETTLING_TIME: Duration = Duration::from_secs(8);
 /// How long a handicap lasts.
 const HANDICAP_TIME: Duration = Duration::from_secs(600);
 
@@ -134,15 +134,16 @@ impl Voters {
     fn judge(&self, leader: NodeId, noise: Duration) -> Option<Verdict> {
         let commit_time = self.commit_time(leader)?;
         let candidates = self.reports.iter().filter(|(_, report)| report.can_lead);
-        let times = candidates.filter_map(|(id, report)| Some((self.commit_time(*id)?.max(report.handicap), *id)));
+        let times = candidates.filter_map(|(id, _)| Some((self.commit_time(*id)?, *id)));
         let (best, successor) = times.min()?;
+        let handicap = self.reports.values().map(|report| report.handicap).max()?;
         let is_disk = commit_time == self.reports.get(&leader)?.disk.current();
         let cause = if is_disk {
             "its disk was slow"
         } else {
             "its network or CPU was slow"
         };
-        (commit_time > FACTOR * best + noise).then(|| Verdict {
+        (commit_time > FACTOR * best.max(handicap) + noise).then(|| Verdict {
             successor,
             commit_time,
             is_disk,
@@ -155,11 +156,6 @@ impl Voters {
     }
 }
 
-fn judge(peers: &Peers, status: &Status) -> Option<Verdict> {
-    let noise = peers.contact().timers().heartbeat * 2 / 3;
-    Voters::survey(peers, status).judge(status.node_id, noise)
-}
-
 /// Runs on every replica; acts while it leads.
 pub(crate) async fn run(context: Context) {
     let Context { peers, store, .. } = &context;
@@ -170,7 +166,7 @@ pub(crate) async fn run(context: Context) {
     while status.wait_for(Status::is_leader).await.is_ok() {
         sleep(CHECK_INTERVAL).await;
         let now = status.borrow().clone();
-        let verdict = judge(peers, &now);
+        let verdict = Voters::survey(peers, &now).judge(now.node_id, timers.heartbeat * 2 / 3);
         // A snapshot may fill the uplink, and the next leader would have to send it again.
         let is_excused = |verdict: &Verdict| !verdict.is_disk && peers.is_sending_snapshot();
         let Some(verdict) = verdict.filter(|verdict| now.is_leader() && !is_excused(verdict)) else {
@@ -207,23 +203,14 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
         Err(_) => tracing::warn!(node_id, "the handover is blocked; the followers will elect a leader"),
     }
     resign(peers, term);
-    if stays_slow(context).await {
-        // The measurements show it, and will show when it ends.
+    sleep(SETTLING_TIME).await;
+    let now = context.status.borrow().clone();
+    let commit_time = now
+        .leader
+        .and_then(|leader| Voters::survey(peers, &now).commit_time(leader));
+    if commit_time.is_some_and(|time| FACTOR * time < verdict.commit_time) {
         peers.handover().state().handicap = None;
     }
-}
-
-/// Whether this member is still much slower than the others now that it follows. One measurement would not do: on machines that are
-/// short of CPU any member looks slow now and then.
-async fn stays_slow(context: &Context) -> bool {
-    let end = Instant::now() + SETTLING_TIME;
-    while Instant::now() < end {
-        sleep(CHECK_INTERVAL).await;
-        if judge(&context.peers, &context.status.borrow()).is_none() {
-            return false;
-        }
-    }
-    true
 }
 
 #[cfg(test)]
@@ -281,11 +268,11 @@ mod tests {
     }
 
     #[test]
-    fn the_lead_does_not_go_back_to_members_that_were_as_slow_in_it() {
+    fn a_leader_that_is_about_as_slow_as_its_predecessor_stays() {
         let mut voters = voters(&[(1, 100), (1, 0), (1, 0)]);
+        voters.reports.get_mut(&2).unwrap().handicap = Duration::from_millis(20);
+        assert!(reason(&voters).is_some());
         voters.reports.get_mut(&2).unwrap().handicap = Duration::from_millis(90);
-        assert_eq!(voters.judge(1, Duration::ZERO).unwrap().successor, 3);
-        voters.reports.get_mut(&3).unwrap().handicap = Duration::from_millis(90);
-        assert_eq!(voters.judge(1, Duration::ZERO), None);
+        assert_eq!(reason(&voters), None);
     }
 }

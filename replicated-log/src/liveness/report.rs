@@ -24,7 +24,7 @@ pub(crate) struct Report {
     pub(crate) disk: DiskSpeed,
     /// To each member that it reaches.
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
-    /// What a commit took when it last led, if that was slow only because it led; see `handover`.
+    /// What a commit took when it last handed over, unless its successor was fast; see `handover`.
     pub(crate) handicap: Duration,
 }
 
