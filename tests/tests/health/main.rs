@@ -2,6 +2,7 @@
 //! All masters run on default timers.
 
 mod certificates;
+mod conditions;
 mod links;
 
 use std::process::Command;
@@ -35,7 +36,9 @@ fn holder(index: usize) -> String {
 
 /// Exit code, standard output and standard error of `mesoraft status` that is given the `named` masters.
 fn status(cluster: &Cluster, named: &[usize], form: &str) -> Result<(Option<i32>, String, String)> {
-    let addresses = named.iter().map(|index| format!("127.0.0.1:{}", cluster.port(*index)));
+    let addresses = named
+        .iter()
+        .map(|index| http::address(cluster.port(*index)).to_string());
     let mut command = Command::new(binary()?);
     command.args([
         "status",
