@@ -55,7 +55,8 @@ pub(crate) struct Conditions {
     pub(crate) at_once: usize,
     /// A program that has not ended by then is killed and counts as failed.
     pub(crate) limit: Duration,
-    pub(crate) arguments: &'static [&'static str],
+    /// What a program is started with.
+    pub(crate) arguments: fn(&Program) -> &'static [&'static str],
     pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
@@ -176,7 +177,7 @@ fn start(program: Program, conditions: &Conditions, folder: &Path) -> Result<Run
     let output = folder.join(format!("{}.txt", program.name.replace(['/', ' '], "-")));
     let file = File::create(&output).with_context(|| format!("cannot create {}", output.display()))?;
     let child = Command::new(&program.path)
-        .args(conditions.arguments)
+        .args((conditions.arguments)(&program))
         .current_dir(&program.folder)
         .envs(conditions.environment.iter().map(|(name, value)| (name, value)))
         .env("CARGO_MANIFEST_DIR", &program.folder)
@@ -268,7 +269,7 @@ mod tests {
         let conditions = Conditions {
             at_once: 2,
             limit,
-            arguments: &[],
+            arguments: |_| &[],
             environment: Vec::new(),
         };
         let mut tally = Tally::default();

@@ -23,6 +23,8 @@ const CLUSTER_FOLDER: &str = "tests";
 const AT_ONCE: usize = 3;
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
+/// The program whose tests wait for slow links and disks, and so run several at a time.
+const MOSTLY_WAITING: &str = "availability";
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
 /// keep a leader, so they come when all others have begun.
 const HEAVY: [&str; 4] = [
@@ -158,7 +160,10 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     let clusters = Conditions {
         at_once: AT_ONCE,
         limit: PROGRAM_LIMIT,
-        arguments: &["--test-threads=1", "--show-output"],
+        arguments: |program| match program.is_named(MOSTLY_WAITING) {
+            true => &["--test-threads=6", "--show-output"],
+            false => &["--test-threads=1", "--show-output"],
+        },
         environment,
     };
     if let Some(name) = only {
@@ -199,7 +204,7 @@ fn without_clusters(programs: Vec<Program>, tally: &mut Tally) -> Result<bool> {
     let conditions = Conditions {
         at_once: AT_ONCE,
         limit: PROGRAM_LIMIT,
-        arguments: &["--show-output"],
+        arguments: |_| &["--show-output"],
         environment: Vec::new(),
     };
     let passed = programs::run(programs, &conditions, tally)?;
