@@ -3,7 +3,6 @@
 //! A leader is told anew also when it is the same one again after a suspicion: it may have been restarted. Must never
 //! decide whether to register; that is `registration.rs`.
 
-use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use client::{Encoding, LeaderFinder, MasterList, Operator};
@@ -37,12 +36,13 @@ pub(crate) async fn follow(
     suspicion: mpsc::Sender<String>,
     leaders: mpsc::Sender<Leader>,
 ) {
-    let mut changes = LeaderFinder::new(&masters, seams.clone()).changes();
+    let finder = LeaderFinder::new(&masters, seams.clone()).for_links(1);
+    let mut changes = finder.changes();
     let mut limit = GET_MASTER_TIMEOUT_MIN;
     loop {
         let address = changes.next(&mut suspicions).await;
         let asked_at = Instant::now();
-        match pid_of(&address, limit, &seams).await {
+        match pid_of(&address, limit, &finder, &seams).await {
             Some(pid) => {
                 limit = GET_MASTER_TIMEOUT_MIN;
                 if leaders.send(Leader { pid, address }).await.is_err() {
@@ -62,10 +62,10 @@ pub(crate) async fn follow(
     }
 }
 
-/// The pid a master gives itself. Its address alone decides when that is a literal one: masters listen as `master` on
+/// The pid a master gives itself. Its address alone decides when that is known: masters listen as `master` on
 /// the address they announce, and the question would cost a round trip in the middle of a failover.
-async fn pid_of(address: &str, limit: Duration, seams: &Seams) -> Option<Upid> {
-    if let Ok(address) = address.parse::<SocketAddrV4>() {
+async fn pid_of(address: &str, limit: Duration, finder: &LeaderFinder, seams: &Seams) -> Option<Upid> {
+    if let Some(address) = finder.pid_address(address) {
         return Some(Upid::new("master", address));
     }
     let masters: MasterList = address.parse().ok()?;

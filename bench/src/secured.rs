@@ -2,13 +2,20 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use client::MasterList;
 use cluster_tests::cluster::{Builder, Cluster};
+use cluster_tests::wait::wait_for_slowly;
 use seams::Seams;
 use tls::pki::Authority;
 use tls::{Settings, TlsNetwork};
+
+use crate::masters::metric;
+
+/// Longest wait for spare connections, which a process opens one after the other.
+const SPARES_MAX: Duration = Duration::from_secs(300);
 
 /// A cluster with or without TLS on every port.
 pub fn cluster(has_tls: bool) -> Builder {
@@ -26,6 +33,25 @@ pub fn masters(cluster: &Cluster) -> Result<MasterList> {
     Ok(cluster.addresses().parse::<MasterList>()?.with_network(seams.network))
 }
 
+/// Waits until a cluster with TLS is as ready for a failover as one that has run for a while: followers have their spare
+/// connections to so many addresses of agents, and the cluster's own agents have theirs to the followers.
+pub fn wait_for_spares(cluster: &mut Cluster, addresses: usize) -> Result<()> {
+    if cluster.pki().is_none() {
+        return Ok(());
+    }
+    wait_for_slowly("spare connections are open", SPARES_MAX, || {
+        let leader = cluster.wait_for_leader()?;
+        let followers = (0..cluster.masters.len()).filter(|index| *index != leader);
+        let followers = followers.map(|index| (cluster.port(index), addresses));
+        let agents = (0..cluster.agents.len()).map(|index| (cluster.agent_port(index), cluster.masters.len() - 1));
+        for (port, wanted) in followers.chain(agents) {
+            let open = metric(port, "tls/spare_connections")?;
+            ensure!(open >= wanted as f64, "port {port} has {open} of {wanted}");
+        }
+        Ok(Some(()))
+    })
+}
+
 /// The seams for one kind of port with the certificates in a folder; plain ones without a folder.
 pub fn seams(folder: Option<&str>, port: Authority) -> Result<Seams> {
     let real = Seams::real();
@@ -34,13 +60,14 @@ pub fn seams(folder: Option<&str>, port: Authority) -> Result<Seams> {
     };
     let (identity, ca_file) = (port.identity(folder), port.ca_file(folder));
     let settings = match port {
-        Authority::Api => Settings {
+        Authority::Api => {
+            let mut settings = Settings::api(Some(identity), Some(ca_file));
             // The masters inherit it, and it decides most of what a handshake costs.
-            ecdh_curves: std::env::var("LIBPROCESS_SSL_ECDH_CURVES")
-                .ok()
-                .filter(|curves| curves != "auto"),
-            ..Settings::api(Some(identity), Some(ca_file))
-        },
+            if let Ok(curves) = std::env::var("LIBPROCESS_SSL_ECDH_CURVES") {
+                settings.ecdh_curves = (curves != "auto").then_some(curves);
+            }
+            settings
+        }
         Authority::Raft => Settings::raft(identity, ca_file),
     };
     let network = TlsNetwork::new(real.network.clone(), settings)?;

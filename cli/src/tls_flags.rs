@@ -198,9 +198,13 @@ impl RaftTlsFlags {
             ((None, None, None), None) => return Ok(None),
             _ => bail!("TLS on the Raft port needs all of --raft_ca_file, --raft_cert_file and --raft_key_file"),
         };
+        let defaults = Settings::raft(Identity { cert_file, key_file }, ca_file);
+        // The variable is for the HTTP port, but an operator who sets it does not want our choice on this port either.
+        let has_curves = Variables::from_environment(Side::Server).has_curves();
         Ok(Some(Settings {
             support_downgrade: self.raft_support_downgrade == Some(true),
-            ..Settings::raft(Identity { cert_file, key_file }, ca_file)
+            ecdh_curves: defaults.ecdh_curves.filter(|_| !has_curves),
+            ..defaults
         }))
     }
 }

@@ -6,25 +6,30 @@
 //! just lost counts only when it names itself ([`LeaderFinder::find`], `lost`).
 //! This module never follows more than one redirect and pauses before it asks the same master again ([`Backoff`]).
 
+mod candidates;
+#[cfg(test)]
+mod tests;
 mod vigil;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use libprocess::Request;
+use libprocess::{Request, Response};
 use recurring::{Recurring, WORTH_SAYING};
 use seams::Seams;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, interval_at, sleep, timeout};
 use tracing::{info, warn};
 
+use self::candidates::Candidates;
 pub(crate) use self::vigil::Vigil;
 use crate::backoff::Backoff;
 use crate::directory::Directory;
-use crate::http::{Http, redirect_target};
+use crate::http::{Http, HttpError, redirect_target};
 use crate::masters::MasterList;
 
 /// Limit of one question to a master that should know.
@@ -33,6 +38,10 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const HELD_ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Raft term in which the named master leads; Apache Mesos does not say it.
 const TERM: &str = "mesoraft-term";
+/// How the answering master describes itself; Apache Mesos does not.
+const MASTER: &str = "mesoraft-master";
+/// How long the answer to a cancelled question is still awaited, to keep its connection.
+const CANCELLED_ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The leader that the client has lost: a follower that still names it waits a moment for the next one before it answers.
 const LOST: &str = "Mesoraft-Lost";
@@ -54,6 +63,7 @@ pub struct LeaderFinder {
     found: Arc<Mutex<Option<Named>>>,
     /// That nobody leads.
     leaderless: Arc<Mutex<Recurring>>,
+    candidates: Arc<Mutex<Candidates>>,
 }
 
 /// What a master says about the leader.
@@ -88,11 +98,29 @@ impl LeaderFinder {
             configured: masters.addresses().into(),
             learnt: Arc::default(),
             directory: directory.map(|url| Directory::new(url.clone(), seams.clone())),
+            candidates: Arc::new(Mutex::new(Candidates::for_requests(&seams))),
             http,
             seams,
             found: Arc::default(),
             leaderless: Arc::default(),
         }
+    }
+
+    /// The same for a process with so many libprocess links to the leader; an agent has one. While it follows the leader over
+    /// TLS, as many spare connections to each other master are kept open.
+    #[must_use]
+    pub fn for_links(mut self, links: usize) -> Self {
+        self.candidates = Arc::new(Mutex::new(Candidates::for_links(&self.seams, links)));
+        self
+    }
+
+    /// The address in the pid of the master that is named `host:port` as the leader, if that is known without asking it.
+    pub fn pid_address(&self, master: &str) -> Option<SocketAddrV4> {
+        master.parse().ok().or_else(|| self.candidates().pid_address(master))
+    }
+
+    fn candidates(&self) -> MutexGuard<'_, Candidates> {
+        self.candidates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Every address known: those configured, then those learnt from redirects.
@@ -127,7 +155,7 @@ impl LeaderFinder {
         if let Some(lost) = lost {
             request = request.header(LOST, lost);
         }
-        let response = match timeout(limit, self.http.send(master, request)).await {
+        let response = match timeout(limit, self.exchange(master, request)).await {
             // Its last part: the address is said by the caller.
             Ok(response) => {
                 response.map_err(|error| error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())?
@@ -137,6 +165,9 @@ impl LeaderFinder {
         if response.status == 426 {
             return Err("speaks TLS only".to_owned());
         }
+        if let Some(description) = response.headers.get(MASTER) {
+            self.candidates().note(description);
+        }
         let target = redirect_target(&response);
         let address = target
             .ok_or_else(|| format!("names no leader ({})", response.status))?
@@ -144,6 +175,31 @@ impl LeaderFinder {
         self.learn(&address);
         let term = response.headers.get(TERM).and_then(|term| term.parse().ok());
         Ok(Named { address, term })
+    }
+
+    /// Sends a question. A search ends with its first answer, and cancelling the other requests would close their connections
+    /// just when the one to the new leader is needed; so they go on for a moment.
+    async fn exchange(&self, master: &str, request: Request) -> Result<Response, HttpError> {
+        let (mut sender, answer) = oneshot::channel();
+        let (http, master) = (self.http.clone(), master.to_owned());
+        tokio::spawn(async move {
+            let answered = async {
+                let mut response = http.send(&master, request).await?;
+                // Only a connection whose body was read is used again, and a long election is answered with a text.
+                while response.body.chunk().await?.is_some() {}
+                Ok(response)
+            };
+            let cancelled = async {
+                sender.closed().await;
+                sleep(CANCELLED_ASK_TIMEOUT).await;
+            };
+            tokio::select! {
+                biased;
+                response = answered => drop(sender.send(response)),
+                () = cancelled => {}
+            }
+        });
+        answer.await.map_err(|error| HttpError::Lost(error.to_string()))?
     }
 
     /// Waits until a master is known to lead and returns its `host:port`. `lost` names a leader whose connection has

@@ -182,7 +182,8 @@ impl FakeService {
                 Leads::Other(address) => address,
                 Leads::Nobody => return HttpResponse::text(503, "No leader elected"),
             };
-            let response = HttpResponse::redirect(format!("//{leader}"));
+            let response = HttpResponse::redirect(format!("//{leader}"))
+                .header("Mesoraft-Master", format!("{0} {0}", state.address));
             return match state.term {
                 Some(term) => response.header("Mesoraft-Term", term.to_string()),
                 None => response,

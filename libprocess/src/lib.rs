@@ -12,6 +12,7 @@
 //! | `server/` | the port: connections, answers, streams |
 //! | `routes.rs`, `percent.rs` | path and query rules |
 //! | `links/` | outbound messages and the news that a peer has gone |
+//! | `spares.rs` | connections that are opened before they are needed |
 //! | `client/` | the HTTP client for our own use |
 //! | `codec/`, `message.rs`, `gzip.rs`, `date.rs` | bytes |
 //!
@@ -38,6 +39,7 @@ mod response;
 mod routes;
 mod server;
 mod service;
+mod spares;
 mod turn;
 mod upid;
 
@@ -50,5 +52,6 @@ pub use response::{Body, BodyWriter, HttpResponse, StreamItem, reason};
 pub use routes::Routes;
 pub use server::Server;
 pub use service::{BodyBroken, BodyStream, HttpRequest, Message, Method, PeerClosed, Service};
+pub use spares::Spares;
 pub use turn::Turn;
 pub use upid::{EMPTY_UPID, InvalidUpid, Upid};

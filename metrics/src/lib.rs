@@ -5,6 +5,7 @@
 
 pub mod host;
 pub mod prometheus;
+pub mod tls;
 
 /// Whether a value only grows while the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -52,6 +52,31 @@ pub trait Network: Send + Sync + Debug + 'static {
     fn unencrypted(&self) -> Option<Arc<dyn Network>> {
         None
     }
+
+    /// Keeps one more idle connection to `address` open, for a later [`Network::connect`] to return at once, until a short while
+    /// after the guard is dropped. `None` from a network without handshakes. Must be called within a Tokio runtime.
+    fn keep_spare(&self, _address: &str) -> Option<SpareGuard> {
+        None
+    }
+
+    /// `None` from a network without TLS.
+    fn tls_statistics(&self) -> Option<TlsStatistics> {
+        None
+    }
+}
+
+/// See [`Network::keep_spare`].
+pub type SpareGuard = Box<dyn Debug + Send + Sync>;
+
+/// What a network with TLS counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TlsStatistics {
+    /// Handshakes completed as the server.
+    pub handshakes_accepted: u64,
+    /// Handshakes completed as the client.
+    pub handshakes_initiated: u64,
+    /// Spare connections that are open now.
+    pub spare_connections: usize,
 }
 
 /// The wall clock. May jump; nothing that needs a duration may use it.

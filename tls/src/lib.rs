@@ -1,8 +1,8 @@
 //! TLS as a layer around the network seam: what is given a [`TlsNetwork`] speaks TLS without knowing it.
 //!
 //! `settings` says what is asked for, `variables` reads that under the names of Mesos, `context` turns the files into OpenSSL's
-//! contexts, `reload` keeps those current and `inspection` checks that peers would accept them. `network` connects, `listener`
-//! accepts, [`pki`] makes certificates.
+//! contexts, `reload` keeps those current and `inspection` checks that peers would accept them. `network` connects, `spares`
+//! connects in advance, `listener` accepts, [`pki`] makes certificates.
 //!
 //! The library is OpenSSL because agents and drivers of Apache Mesos offer, by default, only suites that rustls does not have.
 //! Only programs depend on this crate, so that the simulation and the fuzzer build without it. It must never know what is sent.
@@ -15,6 +15,7 @@ mod network;
 pub mod pki;
 mod reload;
 mod settings;
+mod spares;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -58,6 +59,8 @@ type Opened = io::Result<Option<BoxStream>>;
 pub(crate) struct TlsListener {
     below: Box<dyn Listener>,
     current: Arc<Current>,
+    /// Counts completed handshakes.
+    accepted: Arc<AtomicU64>,
     room: Room,
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
     /// By their arrival. Dropping a sender ends its handshake.
@@ -68,7 +71,7 @@ pub(crate) struct TlsListener {
 }
 
 impl TlsListener {
-    pub(crate) fn new(below: Box<dyn Listener>, current: Arc<Current>) -> io::Result<Self> {
+    pub(crate) fn new(below: Box<dyn Listener>, current: Arc<Current>, accepted: Arc<AtomicU64>) -> io::Result<Self> {
         let threads = current.settings.handshake_threads.map(|count| {
             Builder::new_multi_thread()
                 .worker_threads(count.get())
@@ -83,6 +86,7 @@ impl TlsListener {
                 Purpose::Raft { .. } => RAFT_ROOM,
             },
             current,
+            accepted,
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
             last_success: Instant::now(),
@@ -133,12 +137,12 @@ impl TlsListener {
         let key = (Instant::now(), peer);
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
-        let current = self.current.clone();
+        let (current, accepted) = (self.current.clone(), self.accepted.clone());
         let threads = self
             .threads
             .as_ref()
             .map_or_else(Handle::current, |own| own.handle().clone());
-        let opening = async move { (key, open(&current, stream, peer.ip(), displaced).await) };
+        let opening = async move { (key, open(&current, &accepted, stream, peer.ip(), displaced).await) };
         self.handshakes.spawn_on(opening, &threads);
     }
 
@@ -170,7 +174,13 @@ impl Drop for TlsListener {
     }
 }
 
-async fn open(current: &Current, mut stream: BoxStream, peer: IpAddr, displaced: oneshot::Receiver<()>) -> Opened {
+async fn open(
+    current: &Current,
+    accepted: &AtomicU64,
+    mut stream: BoxStream,
+    peer: IpAddr,
+    displaced: oneshot::Receiver<()>,
+) -> Opened {
     let mut ended = pin!(timeout(HANDSHAKE_TIMEOUT, displaced));
     let accepts_plain = current.settings.accepts_plain(peer);
     let first = tokio::select! {
@@ -186,7 +196,9 @@ async fn open(current: &Current, mut stream: BoxStream, peer: IpAddr, displaced:
     }
     let opening = async {
         if first == TLS_HANDSHAKE {
-            return handshake(current, stream, peer).await.map(Some);
+            let stream = handshake(current, stream, peer).await?;
+            accepted.fetch_add(1, Ordering::Relaxed);
+            return Ok(Some(stream));
         }
         let length = TLS_ONLY.len();
         let answer =

@@ -3,16 +3,18 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 use openssl::x509::verify::X509CheckFlags;
 use recurring::RecurringBy;
-use seams::{BoxStream, Listener, Network};
+use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
 use tokio_openssl::SslStream;
 
 use crate::listener::TlsListener;
 use crate::reload::Current;
+use crate::spares::Spares;
 use crate::stream::{Connection, explain_handshake};
 use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 
@@ -21,8 +23,11 @@ use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 /// Where one side refuses the other, the error is of the kind [`ErrorKind::InvalidData`].
 #[derive(Debug)]
 pub struct TlsNetwork {
-    below: Arc<dyn Network>,
     current: Arc<Current>,
+    connector: Arc<Connector>,
+    spares: Arc<Spares>,
+    /// Counts the handshakes of its ports.
+    accepted: Arc<AtomicU64>,
     /// Peers that speak TLS and were spoken to in plain text all the same.
     downgraded: Mutex<RecurringBy<String>>,
 }
@@ -32,9 +37,17 @@ impl TlsNetwork {
     ///
     /// Errors: a setting or a file that cannot be used.
     pub fn new(below: Arc<dyn Network>, settings: Settings) -> Result<Self, Error> {
-        Ok(TlsNetwork {
+        let current = Current::start(settings)?;
+        let connector = Arc::new(Connector {
             below,
-            current: Current::start(settings)?,
+            current: current.clone(),
+            initiated: AtomicU64::new(0),
+        });
+        Ok(TlsNetwork {
+            current,
+            spares: Spares::new(connector.clone()),
+            connector,
+            accepted: Arc::default(),
             downgraded: Mutex::default(),
         })
     }
@@ -60,8 +73,71 @@ impl TlsNetwork {
         self.current.warnings()
     }
 
-    async fn handshake(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
-        let settings = self.settings();
+    /// A peer without TLS is expected during the change to it. One with a wrong certificate will be cut off at its end.
+    fn note_downgrade(&self, address: &str, error: &io::Error) {
+        let mut downgraded = self.downgraded.lock().unwrap_or_else(PoisonError::into_inner);
+        if error.kind() == ErrorKind::InvalidData && downgraded.is_due_at_once(&address.to_owned()) {
+            tracing::warn!(address, %error, "going on in plain text");
+        }
+    }
+}
+
+impl Network for TlsNetwork {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            if self.settings().identity.is_none() {
+                return Err(io::Error::other("a port with TLS needs a certificate"));
+            }
+            let below = self.connector.below.listen(address).await?;
+            let listener = TlsListener::new(below, self.current.clone(), self.accepted.clone())?;
+            Ok(Box::new(listener) as Box<dyn Listener>)
+        })
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            if let Some(spare) = self.spares.take(address) {
+                return Ok(spare);
+            }
+            let stream = self.connector.below.connect(address).await?;
+            match self.connector.handshake(stream, address).await {
+                Err(error) if self.settings().support_downgrade => {
+                    self.note_downgrade(address, &error);
+                    self.connector.below.connect(address).await
+                }
+                done => done,
+            }
+        })
+    }
+
+    fn unencrypted(&self) -> Option<Arc<dyn Network>> {
+        Some(self.connector.below.clone())
+    }
+
+    fn keep_spare(&self, address: &str) -> Option<SpareGuard> {
+        Some(self.spares.keep(address))
+    }
+
+    fn tls_statistics(&self) -> Option<TlsStatistics> {
+        Some(TlsStatistics {
+            handshakes_accepted: self.accepted.load(Ordering::Relaxed),
+            handshakes_initiated: self.connector.initiated.load(Ordering::Relaxed),
+            spare_connections: self.spares.count(),
+        })
+    }
+}
+
+/// The client's side of handshakes.
+#[derive(Debug)]
+pub(crate) struct Connector {
+    pub(crate) below: Arc<dyn Network>,
+    pub(crate) current: Arc<Current>,
+    initiated: AtomicU64,
+}
+
+impl Connector {
+    pub(crate) async fn handshake(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
+        let settings = &self.current.settings;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_matches(['[', ']']);
         let ip = host.parse::<IpAddr>().ok();
@@ -83,43 +159,7 @@ impl TlsNetwork {
         if settings.verify_server_cert {
             names::check(settings, stream.ssl().peer_certificate(), host).await?;
         }
+        self.initiated.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(Connection::new(None, stream)))
-    }
-
-    /// A peer without TLS is expected during the change to it. One with a wrong certificate will be cut off at its end.
-    fn note_downgrade(&self, address: &str, error: &io::Error) {
-        let mut downgraded = self.downgraded.lock().unwrap_or_else(PoisonError::into_inner);
-        if error.kind() == ErrorKind::InvalidData && downgraded.is_due_at_once(&address.to_owned()) {
-            tracing::warn!(address, %error, "going on in plain text");
-        }
-    }
-}
-
-impl Network for TlsNetwork {
-    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move {
-            if self.settings().identity.is_none() {
-                return Err(io::Error::other("a port with TLS needs a certificate"));
-            }
-            let listener = TlsListener::new(self.below.listen(address).await?, self.current.clone())?;
-            Ok(Box::new(listener) as Box<dyn Listener>)
-        })
-    }
-
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
-        Box::pin(async move {
-            let stream = self.below.connect(address).await?;
-            match self.handshake(stream, address).await {
-                Err(error) if self.settings().support_downgrade => {
-                    self.note_downgrade(address, &error);
-                    self.below.connect(address).await
-                }
-                done => done,
-            }
-        })
-    }
-
-    fn unencrypted(&self) -> Option<Arc<dyn Network>> {
-        Some(self.below.clone())
     }
 }

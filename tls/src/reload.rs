@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use openssl::ssl::{Ssl, SslVerifyMode};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::context::{self, Context};
@@ -21,6 +22,7 @@ pub(crate) struct Current {
     pub(crate) settings: Settings,
     context: ArcSwap<Context>,
     checked: Mutex<Checked>,
+    reloaded: watch::Sender<()>,
 }
 
 /// The last inspection of the context in use.
@@ -40,12 +42,18 @@ impl Current {
         let current = Arc::new(Current {
             context: ArcSwap::from_pointee(context),
             checked: Mutex::new(Checked { host: None, status }),
+            reloaded: watch::Sender::default(),
             settings,
         });
         let watched = Arc::downgrade(&current);
         let thread = std::thread::Builder::new().name("certificates".to_owned());
         thread.spawn(move || watch(&watched, loaded)).map_err(Error::Thread)?;
         Ok(current)
+    }
+
+    /// Changes when other certificates come into use.
+    pub(crate) fn reloads(&self) -> watch::Receiver<()> {
+        self.reloaded.subscribe()
     }
 
     /// The state of a new connection.
@@ -95,6 +103,7 @@ impl Current {
             return Err(defect.to_owned());
         }
         self.context.store(Arc::new(context));
+        self.reloaded.send_replace(());
         let identity = self.settings.identity.as_ref();
         let cert_file = identity.map(|identity| identity.cert_file.display().to_string());
         info!(cert_file, "certificates reloaded");

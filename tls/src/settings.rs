@@ -4,10 +4,19 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use openssl::ssl::{SslContext, SslMethod};
+
 /// Suites of TLS 1.2 with forward secrecy and authenticated encryption.
 const MODERN_CIPHERS: &str = "ECDHE+AESGCM:ECDHE+CHACHA20";
 /// The two of its default suites that Apache Mesos can use both as client and as server. They need RSA certificates.
 const MESOS_CIPHERS: &str = "AES128-SHA:AES256-SHA";
+
+/// X25519 first: with OpenSSL 3.0 a key exchange with P-384, which some systems prefer, takes 25 times as long. The first list is for
+/// OpenSSL 3.5 and later, whose post-quantum default must not get lost; older versions reject it.
+const FAST_CURVES: [&str; 2] = [
+    "*X25519MLKEM768:*X25519:P-256:X448:P-384:P-521",
+    "X25519:P-256:X448:P-384:P-521",
+];
 
 /// What a process shows to others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +103,7 @@ impl Settings {
             support_downgrade: false,
             plain_from: Vec::new(),
             ciphers: format!("{MODERN_CIPHERS}:{MESOS_CIPHERS}"),
-            ecdh_curves: None,
+            ecdh_curves: default_curves(),
             tls_v1_2: true,
             tls_v1_3: true,
             handshake_threads: None,
@@ -118,4 +127,13 @@ impl Settings {
     pub(crate) fn accepts_plain(&self, peer: IpAddr) -> bool {
         self.support_downgrade || (!self.require_client_cert && self.plain_from.contains(&peer))
     }
+}
+
+/// `None` where OpenSSL has no X25519, as in FIPS mode.
+fn default_curves() -> Option<String> {
+    let mut probe = SslContext::builder(SslMethod::tls()).ok()?;
+    let known = FAST_CURVES
+        .into_iter()
+        .find(|curves| probe.set_groups_list(curves).is_ok());
+    known.map(str::to_owned)
 }

@@ -1,5 +1,7 @@
 //! Two networks that speak to each other over loopback.
 
+mod spares;
+
 use std::io;
 
 use seams::{Network, TokioNetwork};
@@ -85,6 +87,28 @@ async fn a_peer_that_has_half_closed_gets_a_large_answer_in_both_versions() {
     for tls_v1_3 in [true, false] {
         let both = network(&changed(&settings, |own| own.tls_v1_3 = tls_v1_3));
         assert!(ask(&both, &echo(&both).await, &text).await.unwrap() == text);
+    }
+}
+
+#[tokio::test]
+async fn a_fast_curve_is_used_unless_one_side_names_others() {
+    let pki = Pki::new();
+    let default = pki.api("a", "127.0.0.1");
+    let p384 = changed(&default, |own| own.ecdh_curves = Some("P-384".to_owned()));
+    for tls_v1_3 in [true, false] {
+        for (client, server, is_nist) in [
+            (&default, &default, false),
+            (&p384, &default, true),
+            (&default, &p384, true),
+        ] {
+            let server = network(&changed(server, |own| own.tls_v1_3 = tls_v1_3));
+            let stream = TokioNetwork.connect(&echo(&server).await).await.unwrap();
+            let session = reload::Current::start(client.clone()).unwrap().session(true).unwrap();
+            let mut stream = tokio_openssl::SslStream::new(session, stream).unwrap();
+            std::pin::Pin::new(&mut stream).connect().await.unwrap();
+            let key = stream.ssl().peer_tmp_key().unwrap();
+            assert_eq!(key.id() == openssl::pkey::Id::EC, is_nist, "{:?}", client.ecdh_curves);
+        }
     }
 }
 

@@ -67,6 +67,11 @@ impl Variables {
         }
     }
 
+    /// Whether the curves are chosen, be it only as `auto`.
+    pub fn has_curves(&self) -> bool {
+        self.values.contains_key("ECDH_CURVES")
+    }
+
     /// What they ask for; `None` without TLS. Logs the variables that have no effect.
     ///
     /// Errors: a value that makes no sense, or a file that is not named.
@@ -89,7 +94,10 @@ impl Variables {
             },
             support_downgrade: self.boolean("SUPPORT_DOWNGRADE")?.unwrap_or(false),
             ciphers: self.text("CIPHERS").unwrap_or(defaults.ciphers),
-            ecdh_curves: self.text("ECDH_CURVES").filter(|curves| curves != "auto"),
+            ecdh_curves: match self.text("ECDH_CURVES") {
+                Some(curves) => (curves != "auto").then_some(curves),
+                None => defaults.ecdh_curves,
+            },
             tls_v1_2: self.boolean("ENABLE_TLS_V1_2")?.unwrap_or(true),
             tls_v1_3: self.boolean("ENABLE_TLS_V1_3")?.unwrap_or(true),
             ..defaults
@@ -179,6 +187,14 @@ mod tests {
         assert!(strict.verify_server_cert && strict.require_client_cert);
         let client = read(Side::Client, "LIBPROCESS_SSL_ENABLED=1 SSL_CERT_FILE=/of/curl");
         assert_eq!(client, Settings::api(None, None));
+    }
+
+    #[test]
+    fn curves_are_ours_unless_they_are_named_or_left_to_the_system() {
+        let curves = |line: &str| variables(Side::Server, line).settings().unwrap().unwrap().ecdh_curves;
+        assert!(curves(ON).unwrap().contains("X25519:P-256"));
+        assert_eq!(curves(&format!("{ON} SSL_ECDH_CURVES=P-384")).unwrap(), "P-384");
+        assert_eq!(curves(&format!("{ON} SSL_ECDH_CURVES=auto")), None);
     }
 
     #[test]

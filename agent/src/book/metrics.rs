@@ -108,6 +108,7 @@ impl Book {
         let uptime = self.counts.since.elapsed().as_secs_f64();
         all.push(Sample::gauge("slave/uptime_secs", uptime));
         all.extend(self.counts.samples());
+        all.extend(metrics::tls::samples(&*self.seams.network));
         let live = tasks.iter().filter(|entry| !entry.is_terminal());
         let of_tasks = live.flat_map(|entry| &entry.info.resources);
         let running = runs().filter(|run| run.state != ExecutorState::Terminated);

@@ -175,7 +175,8 @@ impl Run {
         let journal = Arc::new(Journal::default());
         let board = Board::default();
         let list = secured::masters(&cluster)?;
-        let seams = list.seams();
+        // Another network: the writers are not to use up the spare connections of the framework.
+        let seams = secured::masters(&cluster)?.seams();
         let (wanted, at) = (arguments.tasks, board.clone());
         runtime.spawn(async move {
             if let Err(error) = tasks::run(list, wanted, at).await {
@@ -218,6 +219,7 @@ impl Run {
     }
 
     fn trial(&mut self, variant: Variant, figures: &mut Figures) -> Result<String> {
+        secured::wait_for_spares(&mut self.cluster, 1)?;
         let processors = machine::ProcessorTime::now();
         let leader = masters::settle(&mut self.cluster)?;
         let address = self.addresses[leader].clone();

@@ -27,6 +27,8 @@ const RESTART_GOAL: f64 = 3000.0;
 /// The goals for `/state` with 400,000 tasks, and for `/health` meanwhile.
 const STATE_GOAL: f64 = 300.0;
 const HEALTH_GOAL: f64 = 5.0;
+/// The goal for TLS: this many times the time without.
+const TLS_GOAL: f64 = 1.5;
 /// How often `/state` is read.
 const STATE_READS: u64 = 10;
 
@@ -52,6 +54,9 @@ struct Arguments {
     /// TLS on every connection, mutual between replicas
     #[arg(long = "tls")]
     tls: bool,
+    /// Runs without TLS and then with it, and compares the two
+    #[arg(long = "compare_tls", conflicts_with = "tls")]
+    compare_tls: bool,
     /// One master, which is killed and started again, in place of three
     #[arg(long = "restart")]
     restart: bool,
@@ -63,11 +68,40 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let (_, open_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, open_files, open_files)?;
+    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
+    let millis = measure(&arguments, arguments.tls, &mut goals)?;
+    if arguments.restart {
+        let limit = RESTART_GOAL * arguments.tasks as f64 / GOAL_TASKS;
+        judge(
+            &mut goals,
+            "restart with 400,000 tasks ≤ 3 s; in proportion",
+            millis,
+            limit,
+        );
+    } else if arguments.agents_per_port > 1 {
+        let limit = GOAL.as_secs_f64() * 1000.0 * (arguments.agents as f64 / GOAL_AGENTS);
+        let goal = format!(
+            "40,000 agents with 400,000 tasks ≤ 4 s; for {} agents in proportion",
+            arguments.agents
+        );
+        judge(&mut goals, &goal, millis, limit);
+    }
+    if arguments.compare_tls {
+        let with_tls = measure(&arguments, true, &mut goals)?;
+        let goal = format!("with TLS ≤ {TLS_GOAL} × the {} ms without", show(millis));
+        judge(&mut goals, &goal, with_tls, TLS_GOAL * millis);
+    }
+    goals.print("goals");
+    Ok(())
+}
+
+/// Runs the trials on a new cluster; returns the median time until every agent is back, in milliseconds.
+fn measure(arguments: &Arguments, has_tls: bool, goals: &mut Table) -> Result<f64> {
     let agents = (arguments.agents, arguments.agents_per_port);
     let mut run = FilledCluster::start_with(
         arguments
             .deployment
-            .apply(secured::cluster(arguments.tls))
+            .apply(secured::cluster(has_tls))
             .masters(if arguments.restart { 1 } else { 3 }),
         agents,
         arguments.tasks,
@@ -75,15 +109,14 @@ fn main() -> Result<()> {
     )?;
     arguments.deployment.apply_to_clients(&run.cluster)?;
     run.wait_until_calm()?;
-    let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
-    if !arguments.tls {
-        read_state(&mut run, &mut goals)?;
+    if !has_tls && !arguments.compare_tls {
+        read_state(&mut run, goals)?;
     }
     let mut all = Spread::default();
     let mut first = Spread::default();
     let launches = run.fleet.counts().snapshot().launches;
     for trial in 0..arguments.trials {
-        let (first_agent, every_agent) = kill_leader(&mut run, &arguments)?;
+        let (first_agent, every_agent) = kill_leader(&mut run, arguments)?;
         first.record(first_agent);
         all.record(every_agent);
         println!(
@@ -107,8 +140,10 @@ fn main() -> Result<()> {
         table.row(cells);
     }
     table.print(&format!(
-        "reregistration of {} hollow agents with {} tasks",
-        arguments.agents, arguments.tasks
+        "reregistration of {} hollow agents with {} tasks, {} TLS",
+        arguments.agents,
+        arguments.tasks,
+        if has_tls { "with" } else { "without" }
     ));
     println!(
         "tasks held by the agents: {}; launched again: {}; agents told to stop: {}",
@@ -116,24 +151,8 @@ fn main() -> Result<()> {
         now.launches - launches,
         now.shut_down
     );
-
-    if arguments.restart {
-        judge(
-            &mut goals,
-            "restart with 400,000 tasks ≤ 3 s; in proportion",
-            all.percentile(50.0),
-            RESTART_GOAL * arguments.tasks as f64 / GOAL_TASKS,
-        );
-    } else {
-        let limit = GOAL.as_secs_f64() * 1000.0 * (arguments.agents as f64 / GOAL_AGENTS);
-        let goal = format!(
-            "40,000 agents with 400,000 tasks ≤ 4 s; for {} agents in proportion",
-            arguments.agents
-        );
-        judge(&mut goals, &goal, all.percentile(50.0), limit);
-    }
-    goals.print("goals");
-    run.cluster.passed()
+    run.cluster.passed()?;
+    Ok(all.percentile(50.0))
 }
 
 fn judge(goals: &mut Table, goal: &str, millis: f64, limit: f64) {
@@ -174,6 +193,12 @@ fn read_state(run: &mut FilledCluster, goals: &mut Table) -> Result<()> {
 
 /// Kills the leader and waits until the first agent, and every agent, is back.
 fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Duration, Duration)> {
+    let (hosts, followers) = (run.fleet.hosts(), run.cluster.masters.len() - 1);
+    secured::wait_for_spares(&mut run.cluster, hosts)?;
+    wait_for("the agents have their spare connections", || {
+        let tls = run.fleet.tls_statistics();
+        tls.is_none_or(|tls| tls.spare_connections >= hosts * followers)
+    })?;
     let leader = masters::settle(&mut run.cluster)?;
     let agents = arguments.agents as u64;
     wait_for("every agent is registered", || {
@@ -187,6 +212,12 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
         .enumerate()
         .filter(|(index, _)| *index != leader);
     let meter = Meter::of(others.map(|(_, master)| master))?;
+    let handshakes = || {
+        run.fleet
+            .tls_statistics()
+            .map_or(0, |tls| tls.handshakes_accepted + tls.handshakes_initiated)
+    };
+    let before = handshakes();
     let master = &mut run.cluster.masters[leader];
     let (times, spent) = if arguments.restart {
         let times = come_back(&run.fleet, agents, || master.kill9().and_then(|()| master.start()))?;
@@ -196,6 +227,7 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
         master.start()?;
         figures
     };
+    let handshakes = handshakes() - before;
     let snapshot = run.fleet.counts().snapshot();
     ensure!(
         snapshot.tasks >= held,
@@ -205,7 +237,7 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
     let leader = masters::settle(&mut run.cluster)?;
     let served = masters::metric(run.cluster.port(leader), "master/slave_reregistrations")?;
     println!(
-        "{served} reregistrations served for {agents} agents; processor time of the masters {} an agent",
+        "{served} reregistrations served for {agents} agents; {handshakes} handshakes; processor time of the masters {} an agent",
         per(spent, agents)
     );
     Ok(times)

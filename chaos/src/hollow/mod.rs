@@ -21,14 +21,14 @@ mod shard;
 mod tests;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Encoding, LeaderFinder, MasterList, Operator};
 use libprocess::Upid;
 use proto::v1::Resource;
-use seams::Seams;
+use seams::{Seams, TlsStatistics};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -145,7 +145,6 @@ impl Fleet {
     pub async fn start(config: FleetConfig, seams: Seams) -> io::Result<Fleet> {
         let (suspicion, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let (leader_sender, leader) = watch::channel(None);
-        let masters = config.masters.clone();
         let common = Common {
             config,
             seams: seams.clone(),
@@ -162,7 +161,8 @@ impl Fleet {
             hosts.push(Mutex::new(host));
             first += count;
         }
-        let follower = tokio::spawn(follow_leader(masters, seams, suspicion, suspicions, leader_sender));
+        let finder = LeaderFinder::new(&common.config.masters, seams.clone()).for_links(hosts.len());
+        let follower = tokio::spawn(follow_leader(finder, seams, suspicion, suspicions, leader_sender));
         Ok(Fleet {
             common,
             hosts,
@@ -173,6 +173,11 @@ impl Fleet {
     /// What happens, counted over the whole fleet.
     pub fn counts(&self) -> &Arc<Counts> {
         &self.common.counts
+    }
+
+    /// Handshakes and spare connections of the whole fleet; `None` without TLS.
+    pub fn tls_statistics(&self) -> Option<TlsStatistics> {
+        self.common.seams.network.tls_statistics()
     }
 
     /// Lets every running task finish; returns when all agents were told.
@@ -195,17 +200,16 @@ impl Drop for Fleet {
 /// Publishes the pid of the leading master; anew also when the same master leads again, or was suspected in vain. It never goes back to
 /// an earlier leadership: what agents read of ZooKeeper, or of the detection port, does not either.
 async fn follow_leader(
-    masters: MasterList,
+    finder: LeaderFinder,
     seams: Seams,
     suspicion: mpsc::Sender<String>,
     mut suspicions: mpsc::Receiver<String>,
     leader: watch::Sender<Option<Leader>>,
 ) {
-    let finder = LeaderFinder::new(&masters, seams.clone());
     let mut changes = finder.leaderships();
     loop {
         let address = changes.next(&mut suspicions).await;
-        match pid_of(&address, changes.term(), &seams).await {
+        match pid_of(&address, changes.term(), &finder, &seams).await {
             Some(pid) => {
                 info!(%pid, "following the leading master");
                 // What other shards have said of the same loss would make all agents register once more.
@@ -223,9 +227,9 @@ async fn follow_leader(
 }
 
 /// The pid that agents follow: our masters have a name of their own in each term, `master(TERM)`, others are `master`.
-async fn pid_of(address: &str, term: Option<u64>, seams: &Seams) -> Option<Upid> {
+async fn pid_of(address: &str, term: Option<u64>, finder: &LeaderFinder, seams: &Seams) -> Option<Upid> {
     let actor = term.map_or_else(|| "master".to_owned(), |term| format!("master({term})"));
-    if let Ok(address) = address.parse::<SocketAddrV4>() {
+    if let Some(address) = finder.pid_address(address) {
         return Some(Upid::new(actor, address));
     }
     let masters: MasterList = address.parse().ok()?;

@@ -34,6 +34,7 @@ pub(crate) struct Vigil {
 
 impl Vigil {
     pub(crate) fn over(leader: &str, finder: &LeaderFinder) -> Self {
+        finder.candidates().keep_spares(leader);
         let found = finder.found().clone().filter(|found| found.address == leader);
         Vigil {
             finder: finder.clone(),
@@ -67,6 +68,7 @@ impl Vigil {
     pub(super) async fn next_leader(&mut self) -> Named {
         loop {
             sleep(INTERVAL).await;
+            self.finder.candidates().keep_spares(&self.leader);
             let asked_at = Instant::now();
             if let Some(other) = self.ask_next().await {
                 *self.finder.found() = Some(other.clone());

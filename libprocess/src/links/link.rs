@@ -37,7 +37,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, generation: 
 }
 
 async fn drive(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Result<()> {
-    let mut connection = Sending::new(connect(shared, address).await?);
+    let mut connection = connect(shared, address).await?;
     let mut farewell = pin!(None::<Sleep>);
     poll_fn(|context| {
         // Registered before anything is looked at, so that no change is missed.
@@ -59,7 +59,10 @@ async fn drive(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Res
 }
 
 /// Connects within the time allowed. A peer that cannot be reached is named in the log: it may well reach us, and wait in vain.
-pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Result<BoxStream> {
+pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Result<Sending> {
+    if let Some(connection) = shared.parked.take(address) {
+        return Ok(connection);
+    }
     let began = Instant::now();
     let name = address.to_string();
     let connected = match tokio::time::timeout(CONNECT_TIMEOUT, shared.seams.network.connect(&name)).await {
@@ -75,7 +78,7 @@ pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Resul
         }
         Err(_) => {}
     }
-    connected
+    connected.map(Sending::new)
 }
 
 /// A connection that sends a queue and throws answers away.
@@ -85,7 +88,7 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    pub(super) fn new(stream: BoxStream) -> Self {
+    fn new(stream: BoxStream) -> Self {
         Sending {
             stream,
             output: BytesMut::new(),

@@ -9,6 +9,7 @@
 //! Answers are read and thrown away. Must never send on an inbound connection, nor wait for a peer: `send` only queues.
 
 mod link;
+mod parked;
 mod queue;
 mod temporary;
 
@@ -24,6 +25,7 @@ use seams::Seams;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+use self::parked::Parked;
 use self::queue::Queue;
 use crate::message::encode_message;
 use crate::upid::Upid;
@@ -70,6 +72,7 @@ struct Shared {
     at_self: String,
     exited: mpsc::Sender<Exited>,
     table: Mutex<Table>,
+    parked: Parked,
     /// Whom no connection can be made to.
     unreachable: Mutex<RecurringBy<SocketAddrV4>>,
 }
@@ -91,7 +94,9 @@ impl Links {
     /// No links yet. `self_address` is the advertised address, the one in every `Libprocess-From`; ends of links are
     /// reported to `exited`, whose reader may be slow.
     pub fn new(seams: Seams, self_address: SocketAddrV4, exited: mpsc::Sender<Exited>) -> Self {
+        let has_tls = seams.network.tls_statistics().is_some();
         let shared = Shared {
+            parked: Parked::new(if has_tls { TEMPORARIES_MAX } else { 0 }),
             seams,
             self_address,
             at_self: format!("@{self_address}"),

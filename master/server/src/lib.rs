@@ -29,6 +29,7 @@ mod raising;
 mod rate_limits;
 mod secrets;
 mod snapshot_file;
+mod spares;
 mod state_machine;
 mod stream_end;
 mod sums;

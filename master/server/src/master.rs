@@ -13,7 +13,7 @@ use replicated_log::{Counters, LogPosition, ReplicatedLog, Status, Timers};
 use seams::Seams;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::actor::{self, Context, Inbox, MAILBOX};
 use crate::authentication::Authentication;
@@ -74,6 +74,8 @@ pub struct Master {
     /// The detection port, if it is open.
     detection: Option<Detection>,
     actor: JoinHandle<()>,
+    /// Keeps spare connections to the agents until it is dropped.
+    _spares: JoinSet<()>,
 }
 
 /// The port opens before the log is up, so that the advertised address is known; until then every answer is 503.
@@ -221,6 +223,7 @@ impl Master {
         );
         let detection = detection_port.map(|port| port.serve(context.clone()));
         Ok(Master {
+            _spares: JoinSet::from_iter([crate::spares::keep(context.clone())]),
             context,
             server,
             detection,

@@ -1,6 +1,7 @@
 //! Clusters with TLS: who gets in and who does not, new certificates, and the way there from an open cluster.
 
 mod apis;
+mod failover;
 mod refusals;
 mod replacing;
 mod switching_on;

@@ -68,6 +68,7 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     let counters = counters(context).into_iter();
     let mut all: Vec<Sample> = counters.map(|(name, count)| Sample::counter(name, count)).collect();
     all.extend(host::samples());
+    all.extend(metrics::tls::samples(&*context.seams.network));
     let uptime = context.seams.clock.now_micros().saturating_sub(context.started_at);
     let gauges = process_gauges(context.metrics.is_elected(), uptime, &context.log.status().borrow());
     all.extend(gauges.into_iter().map(gauge));

@@ -17,6 +17,10 @@ pub(super) fn to(address: &str, path: &str, query: Option<&str>) -> HttpResponse
 /// greater term leads. Apache Mesos has no such field.
 const TERM: &str = "Mesoraft-Term";
 
+/// Of the same answer: the master that gives it, as `host:port ip:port`. The first is what redirects name when it leads, the second
+/// the address in its pid. Our agents and clients connect there in advance.
+const MASTER: &str = "Mesoraft-Master";
+
 /// Of the request: the leader that the client has just lost, as `host:port`. Clients notice a death before followers have acted on it.
 const LOST: &str = "mesoraft-lost";
 
@@ -32,12 +36,15 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         drop(tokio::time::timeout(LOST_PATIENCE, leader.wait_for(is_other)).await);
     }
     let view = leader::known(&mut leader, context.config.follower_wait).await;
+    let own = format!("{}:{}", context.hostname, context.pid.address.port());
     let (address, term) = match view {
         LeaderView::Unknown => return HttpResponse::text(503, "No leader elected"),
         // The one route that takes no rest, not even a slash.
         _ if path != "/master/redirect" => return HttpResponse::status(404),
         LeaderView::Elsewhere { address, term } => (address, term),
-        LeaderView::Here { term } => (format!("{}:{}", context.hostname, context.pid.address.port()), term),
+        LeaderView::Here { term } => (own.clone(), term),
     };
-    HttpResponse::redirect(format!("//{address}")).header(TERM, term.to_string())
+    HttpResponse::redirect(format!("//{address}"))
+        .header(TERM, term.to_string())
+        .header(MASTER, format!("{own} {}", context.pid.address))
 }

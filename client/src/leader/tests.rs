@@ -1,0 +1,90 @@
+//! The connections that a finder keeps for the next failover.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Weak;
+
+use futures_util::future::BoxFuture;
+use seams::{BoxStream, Listener, Network, SpareGuard, TokioNetwork};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::testing::{FakeMaster, Leads, TEST_TIMEOUT, list};
+
+/// Records the spare connections that it is asked for.
+#[derive(Debug, Default)]
+struct Recording(Mutex<Vec<Weak<String>>>);
+
+impl Recording {
+    fn spares(&self) -> Vec<String> {
+        let guards = self.0.lock().unwrap();
+        guards
+            .iter()
+            .filter_map(|guard| Some(guard.upgrade()?.to_string()))
+            .collect()
+    }
+}
+
+impl Network for Recording {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        TokioNetwork.listen(address)
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        TokioNetwork.connect(address)
+    }
+
+    fn keep_spare(&self, address: &str) -> Option<SpareGuard> {
+        let guard = Arc::new(address.to_owned());
+        self.0.lock().unwrap().push(Arc::downgrade(&guard));
+        Some(Box::new(guard))
+    }
+}
+
+#[tokio::test]
+async fn spares_are_kept_to_the_masters_that_do_not_lead() {
+    let first = FakeMaster::start(Leads::Itself).await;
+    let second = FakeMaster::start(Leads::Other(first.address())).await;
+    let network = Arc::new(Recording::default());
+    let finder = LeaderFinder::new(&list(&[&first, &second]), Seams::real().with_network(network.clone()));
+    for master in [&first, &second] {
+        finder.ask(&master.address()).await.unwrap();
+    }
+    assert!(network.spares().is_empty(), "a single question needs none");
+    for (leader, follower) in [(&first, &second), (&second, &first)] {
+        let _vigil = Vigil::over(&leader.address(), &finder);
+        assert_eq!(network.spares(), [follower.address()]);
+    }
+    drop(finder);
+    assert!(network.spares().is_empty());
+}
+
+#[tokio::test]
+async fn the_connection_to_a_master_that_answers_after_the_search_is_used_again() {
+    let leader = FakeMaster::start(Leads::Nobody).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let slow = listener.local_addr().unwrap().to_string();
+    let finder = LeaderFinder::new(&format!("{},{slow}", leader.address()).parse().unwrap(), Seams::real());
+    let mut request = [0; 1024];
+    let asked = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut request).await.unwrap() > 0);
+        leader.set_leads(Leads::Itself);
+        stream
+    };
+    let (_, mut stream) = tokio::join!(finder.find(None), asked);
+    let answer = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 17\r\n\r\nNo leader elected";
+    stream.write_all(answer.as_bytes()).await.unwrap();
+
+    // A question that overtakes the answer opens another connection, which nobody accepts.
+    let asking = async {
+        loop {
+            drop(timeout(Duration::from_millis(50), finder.ask(&slow)).await);
+        }
+    };
+    tokio::select! {
+        read = timeout(TEST_TIMEOUT, stream.read(&mut request)) => assert!(read.unwrap().unwrap() > 0),
+        () = asking => {}
+    }
+}

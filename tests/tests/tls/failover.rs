@@ -1,0 +1,76 @@
+//! A failover uses connections that were opened before it.
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::cluster::{Builder, Cluster, PATIENCE};
+use cluster_tests::http;
+use cluster_tests::wait::wait_for_slowly;
+
+const AGENTS: usize = 3;
+const INITIATED: &str = "tls/handshakes_initiated";
+
+/// The sum of a metric over the processes at these ports.
+fn sum(ports: &[u16], name: &str) -> Result<usize> {
+    let value = |port: &u16| {
+        let snapshot = http::get(*port, "/metrics/snapshot", PATIENCE)?.json()?;
+        Ok(snapshot[name].as_f64().with_context(|| format!("no metric {name}"))? as usize)
+    };
+    ports.iter().map(value).sum()
+}
+
+/// Twice, so that the spares of a restarted master and those to it are used as well.
+fn fail_over(builder: Builder) -> Result<()> {
+    let mut cluster = builder.tls().agents(AGENTS).start()?;
+    let agents: Vec<u16> = (0..AGENTS).map(|index| cluster.agent_port(index)).collect();
+    for _ in 0..2 {
+        let (old, followers) = wait_for_slowly("all spare connections are open", PATIENCE, || {
+            let leader = cluster.wait_for_leader()?;
+            let followers = (0..3).filter(|index| *index != leader);
+            let followers: Vec<u16> = followers.map(|index| cluster.port(index)).collect();
+            for ports in [&followers, &agents] {
+                let spares = sum(ports, "tls/spare_connections")?;
+                ensure!(spares == 2 * AGENTS, "{ports:?} have {spares}");
+            }
+            Ok(Some((leader, followers)))
+        })?;
+        let (of_masters, of_agents) = (sum(&followers, INITIATED)?, sum(&agents, INITIATED)?);
+        ensure!(
+            of_masters >= 2 * AGENTS && of_agents >= 2 * AGENTS,
+            "handshakes are not counted"
+        );
+
+        cluster.masters[old].kill9()?;
+        cluster.wait_for_other_leader(old)?;
+        wait_for_slowly("the agents are back", PATIENCE, || {
+            let is_back =
+                sum(&followers, "master/slaves_active")? == AGENTS && sum(&agents, "slave/registered")? == AGENTS;
+            Ok(is_back.then_some(()))
+        })?;
+
+        let to_agents = sum(&followers, INITIATED)? - of_masters;
+        ensure!(to_agents == 0, "{to_agents} handshakes from masters to agents");
+        // An agent that is polling the next leader at the moment of the kill needs one more connection.
+        let to_masters = sum(&agents, INITIATED)? - of_agents;
+        ensure!(to_masters < AGENTS, "{to_masters} handshakes from agents to masters");
+        cluster.masters[old].start()?;
+    }
+    cluster.passed()
+}
+
+#[test]
+fn agents_come_back_without_handshakes() -> Result<()> {
+    fail_over(Cluster::builder())
+}
+
+#[test]
+fn agents_authenticate_without_handshakes_at_masters_with_host_names() -> Result<()> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, "agent secret\n")?;
+    let path = file.path().display();
+    fail_over(
+        Cluster::builder()
+            .master_flag("--hostname=localhost")
+            .master_flag("--authenticate_agents")
+            .master_flag(&format!("--credentials={path}"))
+            .agent_flag(&format!("--credential={path}")),
+    )
+}
