@@ -37,6 +37,7 @@ struct Link {
     error: Option<String>,
     /// `None` before the first reply, and for releases that send no reports.
     report: Option<Report>,
+    sent_bytes: usize,
 }
 
 impl Links {
@@ -63,6 +64,7 @@ impl Links {
             round_trips: Recent::default(),
             error: None,
             report: None,
+            sent_bytes: 0,
         };
         self.links().insert(member, link);
     }
@@ -86,11 +88,26 @@ impl Links {
         }
     }
 
-    /// A probe has failed. Returns whether the link had worked until now.
-    pub(super) fn failed(&self, member: NodeId, reason: String) -> bool {
+    /// A probe has failed.
+    pub(super) fn failed(&self, member: NodeId, reason: String) {
+        if let Some(link) = self.links().get_mut(&member) {
+            link.error = Some(reason);
+        }
+    }
+
+    /// So many bytes of entries are being sent to the member.
+    pub(crate) fn sending(&self, member: NodeId, bytes: usize) {
+        if let Some(link) = self.links().get_mut(&member) {
+            link.sent_bytes = link.sent_bytes.saturating_add(bytes);
+        }
+    }
+
+    /// Their sum since the last call.
+    pub(super) fn take_sent_bytes(&self, member: NodeId) -> usize {
         let mut links = self.links();
-        let link = links.get_mut(&member);
-        link.is_some_and(|link| link.error.replace(reason).is_none() && link.round_trips.last().is_some())
+        links
+            .get_mut(&member)
+            .map_or(0, |link| std::mem::take(&mut link.sent_bytes))
     }
 
     /// Time since the last reply of a member.
@@ -209,8 +226,7 @@ mod tests {
         assert!(links.round_trips().keys().eq(&[3]));
         assert!(links.has_quorum(&status));
 
-        assert!(links.failed(3, "refused".into()));
-        assert!(!links.failed(3, "refused".into()));
+        links.failed(3, "refused".into());
         assert!(!links.has_quorum(&status));
         links.replied(2);
         assert!(links.has_quorum(&status));

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -24,6 +23,12 @@ use crate::status::Status;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Silence of a member after which a snapshot to it is abandoned. It has to begin from scratch, so it outlasts a stall.
 const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How often the connection for entries is checked.
+const LANE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for that check on an empty connection.
+const LANE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A little less than TCP carries at 300 ms and 2 % loss.
+const SLOW_LINK_BYTES_PER_SECOND: usize = 32 << 10;
 /// Pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Unanswered probes to one member at most.
@@ -81,6 +86,26 @@ pub(crate) async fn measure_disk(store: LogStore) {
     }
 }
 
+/// Keeps the connection for entries open, so that it is ready when this replica is elected, and replaces it if it alone stops
+/// working, as when a firewall forgets it. A check waits behind the entries sent before it, so it gets the time that they may need.
+async fn guard_entries_lane(peers: &Peers, member: NodeId, address: &str) -> Infallible {
+    let (mut earlier_bytes, mut last_took) = (0, Duration::ZERO);
+    loop {
+        let bytes = peers.links().take_sent_bytes(member);
+        let backlog = bytes.saturating_add(std::mem::replace(&mut earlier_bytes, bytes));
+        let draining = Duration::from_secs((backlog / SLOW_LINK_BYTES_PER_SECOND) as u64) + 2 * last_took;
+        let began = Instant::now();
+        let checked = peers.identify_on(Lane::Entries, address, LANE_TIMEOUT + draining).await;
+        last_took = began.elapsed();
+        if let Err(error) = checked {
+            tracing::debug!(member, %error, "replacing the connection for entries");
+            peers.close(address, Lane::Entries);
+            last_took = Duration::ZERO;
+        }
+        sleep(LANE_INTERVAL).await;
+    }
+}
+
 struct Prober {
     peers: Peers,
     member: NodeId,
@@ -95,12 +120,14 @@ impl Prober {
             if let Some(address) = self.peers.address_of(self.member) {
                 self.address = address;
             }
-            let Err(ended) = self.stream().await;
-            let failure = match ended.code() {
-                Code::Unimplemented => self.poll_older_release().await.err(),
-                _ => Some(reason(&ended)),
+            let (peers, member, address) = (self.peers.clone(), self.member, self.address.clone());
+            let failure = tokio::select! {
+                biased;
+                failure = self.probe() => failure,
+                never = guard_entries_lane(&peers, member, &address) => match never {},
             };
-            if failure.is_some_and(|failure| self.peers.links().failed(self.member, failure)) {
+            if let Some(failure) = failure {
+                self.peers.links().failed(self.member, failure);
                 // After a partition TCP would wait for as long again before it retransmits.
                 self.peers.close(&self.address, Lane::Entries);
             }
@@ -108,6 +135,15 @@ impl Prober {
                 self.peers.close(&self.address, Lane::Snapshots);
             }
             sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Probes until that fails, and returns why; `None` when the member was upgraded.
+    async fn probe(&mut self) -> Option<String> {
+        let Err(ended) = self.stream().await;
+        match ended.code() {
+            Code::Unimplemented => self.poll_older_release().await.err(),
+            _ => Some(reason(&ended)),
         }
     }
 
@@ -127,8 +163,6 @@ impl Prober {
             .probe(self.member, &self.address, ReceiverStream::new(outgoing));
         let opened = timeout(REPLY_TIMEOUT, opening).await;
         let mut replies = opened.map_err(|_| tonic::Status::deadline_exceeded("no reply to the first probe"))??;
-        let (peers, address) = (self.peers.clone(), self.address.clone());
-        let mut warming = std::pin::pin!(peers.open_entries_lane(&address).fuse());
         let mut in_flight = VecDeque::new();
         let mut due = Instant::now();
         loop {
@@ -147,7 +181,6 @@ impl Prober {
                     due = Instant::now() + self.interval();
                 }
                 Ok(()) = self.leader.changed() => due = Instant::now(),
-                () = &mut warming => {}
             }
         }
     }
@@ -179,7 +212,6 @@ impl Prober {
 
     /// Releases up to 0.2.0 know no probes, but say whether they lead. Returns `Ok` once the member runs a later one.
     async fn poll_older_release(&mut self) -> Result<(), String> {
-        self.peers.open_entries_lane(&self.address).await;
         loop {
             let sent = Instant::now();
             let reply = self

@@ -22,7 +22,7 @@ use crate::NodeId;
 use crate::counters::Event;
 use crate::removed::REMOVED;
 use crate::snapshot::{FRAME_BYTES, Image, SnapshotData};
-use crate::type_config::{LogId, Node, Snapshot, TypeConfig, Vote};
+use crate::type_config::{LogId, Node, Snapshot, TypeConfig, Vote, payload_bytes};
 
 /// Pause before an unreachable peer is tried again; constant, because a restarted peer shall be found at once.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -152,8 +152,13 @@ impl Client {
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
         limit: Duration,
     ) -> Result<Replies<'static>, RPCError<TypeConfig>> {
-        let store = self.peers.store().clone();
+        let (store, peers, target) = (self.peers.store().clone(), self.peers.clone(), self.target);
         let requests = requests.take_while(move |request| std::future::ready(is_current(request, store.vote())));
+        let requests = requests.inspect(move |request| {
+            peers
+                .links()
+                .sending(target, request.entries.iter().map(payload_bytes).sum())
+        });
         // A request that cannot be encoded ends the stream; the core then starts another.
         let messages = commits::piggybacked(requests, |request| request.entries.is_empty())
             .map(|request| wire::append_request(&request))

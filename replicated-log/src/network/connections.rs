@@ -14,7 +14,7 @@ use super::closable::Closable;
 use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 /// Time to open a connection: three long round trips with TLS, and a lost SYN.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval and timeout of the pings on the control lane. A peer that was cut off is found by this, not by a retransmission timer.
 const CONTROL_KEEPALIVE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 /// Connections kept at most; addresses come from the membership, so this is never reached in earnest.

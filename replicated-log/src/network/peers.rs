@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
-use super::connections::{CONNECT_TIMEOUT, Connections, Lane};
+use super::connections::{Connections, Lane};
 use super::head_start::HeadStart;
 use super::proto::admin_client::AdminClient;
 use super::proto::peer_client::PeerClient;
@@ -195,13 +195,6 @@ impl Peers {
         self.0.run
     }
 
-    /// Opens the connection for entries, which this replica would otherwise have to wait for when it is elected.
-    pub(crate) async fn open_entries_lane(&self, address: &str) {
-        if let Err(error) = self.identify_on(Lane::Entries, address, CONNECT_TIMEOUT).await {
-            tracing::debug!(%error, "the connection for entries is not open yet");
-        }
-    }
-
     pub(crate) fn close(&self, address: &str, lane: Lane) {
         self.0.connections.close(address, lane);
     }
@@ -242,7 +235,7 @@ impl Peers {
         Ok(reply)
     }
 
-    async fn identify_on(
+    pub(crate) async fn identify_on(
         &self,
         lane: Lane,
         address: &str,

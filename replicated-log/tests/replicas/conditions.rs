@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use replicated_log::{Event, MemoryStore, NodeId, Timers};
+use replicated_log::{Event, MemoryStore, NodeId, ProposeError, Timers};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::gated::{Gated, Way};
@@ -208,6 +208,15 @@ async fn one_follower_that_is_slow_or_cut_off_causes_no_election() {
     stage.cut(leader, follower, false);
     stage.stays_with(leader, Duration::from_secs(10)).await;
     stage.cluster.settled().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_for_entries_that_alone_goes_silent_is_replaced() {
+    let stage = Stage::new(2, (0, 0)).await;
+    let log = stage.cluster.replica(stage.write(None).await).log();
+    stage.network.silence_connection_with("swallowed");
+    assert_eq!(log.propose(command("swallowed")).await, Err(ProposeError::Unknown));
+    stage.write(None).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -43,6 +43,8 @@ struct State {
     gates: HashMap<Way, watch::Sender<bool>>,
     /// By sender and receiver.
     delays: HashMap<(u64, u64), Duration>,
+    /// A connection that carries a piece with this text stops for good, without a word to either end.
+    poison: Option<&'static [u8]>,
     /// Of each connection.
     bytes_per_second: Option<u32>,
 }
@@ -78,6 +80,16 @@ impl Gated {
         self.0.lock().unwrap().bytes_per_second = Some(bytes_per_second);
     }
 
+    /// The next connection that carries this text loses it and all that follows; the others are not affected.
+    pub(crate) fn silence_connection_with(&self, text: &'static str) {
+        self.0.lock().unwrap().poison = Some(text.as_bytes());
+    }
+
+    fn is_poisoned(&self, bytes: &[u8]) -> bool {
+        let contains = |text: &mut &[u8]| bytes.windows(text.len()).any(|window| window == *text);
+        self.0.lock().unwrap().poison.take_if(contains).is_some()
+    }
+
     fn delay(&self, from: u64, to: u64) -> Duration {
         self.0
             .lock()
@@ -101,6 +113,9 @@ impl Gated {
             loop {
                 // An empty piece is the end.
                 let count = from.read(&mut bytes).await.unwrap_or(0);
+                if self.is_poisoned(&bytes[..count]) {
+                    std::future::pending::<()>().await;
+                }
                 let rate = self.0.lock().unwrap().bytes_per_second;
                 let sending = rate.map(|rate| Duration::from_secs(count as u64) / rate);
                 free_at = free_at.max(Instant::now()) + sending.unwrap_or_default();
