@@ -157,7 +157,8 @@ fn every_command_and_flag_exists() -> Result<()> {
     for (path, page) in pages()?.iter().filter(|(path, _)| *path != COMPATIBILITY) {
         for code in split_code(page).1 {
             let code = code.replace("\\\n", " ");
-            for line in code.lines() {
+            // The benchmarks are programs of their own.
+            for line in code.lines().filter(|line| !line.starts_with("cargo xtask bench ")) {
                 let line = line.split(" #").next().unwrap_or_default();
                 let Some((_, typed)) = line.split_once("mesoraft ") else {
                     let ours = flags(line).filter(|flag| flag.contains('_'));
