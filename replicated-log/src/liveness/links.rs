@@ -188,6 +188,14 @@ impl Links {
         }
         round_trip + sync
     }
+
+    /// The shortest round trip to a member, plus the shortest typical sync of one. What was never measured counts as zero.
+    pub(crate) fn shortest_step_time(&self) -> Duration {
+        let links = self.links();
+        let round_trips = links.values().map(|link| link.round_trips.median());
+        let syncs = links.values().map(|link| link.report.as_ref()?.disk.typical);
+        round_trips.min().flatten().unwrap_or_default() + syncs.min().flatten().unwrap_or_default()
+    }
 }
 
 impl Link {
@@ -218,8 +226,10 @@ mod tests {
         assert!(links.has_quorum(&status));
         assert_eq!(links.unreachable()[&2], "no reply yet");
 
-        links.probed(2, Duration::from_millis(1), None);
         links.probed(3, Duration::from_millis(300), None);
+        assert_eq!(links.shortest_step_time(), Duration::ZERO);
+        links.probed(2, Duration::from_millis(1), None);
+        assert_eq!(links.shortest_step_time(), Duration::from_millis(1));
         assert_eq!(links.step_time(Duration::from_millis(2)), Duration::from_millis(302));
         advance(Duration::from_secs(2)).await;
         assert_eq!(links.unreachable(), [(2, "no reply for 2 s".to_owned())].into());

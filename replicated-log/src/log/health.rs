@@ -74,6 +74,12 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.0.peers.step_time()
     }
 
+    /// One round trip and one sync of the fastest other member. To replace this leader, the others wait for the election timeout and
+    /// at least two such round trips, and then sync a vote and an entry.
+    pub fn shortest_step_time(&self) -> Duration {
+        self.0.peers.links().shortest_step_time()
+    }
+
     /// Why the latest leaderships ended, by term, as far as a member has seen it.
     pub fn leadership_endings(&self) -> BTreeMap<u64, String> {
         self.0.peers.endings().watch().borrow().clone()

@@ -205,7 +205,12 @@ impl Leadership {
     /// Whether another replica may have been elected, and have done something, since a quorum is last known to have followed
     /// this one. Then the effects of `batch` have to wait for a confirmation.
     pub(crate) fn may_have_ended(&self, batch: &Batch, now: Instant) -> bool {
-        now.duration_since(self.led_when_committing(batch)) > self.context.config.raft_election_max
+        let (elapsed, timeout) = (
+            now.duration_since(self.led_when_committing(batch)),
+            self.context.config.raft_election_max,
+        );
+        // Otherwise every commit of a slow cluster would wait for a second round trip.
+        elapsed > timeout && elapsed > timeout + 2 * self.context.log.shortest_step_time()
     }
 
     /// The last moment at which a quorum is known to have followed this leadership, given that it committed `batch`.
