@@ -17,7 +17,6 @@ const BOUNDED_PROFILE: &str = "bounded";
 const SEEDS: &[&str] = &["--seed=2001", "--seeds=1500", "--minutes=2"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
-    "acknowledge-before-sync",
     "snapshot-not-synced",
     "truncate-too-much",
     "purge-too-much",
@@ -39,6 +38,7 @@ const CHEAP_BUGS: &[&str] = &[
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.
 const BUGS_OF_FAULTS: &[(&str, &str)] = &[
+    ("acknowledge-before-sync", "--faults=disk-lost"),
     ("stale-read", "--faults=pause,partition"),
     ("forget-vote", "--faults=disk-lost,kill,transfer,stop"),
     ("cut-damaged-log", "--faults=corrupt,kill,snapshot"),
