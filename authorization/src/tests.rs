@@ -173,3 +173,19 @@ fn what_has_no_effect_is_named() {
     );
     assert!(!rights(&acls, Some("fw")).allows(Action::RunTasks, Some("a")));
 }
+
+#[test]
+fn the_packaged_rules_allow_ops_everything_that_an_operator_does() {
+    let (acls, warnings) = Acls::parse(include_bytes!("../../packaging/etc/acls.json")).unwrap();
+    assert!(warnings.is_empty(), "{warnings:?}");
+    let acls = Arc::new(acls);
+    for action in Action::ALL.iter().copied() {
+        let allows = |principal| Rights::new(Some(&acls), Some(principal)).allows(action, None);
+        let is_of_agents = action == Action::RegisterAgents;
+        assert_eq!(
+            ["ops", "agents", "other"].map(allows),
+            [!is_of_agents, is_of_agents, false],
+            "{action:?}"
+        );
+    }
+}
