@@ -5,9 +5,11 @@
 mod authentication;
 mod effects;
 mod master_messages;
+mod senders;
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +17,11 @@ use std::time::Duration;
 use authorization::Rights;
 use bytes::Bytes;
 use client::Encoding;
-use libprocess::{Exited, HttpResponse, Links, Message};
+use libprocess::{Exited, HttpResponse, Links, Message, Token};
 use metrics::Sample;
 use proto::v1::ContainerId;
 use proto::v1::executor::{Call, call};
-use recurring::Recurring;
+use recurring::{Recurring, RecurringBy};
 use seams::Seams;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -71,13 +73,14 @@ pub(crate) struct OpenStream {
 #[derive(Debug)]
 pub(crate) enum Input {
     /// A libprocess message.
-    Message(Message),
+    Message(Message, Option<Token>),
     /// A custom executor wants its stream.
     Subscribe {
         framework: String,
         executor: String,
         subscribe: call::Subscribe,
         encoding: Encoding,
+        token: Option<Token>,
         reply: oneshot::Sender<Result<OpenStream, Refusal>>,
     },
     /// The stream of this run and number has no reader any more.
@@ -85,6 +88,7 @@ pub(crate) enum Input {
     /// Any other call of a custom executor.
     ExecutorCall {
         call: Box<Call>,
+        token: Option<Token>,
         reply: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Where a task's container is, as long as it runs.
@@ -143,7 +147,7 @@ struct ExecutorStream {
 pub(crate) struct Actor {
     config: Arc<Config>,
     seams: Seams,
-    book: Book,
+    pub(crate) book: Book,
     links: Links,
     suspicion: mpsc::Sender<String>,
     supervisors: Supervisors,
@@ -153,6 +157,11 @@ pub(crate) struct Actor {
     is_registered: bool,
     /// `None`: this agent has no credential.
     authentication: Option<Authentication>,
+    /// Hosts whose messages were rejected.
+    rejections: RecurringBy<IpAddr>,
+    /// When to look for the leader because of an unauthenticated ping, and the earliest time for that.
+    recheck_at: Option<Instant>,
+    next_recheck: Instant,
     registration: Option<Registration>,
     /// That the master does not answer registrations.
     unanswered: Recurring,
@@ -192,6 +201,9 @@ impl Actor {
             link_generation: 0,
             is_registered: false,
             authentication,
+            rejections: RecurringBy::default(),
+            recheck_at: None,
+            next_recheck: now,
             registration: None,
             unanswered: Recurring::default(),
             ping_timeout: PING_TIMEOUT,
@@ -260,15 +272,17 @@ impl Actor {
 
     fn take(&mut self, input: Input) -> Result<(), AgentError> {
         match input {
-            Input::Message(message) => return self.message(message),
+            Input::Message(message, token) => return self.message(message, token),
             Input::Subscribe {
                 framework,
                 executor,
                 subscribe,
                 encoding,
+                token,
                 reply,
             } => {
-                let container = self.book.executor_container(&framework, &executor);
+                let is_authentic = self.book.authenticate_executor(&framework, &executor, token);
+                let container = is_authentic.and_then(|()| self.book.executor_container(&framework, &executor));
                 let opened = container.map(|container| self.open_stream(container, encoding));
                 let is_open = opened.is_ok();
                 if reply.send(opened).is_err() {
@@ -287,8 +301,11 @@ impl Actor {
                     self.book.executor_disconnected(&container);
                 }
             }
-            Input::ExecutorCall { call, reply } => {
-                let result = self.book.executor_call(*call);
+            Input::ExecutorCall { call, token, reply } => {
+                let is_authentic =
+                    self.book
+                        .authenticate_executor(&call.framework_id.value, &call.executor_id.value, token);
+                let result = is_authentic.and_then(|()| self.book.executor_call(*call));
                 self.answers.push(Answer::Call(reply, result));
             }
             Input::FindContainer { id, reply } => {
@@ -337,6 +354,9 @@ impl Actor {
     fn lead_by(&mut self, leader: Leader) {
         tracing::info!(pid = %leader.pid, "following the leading master");
         self.link_generation = self.links.link(leader.pid.address);
+        if let Some(authentication) = &mut self.authentication {
+            authentication.follow(leader.pid.address, Token::random(&self.seams));
+        }
         if let Some(former) = self.leader.replace(leader)
             && let Some(present) = &self.leader
             && former.pid.address != present.pid.address
@@ -346,9 +366,7 @@ impl Actor {
         self.is_registered = false;
         self.book.disconnected();
         self.ping_deadline = None;
-        if let Some(authentication) = &mut self.authentication {
-            authentication.begin_anew();
-        }
+        self.recheck_at = None;
         let factor = self.config.registration_backoff_factor;
         let first = match self.book.agent_id() {
             Some(id) => crate::registration::failover_spread(id, self.config.failover_jitter.min(factor)),
@@ -405,6 +423,7 @@ impl Actor {
         let others = [
             registration,
             self.ping_deadline,
+            self.recheck_at,
             self.book.next_timer(),
             self.ends_by,
             self.supervisors.spare_due(),
@@ -427,6 +446,7 @@ impl Actor {
             self.ping_deadline = Some(now + self.ping_timeout);
             self.suspect();
         }
+        self.recheck_leader(now);
         if self.supervisors.spare_due().is_some_and(|at| at <= now) {
             self.supervisors.load_spare();
         }
@@ -459,7 +479,7 @@ impl Actor {
         }
         // The link may have ended since; the message would go out all the same, but nobody would notice its end.
         self.link_generation = self.links.link(leader.pid.address);
-        self.links.send(crate::ACTOR_ID, &leader.pid, name, body.into());
+        self.send(&leader.pid, name, body.into());
     }
 
     /// Finds processes whose supervisor died without a word, and changes whose news was lost.

@@ -210,6 +210,13 @@ impl Agent {
         })
     }
 
+    /// `--authenticate_http_executors`: a custom executor has to show the token that it was started with.
+    #[must_use]
+    pub fn authenticating_executors(mut self) -> Self {
+        self.actor.book.require_executor_tokens();
+        self
+    }
+
     /// The agent's own address, e.g. `slave(1)@10.0.0.7:5051`.
     pub fn pid(&self) -> &Upid {
         &self.pid

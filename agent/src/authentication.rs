@@ -4,13 +4,18 @@
 //! AuthenticateMessage ─► mechanisms ─► start ─► challenge ─► answer ─► completed: register | failed: end
 //! ```
 //!
+//! The exchange also tells the agent how to recognize the leader's messages. Its actor has a random name that only the leader is
+//! told, so the first reply is genuine. If that carries the agent's token, all of the leader's messages do. If not, the leader is
+//! Apache Mesos or an earlier release, and the reply shows the address that it sends from.
+//!
 //! An attempt that comes to nothing is followed by another after a random time that grows. Source: Mesos
 //! `src/authentication/cram_md5/authenticatee.cpp` and the agent's `authentication_backoff_factor`.
 
+use std::net::{IpAddr, SocketAddrV4};
 use std::time::Duration;
 
 use credentials::{Credential, cram_md5};
-use libprocess::{Message, Upid};
+use libprocess::{Message, Token, Upid};
 use prost::Name;
 use proto::internal::{
     AuthenticateMessage, AuthenticationErrorMessage, AuthenticationMechanismsMessage, AuthenticationStartMessage,
@@ -44,6 +49,22 @@ enum State {
     Answered(Upid),
     /// The leader knows who this agent is.
     Proved,
+}
+
+/// What this agent shares with the master at one address.
+#[derive(Debug)]
+struct Binding {
+    master: SocketAddrV4,
+    token: Token,
+    /// `None` before the master's first reply.
+    proof: Option<Proof>,
+}
+
+/// What a message of that master shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Proof {
+    Token,
+    Address(IpAddr),
 }
 
 /// A message to send.
@@ -81,6 +102,7 @@ pub(crate) struct Authentication {
     /// Number of the actor of the present attempt.
     actor: u64,
     state: State,
+    binding: Option<Binding>,
 }
 
 impl Authentication {
@@ -95,6 +117,7 @@ impl Authentication {
             attempts: 0,
             actor: 0,
             state: State::Idle,
+            binding: None,
         })
     }
 
@@ -108,10 +131,39 @@ impl Authentication {
         self.state == State::Proved
     }
 
-    /// There is another leader, or the same one again: nothing is proved to it.
-    pub(crate) fn begin_anew(&mut self) {
+    /// There is another leader, or the same one again: nothing is proved to it. `token` is used if it is another.
+    pub(crate) fn follow(&mut self, master: SocketAddrV4, token: Token) {
         self.attempts = 0;
         self.state = State::Idle;
+        if self.binding.as_ref().is_none_or(|binding| binding.master != master) {
+            self.binding = Some(Binding {
+                master,
+                token,
+                proof: None,
+            });
+        }
+    }
+
+    /// The token for a message to `address`: only the leader is shown it.
+    pub(crate) fn token_for(&self, address: SocketAddrV4) -> Option<Token> {
+        let binding = self.binding.as_ref().filter(|binding| binding.master == address)?;
+        Some(binding.token)
+    }
+
+    /// Whether the leader sends and checks tokens.
+    pub(crate) fn uses_tokens(&self) -> bool {
+        self.binding
+            .as_ref()
+            .is_some_and(|binding| binding.proof == Some(Proof::Token))
+    }
+
+    /// Whether a message comes from the leader, whichever sender it claims.
+    pub(crate) fn is_from_leader(&self, message: &Message, token: Option<Token>) -> bool {
+        self.binding.as_ref().is_some_and(|binding| match binding.proof {
+            Some(Proof::Token) => token == Some(binding.token),
+            Some(Proof::Address(ip)) => [ip, (*binding.master.ip()).into()].contains(&message.peer.ip()),
+            None => false,
+        })
     }
 
     /// A registration was sent. If it is not answered, the leader may have lost the proof: it is given again before the next.
@@ -119,9 +171,9 @@ impl Authentication {
         self.state = State::Idle;
     }
 
-    /// Begins an attempt; `random` is any number. Yields the first message, and the time after which to try again.
-    pub(crate) fn attempt(&mut self, leader: &Upid, random: u64) -> (Saying, Duration) {
-        self.actor += 1;
+    /// Begins an attempt; `actor` and `random` are random numbers. Yields the first message, and the time after which to try again.
+    pub(crate) fn attempt(&mut self, leader: &Upid, actor: u64, random: u64) -> (Saying, Duration) {
+        self.actor = actor;
         self.attempts += 1;
         self.state = State::Asked(leader.clone());
         let spread = self.backoff_factor * 2_u32.pow(self.attempts.min(DOUBLINGS_MAX));
@@ -144,12 +196,20 @@ impl Authentication {
     }
 
     /// Takes a message to one of the actors of attempts. What comes late, out of turn, or from elsewhere is ignored.
-    pub(crate) fn message(&mut self, message: &Message) -> Next {
+    pub(crate) fn message(&mut self, message: &Message, token: Option<Token>) -> Next {
         let Some(from) = message.from.as_ref().filter(|_| self.is_present(message)) else {
             return Next::Wait;
         };
         match (message.name.as_str(), &self.state) {
-            (from_master::MECHANISMS, State::Asked(_)) => self.start(from, message),
+            (from_master::MECHANISMS, State::Asked(_)) => {
+                if let Some(binding) = &mut self.binding {
+                    binding.proof = Some(match token == Some(binding.token) {
+                        true => Proof::Token,
+                        false => Proof::Address(message.peer.ip()),
+                    });
+                }
+                self.start(from, message)
+            }
             (from_master::STEP, State::Started(_)) => {
                 let Some(step) = decode::<AuthenticationStepMessage>(message) else {
                     return Next::Wait;

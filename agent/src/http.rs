@@ -15,7 +15,7 @@ use authorization::{Action, Rights};
 use bytes::Bytes;
 use client::Encoding;
 use futures_util::future::BoxFuture;
-use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service};
+use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service, Token};
 use proto::json::JsonMessage;
 use proto::v1::agent::{Call as OperatorCall, Response, call as operator_call, response};
 use proto::v1::executor::{Call, call};
@@ -143,7 +143,7 @@ impl Port {
         };
         let response = self.answer(endpoint, request, &caller).await;
         // To an executor, 403 says that it is not subscribed.
-        if endpoint.realm().is_some() {
+        if endpoint.realm().is_some() || response.status == 401 {
             caller.audit.settle(Some(response.status));
         }
         response
@@ -232,16 +232,18 @@ impl Port {
             Ok(call) => call,
             Err(response) => return response,
         };
+        let token = access::bearer_token(&request.headers);
         if call.r#type != Some(call::Type::Subscribe as i32) {
             let (reply, answer) = oneshot::channel();
             self.put(Input::ExecutorCall {
                 call: Box::new(call),
+                token,
                 reply,
             })
             .await;
             return match answer.await {
                 Ok(Ok(())) => HttpResponse::new(202),
-                Ok(Err(refusal)) => HttpResponse::text(refusal.0, refusal.1),
+                Ok(Err(refusal)) => access::executor_response(refusal),
                 Err(_) => stopping(),
             };
         }
@@ -261,6 +263,7 @@ impl Port {
             executor: call.executor_id.value,
             subscribe: call.subscribe.unwrap_or_default(),
             encoding,
+            token,
             reply,
         })
         .await;
@@ -278,7 +281,7 @@ impl Port {
                 });
                 HttpResponse::stream(content_type, records)
             }
-            Ok(Err(refusal)) => HttpResponse::text(refusal.0, refusal.1),
+            Ok(Err(refusal)) => access::executor_response(refusal),
             Err(_) => stopping(),
         }
     }
@@ -361,7 +364,11 @@ impl Service for Port {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
-        Box::pin(self.put(Input::Message(message)))
+        self.deliver_with_token(message, None)
+    }
+
+    fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
+        Box::pin(self.put(Input::Message(message, token)))
     }
 
     fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {

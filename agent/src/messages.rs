@@ -14,6 +14,8 @@ pub(crate) const EXITED_EXECUTOR: &str = "mesos.internal.ExitedExecutorMessage";
 pub(crate) const EXECUTOR_TO_FRAMEWORK: &str = "mesos.internal.ExecutorToFrameworkMessage";
 /// Agent to master: what came of an operation.
 pub(crate) const OPERATION_STATUS: &str = "mesos.internal.UpdateOperationStatusMessage";
+/// Agent to master, unknown to Apache Mesos: executors are not authenticated here, which `mesoraft status` warns of.
+pub(crate) const OPEN_EXECUTOR_API: &str = "mesoraft.OpenExecutorApi";
 /// Agent to pinger.
 pub(crate) const PONG: &str = "mesos.internal.PongSlaveMessage";
 

@@ -121,6 +121,14 @@ impl Http {
         }
     }
 
+    /// The same client, which shows this token.
+    pub(crate) fn with_bearer_token(self, token: Option<String>) -> Self {
+        Http {
+            authorization: token.map(|token| format!("Bearer {token}").into()),
+            ..self
+        }
+    }
+
     /// `GET path`; for JSON endpoints.
     pub(crate) async fn get(&self, address: &str, path: &str) -> Result<Response, HttpError> {
         self.send(address, Request::get(path).header("Accept", "application/json"))

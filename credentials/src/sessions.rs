@@ -182,6 +182,16 @@ impl Sessions {
         })
     }
 
+    /// Whether any session is open.
+    pub fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Whose session it is, while it is open.
+    pub fn client(&self, number: u64) -> Option<Upid> {
+        self.open.get(&number).map(|(address, id)| Upid::new(id, *address))
+    }
+
     /// Ends a session that has lasted too long; yields what waited for it, or `None` if it had ended before.
     pub fn expire(&mut self, number: u64) -> Option<Vec<Message>> {
         self.open.contains_key(&number).then(|| self.close(number))
@@ -286,7 +296,7 @@ impl Sessions {
 }
 
 /// Whether a message makes its sender a part of the cluster.
-fn registers(message: &Message) -> bool {
+pub fn registers(message: &Message) -> bool {
     match message.name.as_str() {
         "mesos.internal.RegisterSlaveMessage"
         | "mesos.internal.ReregisterSlaveMessage"

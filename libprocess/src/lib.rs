@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `upid.rs` | addresses of actors |
 //! | `service.rs`, `turn.rs`, `response.rs`, `headers.rs` | what a process implements, receives and answers |
+//! | `token.rs`, `cross_origin.rs` | who really sent a message or a request |
 //! | `server/` | the port: connections, answers, streams |
 //! | `routes.rs`, `percent.rs` | path and query rules |
 //! | `links/` | outbound messages and the news that a peer has gone |
@@ -26,6 +27,7 @@
 
 mod client;
 mod codec;
+mod cross_origin;
 mod date;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -40,10 +42,12 @@ mod routes;
 mod server;
 mod service;
 mod spares;
+mod token;
 mod turn;
 mod upid;
 
 pub use client::{Answer, BodyReader, ClientError, HttpClient, Request, Response};
+pub use cross_origin::{Initiator, reject_cross_origin};
 pub use headers::Headers;
 pub use limits::Limits;
 pub use links::{Exited, Links};
@@ -53,5 +57,6 @@ pub use routes::Routes;
 pub use server::Server;
 pub use service::{BodyBroken, BodyStream, HttpRequest, Message, Method, PeerClosed, Service};
 pub use spares::Spares;
+pub use token::Token;
 pub use turn::Turn;
 pub use upid::{EMPTY_UPID, InvalidUpid, Upid};

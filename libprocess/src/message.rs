@@ -9,6 +9,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::codec::{RequestHead, put_text, write_chunk};
 use crate::percent::{self, MalformedEscape};
+use crate::token::{TOKEN_HEADER, Token};
 use crate::upid::{EMPTY_UPID, Upid};
 
 /// What a `User-Agent` of a message begins with.
@@ -16,7 +17,19 @@ const USER_AGENT_PREFIX: &str = "libprocess/";
 
 /// Writes the request that carries a message, byte for byte as Mesos does. `from` is the text of the sender's UPID.
 pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut BytesMut) {
-    let fixed = 176;
+    encode_with_token(from, to, name, body, None, out);
+}
+
+/// The same with one more header, if there is a token.
+pub(crate) fn encode_with_token(
+    from: &str,
+    to: &Upid,
+    name: &str,
+    body: &[u8],
+    token: Option<Token>,
+    out: &mut BytesMut,
+) {
+    let fixed = 232;
     out.reserve(fixed + to.id.len() + name.len() + 2 * from.len() + body.len());
     for part in [
         "POST /",
@@ -34,6 +47,9 @@ pub fn encode_message(from: &str, to: &Upid, name: &str, body: &[u8], out: &mut 
         format_args!("\r\nConnection: Keep-Alive\r\nHost: {}\r\n", to.address),
         out,
     );
+    if let Some(token) = token {
+        put_text(format_args!("{TOKEN_HEADER}: {}\r\n", token.expose()), out);
+    }
     if body.is_empty() {
         out.put_slice(b"\r\n");
         return;
@@ -63,6 +79,11 @@ pub(crate) fn sender(head: &RequestHead) -> Option<Upid> {
             .and_then(|value| value.strip_prefix(USER_AGENT_PREFIX))
     };
     Upid::parse(text?)
+}
+
+/// The token of a message; `None` also if it is malformed.
+pub(crate) fn token(head: &RequestHead) -> Option<Token> {
+    Token::parse(head.headers.get(TOKEN_HEADER)?)
 }
 
 /// What to answer to a message whose sender does not live at the address that it comes from, in the words of Mesos.

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::headers::Headers;
 use crate::response::HttpResponse;
+use crate::token::Token;
 use crate::turn::{Latch, Turn};
 use crate::upid::Upid;
 
@@ -62,6 +63,11 @@ pub trait Service: Send + Sync + 'static {
     /// Takes a message. Awaited before its `202` and before the next request of that connection is looked at: this keeps
     /// the order of messages, and waiting here slows the sender.
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()>;
+
+    /// What the port calls: [`Service::deliver`] for a service that checks who sent a message.
+    fn deliver_with_token(&self, message: Message, _token: Option<Token>) -> BoxFuture<'_, ()> {
+        self.deliver(message)
+    }
 
     /// Answers a request. Carried on to its end although the peer may have gone ([`HttpRequest::closed`] tells); only
     /// the end of the grace period of [`Server::stop`](crate::Server::stop) cuts it off.

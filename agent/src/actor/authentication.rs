@@ -1,11 +1,13 @@
 //! Between authentication and registration: an agent with a credential proves it first.
 
-use libprocess::Message;
+use bytes::Bytes;
+use libprocess::{Message, Token, Upid};
 use tokio::time::Instant;
 
 use super::Actor;
 use crate::AgentError;
 use crate::authentication::{Next, Saying};
+use crate::messages;
 
 impl Actor {
     /// Begins an attempt to authenticate, unless there is nothing to prove. Returns whether the agent may register now.
@@ -17,7 +19,7 @@ impl Actor {
             authentication.used();
             return true;
         }
-        let (asking, timeout) = authentication.attempt(&leader.pid, self.seams.random_u64());
+        let (asking, timeout) = authentication.attempt(&leader.pid, self.seams.random_u64(), self.seams.random_u64());
         if let Some(registration) = &mut self.registration {
             registration.put_off(now + timeout);
         }
@@ -27,22 +29,37 @@ impl Actor {
     }
 
     fn say(&self, saying: Saying) {
-        self.links
-            .send(&saying.from, &saying.to, &saying.name, saying.body.into());
+        self.send_as(&saying.from, &saying.to, &saying.name, saying.body.into());
+    }
+
+    /// Sends a message to a master.
+    pub(super) fn send(&self, to: &Upid, name: &str, body: Bytes) {
+        self.send_as(crate::ACTOR_ID, to, name, body);
+    }
+
+    fn send_as(&self, actor: &str, to: &Upid, name: &str, body: Bytes) {
+        let token = self.authentication.as_ref().and_then(|it| it.token_for(to.address));
+        self.links.send_with_token(actor, to, name, body, token);
     }
 
     /// Takes a message of the leader's authenticator.
     ///
     /// Errors: the leader refuses this agent's credential.
-    pub(super) fn authentication_message(&mut self, message: &Message) -> Result<(), AgentError> {
+    pub(super) fn authentication_message(&mut self, message: &Message, token: Option<Token>) -> Result<(), AgentError> {
         let Some(authentication) = &mut self.authentication else {
             return Ok(());
         };
-        match authentication.message(message) {
+        match authentication.message(message, token) {
             Next::Wait => {}
             Next::Say(saying) => self.say(saying),
             Next::Proved => {
                 tracing::info!(principal = authentication.principal(), "authenticated");
+                if authentication.uses_tokens()
+                    && !self.book.authenticates_executors()
+                    && let Some(leader) = &self.leader
+                {
+                    self.send(&leader.pid, messages::OPEN_EXECUTOR_API, Bytes::new());
+                }
                 if let Some(registration) = &mut self.registration {
                     registration.put_off(Instant::now());
                 }

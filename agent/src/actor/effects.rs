@@ -58,7 +58,7 @@ impl Actor {
     fn carry_out(&mut self, effect: Effect, supervisors: &mut VecDeque<Result<Held, String>>) {
         match effect {
             Effect::ToMaster { name, body } => match &self.leader {
-                Some(leader) => self.links.send(crate::ACTOR_ID, &leader.pid, name, body),
+                Some(leader) => self.send(&leader.pid, name, body),
                 None => tracing::debug!(name, "no master to tell"),
             },
             Effect::ToActor { to, name, body } => match Upid::parse(&to) {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use libprocess::Message;
+use libprocess::{Message, Token};
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, DrainSlaveMessage,
     FrameworkToExecutorMessage, KillTaskMessage, MasterSlaveConnection, PingSlaveMessage, RunTaskGroupMessage,
@@ -21,7 +21,7 @@ use crate::AgentError;
 use crate::messages::{self, from_master};
 
 /// Decodes a message; one that does not decode is said and dropped.
-fn decode<T: prost::Message + Default + JsonMessage>(message: &Message) -> Option<T> {
+pub(super) fn decode<T: prost::Message + Default + JsonMessage>(message: &Message) -> Option<T> {
     match proto::wire::decode(&message.body, &message.name) {
         Ok(decoded) => Some(decoded),
         Err(error) => {
@@ -35,9 +35,12 @@ impl Actor {
     /// Takes one message.
     ///
     /// Errors: those that Mesos agents end for.
-    pub(super) fn message(&mut self, message: Message) -> Result<(), AgentError> {
+    pub(super) fn message(&mut self, message: Message, token: Option<Token>) -> Result<(), AgentError> {
         if message.to != crate::ACTOR_ID {
-            return self.authentication_message(&message);
+            return self.authentication_message(&message, token);
+        }
+        if !self.check_sender(&message, token) {
+            return Ok(());
         }
         let is_leader = message.from.is_some() && message.from == self.leader.as_ref().map(|leader| leader.pid.clone());
         match message.name.as_str() {
@@ -149,7 +152,7 @@ impl Actor {
             return;
         };
         if let Some(from) = &message.from {
-            self.links.send(crate::ACTOR_ID, from, messages::PONG, Bytes::new());
+            self.send(from, messages::PONG, Bytes::new());
         }
         if self.is_registered {
             self.ping_deadline = Some(Instant::now() + self.ping_timeout);

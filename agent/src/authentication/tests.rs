@@ -12,6 +12,10 @@ fn pid(text: &str) -> Upid {
     text.parse().unwrap()
 }
 
+fn token() -> Token {
+    Token::random(&seams::Seams::real())
+}
+
 fn authentication(secret: &str) -> Authentication {
     let config = Config {
         credential: Some(Credential::new("agent1", secret.into())),
@@ -54,20 +58,20 @@ const CHALLENGE: &str = "0a153c333431393738333937362e353834383040766d3e";
 fn the_bytes_are_those_of_an_unmodified_agent() {
     // The secret of the recorded agent, which its master did not know.
     let mut authentication = authentication("wrong");
-    let (asking, _) = authentication.attempt(&pid(MASTER), 0);
+    let (asking, _) = authentication.attempt(&pid(MASTER), 1, 0);
     assert_eq!((asking.from.as_str(), asking.to), (OWN, pid(MASTER)));
     assert_eq!(asking.name, "mesos.internal.AuthenticateMessage");
     assert_eq!(
         asking.body,
         bytes("0a18736c617665283129403132372e302e302e313a3135303633")
     );
-    let start = authentication.message(&from(SESSION, OWN, "AuthenticationMechanismsMessage", MECHANISMS));
+    let start = authentication.message(&from(SESSION, OWN, "AuthenticationMechanismsMessage", MECHANISMS), None);
     let expected = (
         "mesos.internal.AuthenticationStartMessage".to_owned(),
         bytes("0a084352414d2d4d44351200"),
     );
     assert_eq!(said(start), expected);
-    let answer = authentication.message(&from(SESSION, OWN, "AuthenticationStepMessage", CHALLENGE));
+    let answer = authentication.message(&from(SESSION, OWN, "AuthenticationStepMessage", CHALLENGE), None);
     let expected = (
         "mesos.internal.AuthenticationStepMessage".to_owned(),
         bytes("0a276167656e7431206365663563326362373965346636313138393631353239306636393735666661"),
@@ -75,7 +79,7 @@ fn the_bytes_are_those_of_an_unmodified_agent() {
     assert_eq!(said(answer), expected);
     assert!(!authentication.is_proved());
     // Had it been the right one:
-    let completed = authentication.message(&from(SESSION, OWN, "AuthenticationCompletedMessage", ""));
+    let completed = authentication.message(&from(SESSION, OWN, "AuthenticationCompletedMessage", ""), None);
     assert_eq!(completed, Next::Proved);
     assert!(authentication.is_proved());
     authentication.used();
@@ -85,19 +89,19 @@ fn the_bytes_are_those_of_an_unmodified_agent() {
 #[test]
 fn a_refusal_counts_only_from_the_session() {
     let mut authentication = authentication("wrong");
-    authentication.attempt(&pid(MASTER), 0);
-    authentication.message(&from(SESSION, OWN, "AuthenticationMechanismsMessage", MECHANISMS));
-    authentication.message(&from(SESSION, OWN, "AuthenticationStepMessage", CHALLENGE));
+    authentication.attempt(&pid(MASTER), 1, 0);
+    authentication.message(&from(SESSION, OWN, "AuthenticationMechanismsMessage", MECHANISMS), None);
+    authentication.message(&from(SESSION, OWN, "AuthenticationStepMessage", CHALLENGE), None);
     for (sender, to) in [
         ("crammd5-authenticator-session(3)@127.0.0.9:15054", OWN),
         (MASTER, OWN),
         (SESSION, "crammd5-authenticatee(2)"),
     ] {
         let forged = from(sender, to, "AuthenticationFailedMessage", "");
-        assert_eq!(authentication.message(&forged), Next::Wait, "{sender} {to}");
+        assert_eq!(authentication.message(&forged, None), Next::Wait, "{sender} {to}");
     }
     let failed = from(SESSION, OWN, "AuthenticationFailedMessage", "");
-    assert_eq!(authentication.message(&failed), Next::Refused);
+    assert_eq!(authentication.message(&failed, None), Next::Refused);
 }
 
 #[test]
@@ -106,25 +110,71 @@ fn attempts_are_made_again_after_times_that_grow_to_a_minute() {
     let longest = |authentication: &mut Authentication| {
         let mut timeouts = Vec::new();
         for _ in 0..8 {
-            let (_, timeout) = authentication.attempt(&pid(MASTER), 0);
+            let (_, timeout) = authentication.attempt(&pid(MASTER), 1, 0);
             assert_eq!(timeout, Duration::from_secs(5));
             authentication.attempts -= 1;
             let spread = Duration::from_secs(2_u64.pow(authentication.attempts + 1)).min(Duration::from_secs(55));
-            let (_, timeout) = authentication.attempt(&pid(MASTER), u64::try_from(spread.as_micros()).unwrap());
+            let (_, timeout) = authentication.attempt(&pid(MASTER), 1, u64::try_from(spread.as_micros()).unwrap());
             timeouts.push(timeout.as_secs());
         }
         timeouts
     };
     assert_eq!(longest(&mut authentication), [7, 9, 13, 21, 37, 60, 60, 60]);
-    authentication.begin_anew();
+    authentication.follow(pid(MASTER).address, token());
     assert_eq!(longest(&mut authentication)[0], 7);
-    // After an error the next attempt is another actor.
     let error = from(
         SESSION,
         &format!("{ACTOR}{})", authentication.actor),
         "AuthenticationErrorMessage",
         "",
     );
-    assert_eq!(authentication.message(&error), Next::Wait);
+    assert_eq!(authentication.message(&error, None), Next::Wait);
     assert_eq!(authentication.state, State::Idle);
+}
+
+fn from_host(ip: &str) -> Message {
+    Message {
+        peer: format!("{ip}:1").parse().unwrap(),
+        ..from(SESSION, OWN, "AuthenticationMechanismsMessage", MECHANISMS)
+    }
+}
+
+#[test]
+fn a_leader_that_echoes_the_token_is_recognized_by_nothing_else() {
+    let (mut authentication, own, master) = (authentication("s"), token(), pid(MASTER));
+    let local = from_host("127.0.0.1");
+    authentication.follow(master.address, own);
+    authentication.attempt(&master, 1, 0);
+    // An impostor does not know the name of the actor, and so cannot pass the leader off as an earlier release.
+    let guess = from(
+        SESSION,
+        "crammd5-authenticatee(2)",
+        "AuthenticationMechanismsMessage",
+        MECHANISMS,
+    );
+    authentication.message(&guess, None);
+    assert!(!authentication.is_from_leader(&local, None));
+    authentication.message(&local, Some(own));
+    let accepts = |authentication: &Authentication| {
+        [Some(own), Some(token()), None].map(|token| authentication.is_from_leader(&local, token))
+    };
+    assert_eq!(accepts(&authentication), [true, false, false]);
+
+    authentication.follow(master.address, token());
+    assert_eq!(accepts(&authentication), [true, false, false]);
+    let next = "127.0.0.1:15055".parse().unwrap();
+    assert_eq!(authentication.token_for(next), None);
+    authentication.follow(next, token());
+    assert_eq!(accepts(&authentication), [false; 3]);
+}
+
+#[test]
+fn an_earlier_release_is_recognized_by_its_addresses() {
+    let (mut authentication, master) = (authentication("s"), pid(MASTER));
+    authentication.follow(master.address, token());
+    authentication.attempt(&master, 1, 0);
+    authentication.message(&from_host("10.0.0.1"), None);
+    assert!(!authentication.uses_tokens());
+    let accepted = ["10.0.0.1", "127.0.0.1", "10.0.0.2"].map(|ip| authentication.is_from_leader(&from_host(ip), None));
+    assert_eq!(accepted, [true, true, false]);
 }

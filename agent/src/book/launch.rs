@@ -404,6 +404,7 @@ impl Book {
             kind,
             container_id,
             agent_id,
+            token: (kind == ExecutorKind::Custom).then(|| libprocess::Token::random(&self.seams)),
             state,
             tasks: Default::default(),
             is_subscribed: false,

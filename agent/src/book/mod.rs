@@ -95,6 +95,8 @@ pub(crate) struct Book {
     counts: metrics::Counts,
     /// Whether processes may run as other users: the agent is root and may switch.
     may_switch_user: bool,
+    /// Whether executors have to show their tokens.
+    authenticates_executors: bool,
 }
 
 impl Book {
@@ -133,6 +135,7 @@ impl Book {
             groups,
             counts: metrics::Counts::new(),
             may_switch_user,
+            authenticates_executors: false,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use libprocess::Token;
 use proto::v1::executor::Event;
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
 use proto::v1::task_status::Reason;
@@ -114,6 +115,8 @@ pub(crate) struct Executor {
     pub(crate) container_id: String,
     /// Agent id it was launched under.
     pub(crate) agent_id: String,
+    /// What a custom executor authenticates with; `None` for one that an earlier release started.
+    pub(crate) token: Option<Token>,
     /// How far it has come.
     pub(crate) state: ExecutorState,
     /// Its tasks by id, completed ones included.

@@ -131,6 +131,9 @@ impl Book {
         });
         let mut set = |name: &str, value: String| variables.push((name.into(), value));
         set("MESOS_HTTP_COMMAND_EXECUTOR", "0".into());
+        if let Some(token) = run.token {
+            set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token.expose());
+        }
         set("MESOS_LOCAL", String::new());
         set(
             "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",

@@ -191,6 +191,11 @@ impl Book {
         self.counts.valid_framework_messages += 1;
     }
 
+    /// Where the v0 driver of a framework is.
+    pub(crate) fn driver_of(&self, framework: &str) -> Option<libprocess::Upid> {
+        libprocess::Upid::parse(self.frameworks.get(framework)?.pid.as_ref()?)
+    }
+
     /// Passes an executor's message on to its scheduler: directly to old ones, through the master to the others.
     pub(super) fn message_to_framework(&mut self, framework: &str, executor: &str, data: bytes::Bytes) {
         let Some(agent_id) = self.info.id.clone() else { return };

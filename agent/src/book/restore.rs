@@ -154,6 +154,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         kind,
         container_id: record.container_id,
         agent_id: record.agent_id,
+        token: record.token.as_deref().and_then(libprocess::Token::parse),
         state: if record.exit_status.is_some() {
             ExecutorState::Terminated
         } else {

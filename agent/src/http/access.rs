@@ -1,17 +1,18 @@
 //! From whom the agent's port demands a proof, by the flags of Mesos agents.
 //!
-//! Whoever may use the operator API can run commands beside tasks. Executors and libprocess messages are not asked: the former
-//! have nothing to prove themselves with, the latter come from masters.
+//! Whoever may use the operator API can run commands beside tasks. Executors and libprocess messages show tokens instead, which the
+//! actor checks.
 
 use std::sync::Arc;
 
 use audit::AuditLog;
 use authorization::{Acls, Rights};
 use credentials::BasicVerifier;
-use libprocess::{Headers, HttpRequest, HttpResponse};
+use libprocess::{Headers, HttpRequest, HttpResponse, Token};
 use seams::Seams;
 
 use super::guard::Caller;
+use crate::book::Refusal;
 use crate::config::Config;
 
 /// What endpoints are grouped by: each group is opened or closed by a flag.
@@ -46,14 +47,19 @@ impl Access {
         }
     }
 
-    /// Who sends a request to an endpoint of `realm`. Errors: the `401`, which has been recorded.
+    /// Who sends a request to an endpoint of `realm`. Errors: the `401`, or the `403` for a foreign page; it has been recorded.
     pub(super) fn caller(&self, realm: Option<Realm>, request: &HttpRequest) -> Result<Caller, HttpResponse> {
         let principal = realm
             .map_or(Ok(None), |realm| self.principal(realm, &request.headers))
             .inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
+        let audit = self.audit_log.begin(request, principal.as_deref());
+        if let Some(rejection) = libprocess::reject_cross_origin(request, false) {
+            audit.settle(Some(rejection.status));
+            return Err(rejection);
+        }
         Ok(Caller {
             rights: Rights::new(self.acls.as_ref(), principal.as_deref()),
-            audit: self.audit_log.begin(request, principal.as_deref()),
+            audit,
         })
     }
 
@@ -72,6 +78,21 @@ impl Access {
         }
         tracing::debug!(realm = name, "refused a request without valid credentials");
         Err(HttpResponse::status(401).header("WWW-Authenticate", format!("Basic realm=\"{name}\"")))
+    }
+}
+
+/// The token that an executor shows.
+pub(super) fn bearer_token(headers: &Headers) -> Option<Token> {
+    let (scheme, token) = headers.get("Authorization")?.split_once(' ')?;
+    Token::parse(token.trim()).filter(|_| scheme.eq_ignore_ascii_case("Bearer"))
+}
+
+/// The response to an executor's call that is not carried out.
+pub(super) fn executor_response(Refusal(status, text): Refusal) -> HttpResponse {
+    let response = HttpResponse::text(status, text);
+    match status {
+        401 => response.header("WWW-Authenticate", "Bearer realm=\"mesos-agent-executor\""),
+        _ => response,
     }
 }
 

@@ -98,6 +98,9 @@ pub(crate) struct ExecutorRecord {
     /// Microseconds since 1970 when it was completed.
     #[prost(uint64, tag = "7")]
     pub(crate) completed_micros: u64,
+    /// What a custom executor authenticates with.
+    #[prost(string, optional, tag = "8")]
+    pub(crate) token: Option<String>,
 }
 
 /// One task.

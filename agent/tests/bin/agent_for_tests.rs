@@ -100,7 +100,7 @@ fn run(arguments: &[String]) -> ExitCode {
         if let Err(error) = signal(SignalKind::interrupt()) {
             eprintln!("cannot handle interrupts: {error}");
         }
-        let agent = Agent::start(config, Seams::real()).await?;
+        let agent = Agent::start(config, Seams::real()).await?.authenticating_executors();
         println!("{}", agent.pid());
         agent.run_until(std::future::pending()).await
     });

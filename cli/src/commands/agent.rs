@@ -106,6 +106,12 @@ pub(crate) struct Args {
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_readwrite: bool,
 
+    /// Custom executors have to show the token in their variable MESOS_EXECUTOR_AUTHENTICATION_TOKEN
+    #[arg(long = "authenticate_http_executors", env = "MESOS_AUTHENTICATE_HTTP_EXECUTORS",
+          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    authenticate_http_executors: bool,
+
     /// What may differ from the last start of this agent: nothing (equal), or resources and attributes may be added (additive)
     #[arg(
         long = "reconfiguration_policy",
@@ -283,15 +289,22 @@ struct HistoryFlags {
 pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
         let seams = args.seams()?;
+        let authenticates_executors = args.authenticate_http_executors;
         let config = args.into_config()?;
         config.validate()?;
-        Ok(with_last_lines(config.audit_log.clone(), serve(config, seams)))
+        Ok(with_last_lines(
+            config.audit_log.clone(),
+            serve(config, authenticates_executors, seams),
+        ))
     })
 }
 
-async fn serve(config: Config, seams: Seams) -> anyhow::Result<ExitCode> {
+async fn serve(config: Config, authenticates_executors: bool, seams: Seams) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
-    let agent = Agent::start(config, seams).await.context("cannot start the agent")?;
+    let mut agent = Agent::start(config, seams).await.context("cannot start the agent")?;
+    if authenticates_executors {
+        agent = agent.authenticating_executors();
+    }
     info!(pid = %agent.pid(), "agent started");
     let stopped = async {
         let signal = stop.next().await;

@@ -192,6 +192,7 @@ pub(super) const AGENT: &[Group] = &[
             flag("authenticate_http_readonly"),
             flag("acls"),
             flag("authenticate_http_readwrite"),
+            flag("authenticate_http_executors"),
             flag("authentication_backoff_factor"),
             flag("authentication_timeout_min"),
             flag("authentication_timeout_max"),
@@ -361,11 +362,6 @@ pub(super) const AGENT: &[Group] = &[
         ],
     ),
     Group(Fate::Refused, NO_AUTHORIZERS, &[flag("authorizer").same_as(&["local"])]),
-    Group(
-        Fate::Refused,
-        "executors prove nothing to the agent",
-        &[flag("authenticate_http_executors").same_as(&["false"])],
-    ),
     Group(
         Fate::Refused,
         "only what is built in: `crammd5` and `basic`",

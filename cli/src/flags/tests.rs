@@ -174,8 +174,8 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
         ),
         (
             "agent",
-            &[("MESOS_AUTHENTICATE_HTTP_EXECUTORS", "true")],
-            "MESOS_AUTHENTICATE_HTTP_EXECUTORS: executors prove",
+            &[("MESOS_ENFORCE_CONTAINER_PORTS", "true")],
+            "MESOS_ENFORCE_CONTAINER_PORTS: the agent does not enforce",
         ),
         (
             "agent --seccomp_profile_name=default.json",

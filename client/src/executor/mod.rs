@@ -27,6 +27,8 @@ use crate::outcome::CallOutcome;
 
 /// Path of the executor API on an agent that names none in `MESOS_AGENT_ENDPOINT`.
 const EXECUTOR_PATH: &str = "/api/v1/executor";
+/// Holds the token that an agent has given its executor.
+const TOKEN_VARIABLE: &str = "MESOS_EXECUTOR_AUTHENTICATION_TOKEN";
 /// How long an executor outlives its agent when the agent does not say (Mesos `--recovery_timeout`).
 const RECOVERY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
 /// Limit of the answer to SUBSCRIBE.
@@ -116,11 +118,12 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Starts to subscribe; the subscription lives in a task of the current runtime.
+    /// Starts to subscribe; the subscription lives in a task of the current runtime. Calls carry the token in this process's
+    /// `MESOS_EXECUTOR_AUTHENTICATION_TOKEN`, if it is set.
     pub fn start(config: ExecutorConfig, seams: Seams) -> (Executor, ExecutorEvents) {
         let (sender, receiver) = mpsc::channel(NOTICES_MAX);
         let executor = Executor {
-            http: Http::new(&seams),
+            http: Http::new(&seams).with_bearer_token(std::env::var(TOKEN_VARIABLE).ok()),
             config: Arc::new(config),
             unacknowledged: Arc::default(),
         };

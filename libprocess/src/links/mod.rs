@@ -27,7 +27,8 @@ use tracing::{debug, warn};
 
 use self::parked::Parked;
 use self::queue::Queue;
-use crate::message::encode_message;
+use crate::message::encode_with_token;
+use crate::token::Token;
 use crate::upid::Upid;
 
 /// Most bytes that wait for one peer. A peer that takes nothing (stopped, or cut off) is pinged and told very little; more
@@ -153,13 +154,18 @@ impl Links {
     /// Queues a message from the actor `from_id` of this process: at most once, in order while the link lives, without
     /// report of failure unless the address is linked.
     pub fn send(&self, from_id: &str, to: &Upid, name: &str, body: Bytes) {
+        self.send_with_token(from_id, to, name, body, None);
+    }
+
+    /// The same with the token that this process shares with the receiver, if there is one.
+    pub fn send_with_token(&self, from_id: &str, to: &Upid, name: &str, body: Bytes, token: Option<Token>) {
         let shared = &self.owner.shared;
         let from = [from_id, &shared.at_self].concat();
         let mut table = shared.table();
         if let Some(link) = table.links.get(&to.address) {
             let queue = link.queue.clone();
             drop(table);
-            if !queue.push(|out| encode_message(&from, to, name, &body, out)) {
+            if !queue.push(|out| encode_with_token(&from, to, name, &body, token, out)) {
                 warn!(%to, name, limit = QUEUE_BYTES_MAX, "breaking a link: its peer takes too little");
             }
             return;
@@ -178,7 +184,7 @@ impl Links {
             }
         };
         // Under the table's lock: a temporary connection retires under it, once its queue is empty.
-        if !queue.push(|out| encode_message(&from, to, name, &body, out)) {
+        if !queue.push(|out| encode_with_token(&from, to, name, &body, token, out)) {
             warn!(%to, name, limit = QUEUE_BYTES_MAX, "dropping the messages to a peer that takes too little");
         }
     }

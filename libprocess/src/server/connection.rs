@@ -294,7 +294,7 @@ impl Connection {
             body,
             peer: self.peer,
         };
-        self.service.deliver(message).await;
+        self.service.deliver_with_token(message, message::token(head)).await;
         self.answer(HttpResponse::new(202), answer_to).await
     }
 

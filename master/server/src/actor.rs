@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use libprocess::{Exited, Links, Message, Upid};
+use libprocess::{Exited, Links, Message, Token, Upid};
 use master_core::command::AnnounceLeader;
 use master_core::registry::LeaderRecord;
 use master_core::{Command, CommandKind, Encoded, Outcome, Timestamp};
@@ -24,6 +24,7 @@ use crate::authentication::Authentication;
 use crate::config::Config;
 use crate::deadline::reached;
 use crate::event_log::EventLog;
+use crate::exposure::WeakPeers;
 use crate::http::event_streams::EventStreams;
 use crate::in_doubt;
 use crate::initial_state::InitialState;
@@ -75,6 +76,8 @@ pub(crate) struct Context {
     pub(crate) detection: Option<Arc<detection::Statistics>>,
     pub(crate) logging_level: Arc<LoggingLevel>,
     pub(crate) health: crate::health::Monitor,
+    /// Empty unless this replica leads.
+    pub(crate) weak_peers: ArcSwap<WeakPeers>,
     /// When this process started, in microseconds of the wall clock.
     pub(crate) started_at: u64,
 }
@@ -94,7 +97,7 @@ pub(crate) enum Input {
     /// A decoded and authenticated call of the scheduler API.
     Scheduler(Box<SchedulerCall>),
     /// A libprocess message to the actor `master`, or to one of its authentication sessions.
-    Message(Message),
+    Message(Message, Option<Token>),
     /// The connection of this event stream was closed by its framework.
     StreamClosed(master_core::ids::FrameworkId, Uuid),
     /// A framework that read slowly has read on: this event stream has room again.
@@ -278,13 +281,13 @@ fn handle(state: &mut State, input: Input) {
             Input::Change(change) => change.reply.ask_leader(),
             Input::Operation(operation) => operation.reply.ask_leader(),
             // Agents repeat their messages to the next leader, readers are told by the dropped sender.
-            Input::Message(_) | Input::StreamClosed(..) | Input::StreamHasRoom(..) | Input::Read(_) => {}
+            Input::Message(..) | Input::StreamClosed(..) | Input::StreamHasRoom(..) | Input::Read(_) => {}
         }
         return;
     };
     match input {
         Input::Scheduler(call) => leadership.scheduler_call(*call),
-        Input::Message(message) => leadership.message(&message),
+        Input::Message(message, token) => leadership.receive(&message, token),
         Input::StreamClosed(framework_id, stream) => leadership.stream_closed(&framework_id, stream),
         Input::StreamHasRoom(framework_id, stream) => leadership.stream_has_room(&framework_id, stream),
         Input::Read(Reader(read)) => read(leadership),

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use libprocess::Upid;
 use seams::Network;
 
 use crate::config::Config;
@@ -75,8 +76,63 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
         (!unset.is_empty() && api != Protection::Mutual)
             .then(|| format!("callers need not prove who they are without {}", unset.join(", "))),
     ];
-    open.into_iter()
-        .flatten()
-        .map(|open| format!("{open} (see docs/security.md)"))
+    with_reference(open)
+}
+
+/// Some peers: how many, and the first by name.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    count: usize,
+    first: Option<Upid>,
+}
+
+impl Peers {
+    pub(crate) fn add(&mut self, pid: &Upid) {
+        self.count += 1;
+        if self.first.as_ref().is_none_or(|first| pid < first) {
+            self.first = Some(pid.clone());
+        }
+    }
+
+    fn describe(&self) -> Option<String> {
+        let first = self.first.as_ref()?;
+        Some(match self.count - 1 {
+            0 => first.to_string(),
+            others => format!("{first} and {others} more"),
+        })
+    }
+}
+
+/// Authenticated agents and drivers that others could still speak for.
+#[derive(Debug, Default)]
+pub(crate) struct WeakPeers {
+    pub(crate) known_by_address: Peers,
+    pub(crate) with_open_executor_api: Peers,
+}
+
+impl WeakPeers {
+    /// As [`warnings`].
+    pub(crate) fn warnings(&self, config: &Config) -> Vec<String> {
+        if config.ip.is_loopback() {
+            return Vec::new();
+        }
+        let by_address = self.known_by_address.describe();
+        let by_address = by_address.filter(|_| config.encryption.api != Protection::Mutual);
+        let open = [
+            by_address.map(|peers| {
+                format!("only the source address identifies {peers}: without --ssl_require_client_cert, any process on their hosts can speak for them")
+            }),
+            self.with_open_executor_api.describe().map(|peers| {
+                format!("anybody can speak for the executors of {peers} without --authenticate_http_executors")
+            }),
+        ];
+        with_reference(open)
+    }
+}
+
+fn with_reference(warnings: impl IntoIterator<Item = Option<String>>) -> Vec<String> {
+    let warnings = warnings.into_iter().flatten();
+    warnings
+        .map(|warning| format!("{warning} (see docs/security.md)"))
         .collect()
 }

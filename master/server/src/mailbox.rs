@@ -50,7 +50,7 @@ impl Mailbox {
     /// Waits while the mailbox is full. Cancel safety: the input is dropped and counts no more.
     pub(crate) async fn send(&self, input: Input) -> Result<(), Closed> {
         let waiting = match input {
-            Input::Message(_) => &self.messages,
+            Input::Message(..) => &self.messages,
             Input::StreamClosed(..) | Input::StreamHasRoom(..) => &self.notices,
             _ => &self.requests,
         };
@@ -101,7 +101,7 @@ mod tests {
         let (mailbox, mut receiver) = Mailbox::new(2);
         let waiting = || mailbox.samples().map(|sample| sample.value);
         let message = status_update(&"a".into(), &Upid::parse("slave(1)@127.0.0.1:5051").unwrap());
-        mailbox.send(Input::Message(message)).await.unwrap();
+        mailbox.send(Input::Message(message, None)).await.unwrap();
         mailbox
             .send(Input::StreamClosed("f".into(), uuid::Uuid::nil()))
             .await

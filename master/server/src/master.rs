@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
-use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Upid};
+use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
 use replicated_log::{Counters, LogPosition, ReplicatedLog, Status, Timers};
 use seams::Seams;
@@ -88,8 +88,12 @@ impl Service for Starting {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
+        self.deliver_with_token(message, None)
+    }
+
+    fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         match self.0.get() {
-            Some(edge) => edge.deliver(message),
+            Some(edge) => edge.deliver_with_token(message, token),
             // Peers repeat what matters.
             None => Box::pin(std::future::ready(())),
         }
@@ -199,6 +203,7 @@ impl Master {
             detection: detection_port.as_ref().map(Port::statistics),
             logging_level: Arc::default(),
             health: Monitor::new(certificates),
+            weak_peers: ArcSwap::default(),
             started_at: seams.clock.now_micros(),
             seams,
             config,

@@ -113,7 +113,11 @@ fn every_protection_is_switched_on_under_load_and_nobody_is_lost() -> Result<()>
         ("authenticate_http_frameworks", "true"),
     ];
     run.restart_masters(&[&demands[..], &of_masters].concat())?;
-    run.restart_agents(&[&demands[..], &[("http_credentials", &credentials)]].concat())?;
+    let of_agents = [
+        ("http_credentials", credentials.as_str()),
+        ("authenticate_http_executors", "true"),
+    ];
+    run.restart_agents(&[&demands[..], &of_agents].concat())?;
 
     // Steps 6 and 7: what relies on them.
     let audit_log = run.write("audit.log", "")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use credentials::sessions;
 use futures_util::future::BoxFuture;
-use libprocess::{HttpRequest, HttpResponse, Message, Routes, Service};
+use libprocess::{HttpRequest, HttpResponse, Message, Routes, Service, Token};
 use replicated_log::ReadError;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -156,6 +156,15 @@ impl Edge {
         };
         if route == Route::Prometheus && !rest.is_empty() {
             return HttpResponse::status(404);
+        }
+        // A follower has made this check, with the host that the browser named. No page can add its header, or that of programs.
+        if let Some(rejection) =
+            libprocess::reject_cross_origin(&request, matches!(route, Route::Logging | Route::Snapshot))
+            && !proxy::is_forwarded(&request)
+            && !request.headers.contains(pages::path::REQUEST_HEADER)
+        {
+            caller.audit.settle(Some(rejection.status));
+            return rejection;
         }
         let response = if guard::allows_route(&caller.rights, route) {
             self.answer(route, request, &caller).await
@@ -374,12 +383,16 @@ impl Service for Edge {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
+        self.deliver_with_token(message, None)
+    }
+
+    fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if !self.context.leader.borrow().is_here() {
                 self.context.metrics.dropped_message();
                 return;
             }
-            if self.context.mailbox.send(Input::Message(message)).await.is_err() {
+            if self.context.mailbox.send(Input::Message(message, token)).await.is_err() {
                 tracing::debug!("a message came while the master was stopping");
             }
         })

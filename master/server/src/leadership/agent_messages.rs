@@ -33,12 +33,14 @@ impl Leadership {
             "ReregisterSlaveMessage" => self.report(message),
             "StatusUpdateMessage" => self.decoded::<StatusUpdateMessage>(message, Self::status_update),
             "ExitedExecutorMessage" => {
-                self.decoded::<ExitedExecutorMessage>(message, |this, _, it| this.exited_executor(&it));
+                self.decoded::<ExitedExecutorMessage>(message, |this, from, it| this.exited_executor(from, &it));
             }
             "ExecutorToFrameworkMessage" => {
-                self.decoded::<ExecutorToFrameworkMessage>(message, |this, _, it| this.executor_message(it));
+                self.decoded::<ExecutorToFrameworkMessage>(message, Self::executor_message);
             }
-            "UpdateSlaveMessage" => self.decoded::<UpdateSlaveMessage>(message, |this, _, it| this.update_agent(&it)),
+            "UpdateSlaveMessage" => {
+                self.decoded::<UpdateSlaveMessage>(message, |this, from, it| this.update_agent(from, &it))
+            }
             "UpdateOperationStatusMessage" => {
                 self.decoded::<UpdateOperationStatusMessage>(message, Self::operation_status);
             }
@@ -102,6 +104,9 @@ impl Leadership {
             self.context.metrics.event(Counted::StatusUpdateInvalid);
             return;
         }
+        if !self.is_from_agent(&agent_id, from) {
+            return;
+        }
         self.context.metrics.event(Counted::StatusUpdateValid);
         if self.acknowledge_former(from, &message) {
             return;
@@ -129,7 +134,7 @@ impl Leadership {
         self.propose(CommandKind::UpdateTaskStatus(command), Pending::StatusUpdate(key));
     }
 
-    fn exited_executor(&mut self, message: &ExitedExecutorMessage) {
+    fn exited_executor(&mut self, from: &Upid, message: &ExitedExecutorMessage) {
         let agent_id = AgentId::from(&message.slave_id);
         let framework_id = FrameworkId::from(&message.framework_id);
         let executor_id = ExecutorId::from(&message.executor_id);
@@ -138,7 +143,7 @@ impl Leadership {
                 .executors
                 .contains_key(&(framework_id.clone(), executor_id.clone()))
         });
-        if !known || !self.agents.contains(&agent_id) {
+        if !self.agents.contains(&agent_id) || !self.is_from_agent(&agent_id, from) || !known {
             return;
         }
         let command = RemoveExecutor {
@@ -150,7 +155,10 @@ impl Leadership {
         self.propose(CommandKind::RemoveExecutor(command), Pending::Nobody);
     }
 
-    fn executor_message(&mut self, message: ExecutorToFrameworkMessage) {
+    fn executor_message(&mut self, from: &Upid, message: ExecutorToFrameworkMessage) {
+        if !self.is_from_agent(&AgentId::from(&message.slave_id), from) {
+            return;
+        }
         let framework_id = FrameworkId::from(&message.framework_id);
         self.context
             .metrics
@@ -170,9 +178,9 @@ impl Leadership {
     }
 
     /// Proposes only what differs from the registry.
-    fn update_agent(&mut self, message: &UpdateSlaveMessage) {
+    fn update_agent(&mut self, from: &Upid, message: &UpdateSlaveMessage) {
         let agent_id = AgentId::from(&message.slave_id);
-        if !self.agents.contains(&agent_id) {
+        if !self.agents.contains(&agent_id) || !self.is_from_agent(&agent_id, from) {
             return;
         }
         let Some(command) = master_core::decide::agent_update(&self.registry, &agent_id, message) else {

@@ -118,16 +118,12 @@ impl Leadership {
 
     /// Sends a message from the master, under the name by which its reader knows it.
     pub(super) fn send_to_pid<M: prost::Message + prost::Name>(&self, pid: &Upid, message: &M) {
-        self.send_as(self.names.known_to(pid), pid, message);
-    }
-
-    /// Sends a message from another actor than the master.
-    pub(super) fn send_as<M: prost::Message + prost::Name>(&self, actor: &str, pid: &Upid, message: &M) {
-        self.send_encoded::<M>(actor, pid, message.encode_to_vec());
+        self.send_encoded::<M>(self.names.known_to(pid), pid, message.encode_to_vec());
     }
 
     pub(super) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
-        self.context.links.send(actor, pid, &M::full_name(), body.into());
+        let (links, token) = (&self.context.links, self.senders.token(pid));
+        links.send_with_token(actor, pid, &M::full_name(), body.into(), token);
     }
 
     pub(super) fn ping_due(&mut self, agent_id: &AgentId, generation: u64, now: Instant) {

@@ -13,37 +13,66 @@ use proto::internal::{
 use tokio::time::Instant;
 
 use super::Leadership;
+use super::senders::is_agent;
+use super::state::senders::Origin;
 use super::timers::Timer;
 
+/// The actor that authenticates for a client, and where its messages come from.
+#[derive(Clone, Copy)]
+struct Authenticatee<'a> {
+    pid: &'a Upid,
+    origin: Origin,
+}
+
+/// Whether a challenge that reaches `authenticatee` shows that `client` is the one who answers it. Drivers of mesos-go
+/// authenticate from another port; for an agent that would be open to every task on its host.
+fn may_authenticate_for(authenticatee: &Upid, client: &Upid) -> bool {
+    authenticatee.address == client.address || (!is_agent(client) && authenticatee.address.ip() == client.address.ip())
+}
+
 impl Leadership {
-    /// Takes a message that is part of an authentication, or has to wait for the end of one. Returns whether nothing is left
-    /// to do with it.
-    pub(super) fn authenticate(&mut self, message: &Message) -> bool {
+    /// Takes a message that is part of an authentication. Returns whether it was one.
+    pub(super) fn authenticate(&mut self, message: &Message, origin: Origin) -> bool {
         if let Some(number) = sessions::session_of(&message.to) {
-            self.session_message(number, message);
+            self.session_message(number, message, origin);
             return true;
         }
         if message.name != "mesos.internal.AuthenticateMessage" {
-            return self.sessions.hold(message);
+            return false;
+        }
+        if self.names.is_of_other(&message.to) {
+            self.context.metrics.dropped_message();
+            return true;
         }
         self.context.metrics.message(&message.name);
-        self.decoded::<AuthenticateMessage>(message, |this, from, asked| {
+        self.decoded::<AuthenticateMessage>(message, |this, pid, asked| {
             // A pid that names nobody is authenticated as little as in Mesos: nobody can register under it.
-            let client = Upid::parse(&asked.pid).unwrap_or_else(|| from.clone());
-            this.begin_session(&client, from);
+            let client = Upid::parse(&asked.pid).unwrap_or_else(|| pid.clone());
+            if may_authenticate_for(pid, &client) {
+                this.begin_session(&client, Authenticatee { pid, origin });
+            } else {
+                this.reject(message, "it asks to authenticate a process at another address");
+            }
         });
         true
     }
 
-    fn begin_session(&mut self, client: &Upid, authenticatee: &Upid) {
-        let Some(number) = self.sessions.begin(client, authenticatee) else {
+    /// Keeps a registration until the open session of its sender ends. Returns whether it did.
+    pub(super) fn hold(&mut self, message: &Message, origin: Origin) -> bool {
+        self.sessions.has_open()
+            && sessions::registers(message)
+            && self.sessions.hold(&Message {
+                from: message.from.as_ref().map(|from| origin.qualify(from)),
+                ..message.clone()
+            })
+    }
+
+    fn begin_session(&mut self, client: &Upid, peer: Authenticatee<'_>) {
+        let (qualified, authenticatee) = (peer.origin.qualify(client), peer.origin.qualify(peer.pid));
+        let Some(number) = self.sessions.begin(&qualified, &authenticatee) else {
             tracing::warn!(pid = %client, "too many peers authenticate at once; this one has to come again");
-            self.send_to_pid(
-                authenticatee,
-                &AuthenticationErrorMessage {
-                    error: Some("Too many authentication sessions".to_owned()),
-                },
-            );
+            let error = Some("Too many authentication sessions".to_owned());
+            self.reply(&self.context.pid.id, peer, &AuthenticationErrorMessage { error });
             return;
         };
         let deadline = Instant::now() + self.context.config.authentication_v0_timeout;
@@ -51,25 +80,41 @@ impl Leadership {
         let mechanisms = AuthenticationMechanismsMessage {
             mechanisms: vec![credentials::cram_md5::MECHANISM.to_owned()],
         };
-        self.send_as(&sessions::actor(number), authenticatee, &mechanisms);
+        self.reply(&sessions::actor(number), peer, &mechanisms);
     }
 
-    fn session_message(&mut self, number: u64, message: &Message) {
+    /// The token in the first reply tells an agent that this master sends it with every message.
+    fn reply<M: prost::Message + prost::Name>(&self, actor: &str, peer: Authenticatee<'_>, message: &M) {
+        let (links, body) = (&self.context.links, message.encode_to_vec().into());
+        links.send_with_token(actor, peer.pid, &M::full_name(), body, peer.origin.token());
+    }
+
+    fn session_message(&mut self, number: u64, message: &Message, origin: Origin) {
         match message.name.as_str() {
             "mesos.internal.AuthenticationStartMessage" => {
-                self.decoded::<AuthenticationStartMessage>(message, |this, from, start| {
+                self.decoded::<AuthenticationStartMessage>(message, |this, pid, start| {
                     let challenge = this.challenge();
-                    let step = this.sessions.start(number, from, &start.mechanism, challenge);
-                    this.session_step(number, from, step);
+                    let step = this
+                        .sessions
+                        .start(number, &origin.qualify(pid), &start.mechanism, challenge);
+                    this.session_step(number, Authenticatee { pid, origin }, step);
                 });
             }
             "mesos.internal.AuthenticationStepMessage" => {
-                self.decoded::<AuthenticationStepMessage>(message, |this, from, step| {
+                self.decoded::<AuthenticationStepMessage>(message, |this, pid, step| {
                     let known = this.context.authentication.known();
                     let none = credentials::Credentials::default();
                     let known = known.as_ref().map_or(&none, |known| &known.credentials);
-                    let step = this.sessions.answer(number, from, &step.data, known);
-                    this.session_step(number, from, step);
+                    let client = this.sessions.client(number);
+                    let step = this.sessions.answer(number, &origin.qualify(pid), &step.data, known);
+                    if step.as_ref().is_some_and(|step| step.answer == Answer::Completed)
+                        && let Some((client, origin)) = client.as_ref().and_then(Origin::split)
+                    {
+                        let links = &this.context.links;
+                        this.senders
+                            .bind(client, origin, number, |address| links.is_linked(address));
+                    }
+                    this.session_step(number, Authenticatee { pid, origin }, step);
                 });
             }
             _ => self.context.metrics.dropped_message(),
@@ -83,7 +128,8 @@ impl Leadership {
         format!("<{random}.{seconds}@{}>", self.context.hostname)
     }
 
-    fn session_step(&mut self, number: u64, authenticatee: &Upid, step: Option<Step>) {
+    fn session_step(&mut self, number: u64, peer: Authenticatee<'_>, step: Option<Step>) {
+        let authenticatee = peer.pid;
         let Some(Step { answer, released }) = step else {
             tracing::debug!(%authenticatee, number, "a step of an authentication that is over");
             return;
@@ -92,11 +138,11 @@ impl Leadership {
         match answer {
             Answer::Challenge(challenge) => {
                 let data = challenge.into_bytes().into();
-                self.send_as(&session, authenticatee, &AuthenticationStepMessage { data });
+                self.reply(&session, peer, &AuthenticationStepMessage { data });
             }
             Answer::Completed => {
                 tracing::info!(%authenticatee, "authenticated");
-                self.send_as(&session, authenticatee, &AuthenticationCompletedMessage {});
+                self.reply(&session, peer, &AuthenticationCompletedMessage {});
             }
             Answer::Failed => {
                 tracing::warn!(%authenticatee, "authentication refused: unknown principal or wrong secret");
@@ -106,34 +152,45 @@ impl Leadership {
                     allowed: false,
                     ..audit::Entry::default()
                 });
-                self.send_as(&session, authenticatee, &AuthenticationFailedMessage {});
+                self.reply(&session, peer, &AuthenticationFailedMessage {});
             }
             Answer::Error(error) => {
                 tracing::info!(%authenticatee, error, "authentication broke off");
                 let error = Some(error.to_owned());
-                self.send_as(&session, authenticatee, &AuthenticationErrorMessage { error });
+                self.reply(&session, peer, &AuthenticationErrorMessage { error });
             }
         }
-        self.release(&released);
+        self.release(released);
     }
 
     pub(super) fn authentication_timeout(&mut self, number: u64) {
         if let Some(released) = self.sessions.expire(number) {
             tracing::info!(number, "an authentication was not finished in time");
-            self.release(&released);
+            self.release(released);
         }
     }
 
     /// What waited runs now, whatever came of the authentication: it is refused where it has to be.
-    fn release(&mut self, messages: &[Message]) {
+    fn release(&mut self, messages: Vec<Message>) {
         for message in messages {
-            self.handle_message(message);
+            if let Some((from, origin)) = message.from.as_ref().and_then(Origin::split) {
+                let from = Some(from);
+                self.receive(&Message { from, ..message }, origin.token());
+            }
         }
+    }
+
+    /// What the origin that `pid` is bound to has proved.
+    fn standing(&self, pid: &Upid) -> Standing {
+        let binding = self.senders.get(pid);
+        binding.map_or(Standing::Unproved, |binding| {
+            self.sessions.standing(&binding.origin.qualify(pid))
+        })
     }
 
     /// The agent's principal, if it has proved one. Errors: it has not, though it has to.
     pub(super) fn agent_principal(&self, pid: &Upid) -> Result<Option<Arc<str>>, String> {
-        match self.sessions.standing(pid) {
+        match self.standing(pid) {
             Standing::Proved(principal) => Ok(Some(principal)),
             _ if !self.context.config.authenticate_agents => Ok(None),
             _ => Err(format!("Agent at {pid} is not authenticated")),
@@ -145,7 +202,7 @@ impl Leadership {
     ///
     /// Errors: the text of the FrameworkErrorMessage.
     pub(super) fn framework_principal(&self, pid: &Upid, claimed: Option<&str>) -> Result<Option<Arc<str>>, String> {
-        match (self.sessions.standing(pid), claimed) {
+        match (self.standing(pid), claimed) {
             (Standing::Pending, _) => Err("Re-authentication in progress".to_owned()),
             (Standing::Unproved, _) if self.context.config.authenticate_frameworks => {
                 Err(format!("Framework at {pid} is not authenticated"))

@@ -41,6 +41,7 @@ mod registration;
 mod removals;
 pub(crate) mod reply;
 pub(crate) mod retired;
+mod senders;
 pub(crate) mod settings;
 pub(crate) mod soft_state;
 mod state;
@@ -52,7 +53,7 @@ mod tests;
 mod throttling;
 mod timers;
 
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +62,7 @@ use libprocess::{Exited, Message};
 use master_core::Registry;
 use master_core::allocator::{Allocator, AllocatorConfig};
 use planted::{Bug, is_planted};
+use recurring::RecurringBy;
 use replicated_log::ProposeError;
 use tokio::time::Instant;
 
@@ -80,6 +82,7 @@ use state::offers::Offers;
 use state::proposals::Proposals;
 use state::remainders::Remainders;
 use state::roll_call::RollCall;
+use state::senders::Senders;
 use state::tenure::Tenure;
 use state::throttle::Throttle;
 use throttling::Throttled;
@@ -98,6 +101,10 @@ pub(crate) struct Leadership {
     agents: Agents,
     /// Who of agents and v0 drivers has proved who it is, or is about to.
     sessions: Sessions,
+    /// Where the messages of those who have proved it come from.
+    senders: Senders,
+    /// Hosts whose messages were rejected.
+    rejections: RecurringBy<IpAddr>,
     /// How they know this leadership.
     names: Names,
     throttle: Throttle<Throttled>,
@@ -122,6 +129,8 @@ impl Leadership {
             frameworks: Frameworks::default(),
             agents: Agents::default(),
             sessions: Sessions::default(),
+            senders: Senders::default(),
+            rejections: RecurringBy::default(),
             names: Names::new(term),
             throttle: Throttle::new(context.config.rate_limits.as_ref(), now),
             allocator: Allocator::new(AllocatorConfig {
@@ -148,6 +157,11 @@ impl Leadership {
             .timers
             .at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
         leadership.timers.at(now + nudge::FIRST_NUDGE, Timer::Nudge(None));
+        if config.credentials.is_some() {
+            leadership
+                .timers
+                .at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
+        }
         leadership.recover_frameworks(now);
         leadership.recover_settings();
         leadership
@@ -178,6 +192,10 @@ impl Leadership {
                 Timer::Nudge(after) => self.nudge_due(after.as_ref(), now),
                 Timer::OfferTimeout(offer_id) => self.rescind(&offer_id),
                 Timer::Authentication(number) => self.authentication_timeout(number),
+                Timer::WeakPeers => {
+                    self.publish_weak_peers();
+                    self.timers.at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
+                }
                 Timer::Throttle(queue) => self.throttle_due(queue, now),
                 Timer::SweepProposals => {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
@@ -265,14 +283,7 @@ impl Leadership {
         }
     }
 
-    /// A libprocess message for the actor `master`, or for one of its authentication sessions.
-    pub(crate) fn message(&mut self, message: &Message) {
-        if self.admit(message) {
-            self.handle_message(message);
-        }
-    }
-
-    /// The same, once rate limits have let it through.
+    /// A libprocess message whose sender was checked, once rate limits have let it through.
     fn handle_message(&mut self, message: &Message) {
         if !self
             .names
@@ -280,7 +291,7 @@ impl Leadership {
         {
             tracing::debug!(to = message.to, term = self.term(), from = ?message.from, "dropping a message to another leadership");
             self.context.metrics.dropped_message();
-        } else if !self.authenticate(message) {
+        } else {
             self.agent_message(message);
         }
     }
@@ -323,6 +334,7 @@ impl Leadership {
 impl Drop for Leadership {
     fn drop(&mut self) {
         self.context.metrics.allocation_runs.set_requests(0);
+        self.context.weak_peers.store(Arc::default());
         // Whoever leads next keeps its own connections; messages already queued are still sent.
         for address in self.linked_addresses() {
             self.context.links.unlink(address);

@@ -82,6 +82,11 @@ impl Names {
         term_of(&message.to).is_none()
     }
 
+    /// Whether `actor` is the name of another leadership.
+    pub(super) fn is_of_other(&self, actor: &str) -> bool {
+        actor != self.own && term_of(actor).is_some()
+    }
+
     /// How `caller` knows this leadership: the sender of whatever it is to heed.
     pub(super) fn known_to(&self, caller: &Upid) -> &str {
         if self.callers.contains(caller) {

@@ -316,6 +316,9 @@ impl Leadership {
             self.stray_message(&agent_id, from);
             return;
         }
+        if !self.is_from_agent(&agent_id, from) {
+            return;
+        }
         let framework_id = message.framework_id.as_ref().map(FrameworkId::from);
         let operation_uuid = message.operation_uuid.as_ref().map(|uuid| &*uuid.value);
         let Some(operation_uuid) = uuid_bytes(operation_uuid) else {

@@ -35,6 +35,8 @@ pub(crate) enum Timer {
     Throttle(QueueId),
     /// Proposals that have waited too long are answered as unknown.
     SweepProposals,
+    /// The warnings about peers that others could speak for.
+    WeakPeers,
 }
 
 /// The deadlines, soonest first.

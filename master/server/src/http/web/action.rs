@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use libprocess::{Headers, HttpRequest, HttpResponse};
+use libprocess::{Headers, HttpRequest, HttpResponse, Initiator};
 use master_core::Outcome;
 use master_core::command::KillTask;
 use pages::path;
@@ -18,19 +18,11 @@ use crate::http::caller::Caller;
 use crate::http::{guard, operator, proxy, settings};
 use crate::leadership::reply::Answer;
 
-/// Refuses a `POST` that a foreign page may have made a browser send, with the credentials that the browser remembers.
+/// Stricter than the check of all endpoints: a `POST` that does not say where it comes from is rejected, too.
 pub(super) fn check_origin(request: &HttpRequest) -> Result<(), HttpResponse> {
-    let header = |name| request.headers.get(name);
     // No foreign page can add a header; a follower has made this check before it forwards.
-    let is_program = header(path::REQUEST_HEADER).is_some() || proxy::is_forwarded(request);
-    let is_own_page = match header("Sec-Fetch-Site") {
-        Some(site) => site == "same-origin",
-        // Browsers leave that out on plain HTTP.
-        None => header("Origin")
-            .and_then(|origin| origin.split_once("://"))
-            .is_some_and(|(_, host)| Some(host) == header("Host")),
-    };
-    if is_program || is_own_page {
+    let is_program = request.headers.contains(path::REQUEST_HEADER) || proxy::is_forwarded(request);
+    if is_program || Initiator::of(&request.headers) == Initiator::OwnPage {
         return Ok(());
     }
     Err(HttpResponse::text(

@@ -3,6 +3,7 @@
 mod apis;
 mod authentication;
 mod framework;
+mod impostors;
 mod leaderships;
 mod older_messages;
 mod peer;

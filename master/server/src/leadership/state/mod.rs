@@ -10,5 +10,6 @@ pub(super) mod offers;
 pub(super) mod proposals;
 pub(super) mod remainders;
 pub(super) mod roll_call;
+pub(super) mod senders;
 pub(super) mod tenure;
 pub(super) mod throttle;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use libprocess::{Exited, Links, Message, Upid};
+use libprocess::{Exited, Links, Message, Token, Upid};
 use prost::Name;
 use proto::internal::{RegisterSlaveMessage, SlaveRegisteredMessage};
 use proto::v1::agent_info::{Capability, capability::Type};
@@ -40,6 +40,8 @@ pub(super) async fn master_with(config: Config) -> Master {
 /// A driver or an agent. Dropping it is its death.
 pub(super) struct Peer {
     pub(super) pid: Upid,
+    /// Sent with every message.
+    pub(super) token: Option<Token>,
     master: Upid,
     links: Links,
     _exited: mpsc::Receiver<Exited>,
@@ -63,6 +65,7 @@ impl Peer {
         links.link(master.address);
         Peer {
             pid,
+            token: None,
             master,
             links,
             _exited,
@@ -72,13 +75,19 @@ impl Peer {
     }
 
     pub(super) fn send_bytes(&self, name: &str, body: impl Into<Bytes>) {
-        self.links.send(&self.pid.id, &self.master, name, body.into());
+        self.links
+            .send_with_token(&self.pid.id, &self.master, name, body.into(), self.token);
     }
 
     /// Sends to another actor than `master`.
     pub(super) fn send_to<M: prost::Message + Name>(&self, to: &Upid, message: &M) {
-        self.links
-            .send(&self.pid.id, to, &M::full_name(), message.encode_to_vec().into());
+        self.links.send_with_token(
+            &self.pid.id,
+            to,
+            &M::full_name(),
+            message.encode_to_vec().into(),
+            self.token,
+        );
     }
 
     pub(super) fn send<M: prost::Message + Name>(&self, message: &M) {
@@ -144,7 +153,16 @@ pub(super) async fn agent(
     attributes: Vec<Attribute>,
     version: Uuid,
 ) -> (Peer, AgentId) {
-    let mut agent = Peer::start("slave(1)", master).await;
+    register_agent(Peer::start("slave(1)", master).await, resources, attributes, version).await
+}
+
+/// The same for a peer that exists.
+pub(super) async fn register_agent(
+    mut agent: Peer,
+    resources: Vec<Resource>,
+    attributes: Vec<Attribute>,
+    version: Uuid,
+) -> (Peer, AgentId) {
     let capability = |kind: Type| Capability {
         r#type: Some(kind as i32),
     };

@@ -1,0 +1,64 @@
+//! The gate that every libprocess message passes at an agent with a credential: it has to come from the master that the agent
+//! authenticated with. An agent without one believes everybody, as those of Apache Mesos do.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use libprocess::{Message, Token, Upid};
+use proto::internal::{FrameworkToExecutorMessage, PingSlaveMessage};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::Actor;
+use super::master_messages::decode;
+use crate::messages::from_master;
+
+/// Least time between two searches for the leader that unauthenticated pings cause.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Actor {
+    /// Whether the message may be handled. If not, it has been dealt with.
+    pub(super) fn check_sender(&mut self, message: &Message, token: Option<Token>) -> bool {
+        let authentication = self.authentication.as_ref();
+        if authentication.is_none_or(|it| it.is_from_leader(message, token)) || self.is_from_driver(message) {
+            return true;
+        }
+        if message.name == from_master::PING {
+            // A new leader has no token of this agent yet, and asks it to come back this way. Looking for the leader does no harm.
+            if self.is_registered && decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected) {
+                self.recheck_at = Some(self.next_recheck.max(Instant::now()));
+            }
+            return false;
+        }
+        let from = message.from.as_ref().map(Upid::to_string);
+        if self.rejections.is_due_at_once(&message.peer.ip()) {
+            tracing::warn!(name = message.name, from, peer = %message.peer, "rejected a message: it is not from the master that this agent authenticated with");
+        }
+        self.config.audit_log.record(|| audit::Entry {
+            peer: message.peer.to_string(),
+            call: "MESSAGE".to_owned(),
+            object: json!({"name": message.name, "from": from}),
+            ..audit::Entry::default()
+        });
+        false
+    }
+
+    /// Looks for the leader, if an unauthenticated ping has asked for that and it is due.
+    pub(super) fn recheck_leader(&mut self, now: Instant) {
+        if self.recheck_at.take_if(|at| *at <= now).is_some() && self.is_registered {
+            tracing::info!("a master says that it does not know this agent");
+            self.next_recheck = now + RECHECK_INTERVAL;
+            self.suspect();
+        }
+    }
+
+    /// A v0 driver sends messages to its executors directly. All it can show is its address, as the master has announced it.
+    fn is_from_driver(&self, message: &Message) -> bool {
+        let is_own =
+            |driver: Upid| message.peer.ip() == IpAddr::from(*driver.address.ip()) && message.from == Some(driver);
+        message.name == from_master::FRAMEWORK_TO_EXECUTOR
+            && decode::<FrameworkToExecutorMessage>(message)
+                .and_then(|to| self.book.driver_of(&to.framework_id.value))
+                .is_some_and(is_own)
+    }
+}
