@@ -12,6 +12,7 @@
 //! | `actor/` | the one loop; nothing leaves before it is on disk |
 //! | `store/` | records below `work_dir/meta` |
 //! | `supervisor/` | the process that owns one task process and outlives the agent |
+//! | `beneath/` | every use of a path that a task or an image controls |
 //! | `sessions/` | commands that somebody runs beside a task while connected, and tasks with a terminal that somebody attaches to |
 //! | `http/` | the port: executor API, operators' reads, sandbox files |
 //! | `detector.rs`, `authentication.rs`, `registration.rs` | who leads, proving to it who this agent is, and when to register |
@@ -23,6 +24,7 @@
 mod actor;
 mod agent;
 mod authentication;
+mod beneath;
 mod book;
 mod config;
 mod detector;

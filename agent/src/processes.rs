@@ -39,7 +39,7 @@ pub(crate) fn remove_volume(path: &Path, aside: PathBuf) {
         }
     }
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = std::fs::remove_dir_all(&aside) {
+        if let Err(error) = crate::beneath::remove(&aside) {
             tracing::warn!(%error, path = %aside.display(), "cannot remove what was in a volume");
         }
     });

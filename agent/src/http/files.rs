@@ -1,18 +1,16 @@
 //! Files of sandboxes: browse, read, download. Must never leave the sandboxes, also not through a symbolic link.
 
-use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use libprocess::{HttpResponse, percent};
-use nix::fcntl::OFlag;
 use proto::v1::{FileInfo, TimeInfo};
 use serde_json::json;
 
 use super::JSON;
+use crate::beneath::{self, Found, Links, path_of};
 use crate::store::Layout;
 use crate::store::layout::file_name;
 
@@ -64,7 +62,7 @@ impl<'a> VirtualName<'a> {
             && file_name(task) != task
         {
             let mut escaped = sandbox.join("tasks").join(file_name(task));
-            if tokio::fs::metadata(&escaped).await.is_ok() {
+            if tokio::fs::symlink_metadata(&escaped).await.is_ok() {
                 escaped.extend(steps);
                 return escaped;
             }
@@ -93,8 +91,8 @@ impl Files {
         }
     }
 
-    /// The real path behind a name, if it is a sandbox's.
-    fn resolve(&self, name: &Name) -> Result<PathBuf, Refused> {
+    /// What a name leads to, if it is a sandbox's.
+    fn resolve(&self, name: &Name) -> Result<Found, Refused> {
         if name.shown.is_empty() {
             return Err(HttpResponse::text(400, "Expecting 'path=value' in query."));
         }
@@ -105,11 +103,8 @@ impl Files {
         let path = name.real.as_deref().unwrap_or(Path::new(&name.shown));
         let root = self.root.canonicalize().map_err(|_| missing())?;
         // What does not exist is judged by its directory, so that a forbidden sandbox does not tell which files it has.
-        let mut ancestors = path.ancestors();
-        let (existing, real) = ancestors
-            .find_map(|it| Some((it, it.canonicalize().ok()?)))
-            .ok_or_else(missing)?;
-        let below = real.strip_prefix(root).map_err(|_| missing())?;
+        let found = beneath::resolve(Path::new("/"), path, Links::All).map_err(|_| missing())?;
+        let below = found.path.strip_prefix(root).map_err(|_| missing())?;
         let as_in_layout = self.root.join(below);
         if let Some(sandboxes) = &name.within
             && !sandboxes.iter().any(|sandbox| as_in_layout.starts_with(sandbox))
@@ -120,8 +115,8 @@ impl Files {
             .sandbox
             .as_ref()
             .is_none_or(|sandbox| as_in_layout.starts_with(sandbox));
-        if existing == path && stays_inside {
-            Ok(real)
+        if found.exists() && stays_inside && !found.is_foreign_hard_link() {
+            Ok(found)
         } else {
             Err(missing())
         }
@@ -141,8 +136,9 @@ impl Files {
     /// The entries of a directory.
     pub(crate) async fn list(&self, name: Name) -> Result<Vec<FileInfo>, Refused> {
         self.blocking(move |files| {
-            let (_directory, path) = open(&files.resolve(&name)?)?;
-            let entries = std::fs::read_dir(path).map_err(|error| HttpResponse::text(400, error.to_string()))?;
+            let directory = files.resolve(&name)?.handle;
+            let entries =
+                std::fs::read_dir(path_of(&directory)).map_err(|error| HttpResponse::text(400, error.to_string()))?;
             let mut infos: Vec<FileInfo> = entries
                 .filter_map(|entry| {
                     let entry = entry.ok()?;
@@ -176,7 +172,7 @@ impl Files {
         length: Option<u64>,
     ) -> Result<(u64, Bytes), Refused> {
         let limit = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
-        self.blocking(move |files| read(&files.resolve(&name)?, offset, limit))
+        self.blocking(move |files| read(files.resolve(&name)?, offset, limit))
             .await
     }
 
@@ -226,7 +222,7 @@ impl Files {
     /// `GET /files/download?path=`.
     pub(crate) async fn download(&self, name: Name) -> HttpResponse {
         let content = self
-            .blocking(move |files| read(&files.resolve(&name)?, 0, DOWNLOAD_BYTES_MAX))
+            .blocking(move |files| read(files.resolve(&name)?, 0, DOWNLOAD_BYTES_MAX))
             .await;
         match content {
             Ok((_, data)) => HttpResponse::ok("application/octet-stream", data),
@@ -236,29 +232,9 @@ impl Files {
     }
 }
 
-/// Opens what [`Files::resolve`] has approved, and makes sure that no task has put a link in its way since. Also returns a
-/// path that leads to this very file for as long as it is open.
-fn open(path: &Path) -> Result<(File, PathBuf), Refused> {
-    // A named pipe must not hold the thread.
-    let file = File::options()
-        .read(true)
-        .custom_flags(OFlag::O_NONBLOCK.bits())
-        .open(path);
-    let file = file.map_err(|error| HttpResponse::text(400, error.to_string()))?;
-    let handle = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    if handle.read_link().is_ok_and(|opened| opened == path) {
-        Ok((file, handle))
-    } else {
-        Err(HttpResponse::status(404))
-    }
-}
-
-fn read(path: &Path, offset: u64, limit: u64) -> Result<(u64, Bytes), Refused> {
+fn read(found: Found, offset: u64, limit: u64) -> Result<(u64, Bytes), Refused> {
     let failed = |error: std::io::Error| HttpResponse::text(400, error.to_string());
-    if !path.is_file() {
-        return Err(HttpResponse::text(400, format!("{} is not a file", path.display())));
-    }
-    let (mut file, _) = open(path)?;
+    let mut file = found.read().map_err(failed)?;
     let size = file.metadata().map_err(failed)?.len();
     file.seek(SeekFrom::Start(offset)).map_err(failed)?;
     let mut data = Vec::new();

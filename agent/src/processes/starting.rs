@@ -17,8 +17,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Change, chain, make_pipe};
+use crate::beneath::{self, Links};
 use crate::book::StartProcess;
-use crate::store::{StoreError, create_directories, create_volatile};
+use crate::store::layout::split_sandbox;
+use crate::store::{StoreError, atomic, create_directories, create_volatile};
 use crate::supervisor::UNASSIGNED;
 use crate::supervisor::spec::{RELEASE, names};
 
@@ -68,7 +70,7 @@ impl Supervisors {
         let text = serde_json::to_vec(spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
         let path = directory.join(names::SPEC);
         // Not synced: it is read only while the process lives.
-        std::fs::write(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        atomic::write_volatile(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         make_pipe(&directory.join(names::CONTROL)).map_err(chain)?;
         // Somebody may have killed the spare one.
         let assigned = match self.spare.take().map(|spare| spare.assign(directory)) {
@@ -134,6 +136,10 @@ impl Held {
     /// Errors: a sentence for the task's status; nothing is started.
     pub(crate) fn release(mut self, order: StartProcess, work_dir: &Path) -> Result<(), String> {
         let StartProcess { spec, secrets, .. } = order;
+        let (run, member) = split_sandbox(work_dir, &spec.sandbox);
+        create_volatile(run).map_err(chain)?;
+        // Members of the group that run as the agent's own user can write there.
+        beneath::resolve(run, member, Links::Never).map_err(|error| format!("cannot create the sandbox: {error}"))?;
         create_volatile(&spec.sandbox).map_err(chain)?;
         for (_, target) in &spec.links {
             create_directories(target).map_err(chain)?;

@@ -19,7 +19,7 @@ use super::input::Input;
 use super::{End, Request, text_of};
 use crate::book::environment_of;
 use crate::processes::make_pipe;
-use crate::store::create_directories;
+use crate::store::{atomic, create_directories};
 use crate::supervisor::spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, SessionSpec, names, start_ticks};
 use crate::terminal;
 
@@ -134,7 +134,7 @@ pub(super) async fn start(request: &Request, directory: PathBuf, program: &[OsSt
     let spec = work_order(request, &directory, tty.is_some())?;
     create_directories(&directory).map_err(|error| error.to_string())?;
     let text = serde_json::to_vec(&spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
-    std::fs::write(directory.join(names::SPEC), text)
+    atomic::write_volatile(&directory.join(names::SPEC), &text)
         .map_err(|error| format!("cannot write the work order: {error}"))?;
     for name in [names::CONTROL, NOTIFY] {
         make_pipe(&directory.join(name)).map_err(|error| error.to_string())?;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// End of a temporary name; no encoded id contains it.
@@ -15,7 +16,7 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
         .parent()
         .ok_or_else(|| io::Error::other("a file without a directory"))?;
     let temporary = temporary(path);
-    let mut file = File::create(&temporary)?;
+    let mut file = create(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
@@ -25,8 +26,18 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 /// The same for what means nothing after a power failure, which may leave any part of it.
 pub(crate) fn write_volatile(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
-    fs::write(&temporary, content)?;
+    create(&temporary)?.write_all(content)?;
     fs::rename(&temporary, path)
+}
+
+/// Creates or empties a file for the agent's user alone. The mode of `meta` is not enough: a host volume can begin below it.
+pub(crate) fn create(path: &Path) -> io::Result<File> {
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
 }
 
 fn temporary(path: &Path) -> PathBuf {

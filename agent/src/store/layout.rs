@@ -35,6 +35,15 @@ pub(crate) fn file_name(id: &str) -> String {
 /// Directories between a sandbox and the `frameworks` of its agent: framework, `executors`, executor, `runs`.
 pub(crate) const SANDBOX_LEVELS: usize = 4;
 
+/// Splits the sandbox of a process into that of its executor and the rest, which is `tasks/ID` for a member of a task group.
+pub(crate) fn split_sandbox<'a>(work_dir: &Path, sandbox: &'a Path) -> (&'a Path, &'a Path) {
+    // `slaves`, the agent, `frameworks`, the levels between, and the run.
+    let depth = work_dir.components().count() + 3 + SANDBOX_LEVELS + 1;
+    let run = sandbox.ancestors().find(|path| path.components().count() == depth);
+    let run = run.unwrap_or(sandbox);
+    (run, sandbox.strip_prefix(run).unwrap_or(sandbox))
+}
+
 /// All paths of one agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {

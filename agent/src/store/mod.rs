@@ -23,9 +23,12 @@ mod recover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+
+use crate::beneath;
 
 pub(crate) use layout::Layout;
 pub(crate) use recover::{Recovered, RecoveredExecutor, RecoveredFramework, recover};
@@ -131,15 +134,8 @@ impl Changes {
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {
-    let removed = if path.is_dir() {
-        fs::remove_dir_all(path)
-    } else {
-        fs::remove_file(path)
-    };
-    match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
-        _ => Ok(()),
-    }
+    // What a task has changed of its image may be left in there.
+    beneath::remove(path).map_err(StoreError::io("remove", path))
 }
 
 /// Attempts at a directory whose parents [`remove_with_empty_parents`] may take away meanwhile: it takes each once.
@@ -164,7 +160,8 @@ pub(crate) fn create_volatile(path: &Path) -> Result<Vec<&Path>, StoreError> {
 fn create_missing(path: &Path) -> Result<Vec<&Path>, StoreError> {
     let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.is_dir()).collect();
     for path in missing.iter().rev() {
-        match fs::create_dir(path) {
+        // Whatever the umask: a task that could write here could put a link in the place of a sandbox.
+        match fs::DirBuilder::new().mode(0o755).create(path) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
                 return Err(StoreError::io("create", path)(error));
             }
@@ -181,12 +178,7 @@ fn sync_directories<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Resu
 
 /// Removes a directory, and of the `levels` directories above it those that it leaves empty.
 pub(crate) fn remove_with_empty_parents(path: &Path, levels: usize) -> Result<(), StoreError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(StoreError::io("remove", path)(error));
-        }
-        _ => {}
-    }
+    beneath::remove(path).map_err(StoreError::io("remove", path))?;
     for parent in path.ancestors().skip(1).take(levels) {
         match fs::remove_dir(parent) {
             Ok(()) => {}

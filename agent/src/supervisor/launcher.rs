@@ -10,7 +10,7 @@ use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::OnceLock;
 
@@ -327,13 +327,4 @@ fn program(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Command, S
 
 fn failed_to_start(command: &Command, error: &std::io::Error) -> String {
     format!("Failed to start {:?}: {error}", command.get_program())
-}
-
-/// Opens one of the files that hold what a task says.
-pub(super) fn open_log(path: &Path) -> Result<File, String> {
-    OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(path)
-        .map_err(|error| format!("cannot open {}: {error}", path.display()))
 }

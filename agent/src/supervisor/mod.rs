@@ -18,10 +18,9 @@ mod session;
 pub(crate) mod shelter;
 pub(crate) mod spec;
 pub(crate) mod terminal;
-mod user;
+pub(crate) mod user;
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
 use std::io::{BufRead, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -80,7 +79,7 @@ fn supervise_assigned() -> Result<(), String> {
     };
     let directory = Path::new(OsStr::from_bytes(directory));
     let path = directory.join(names::LOG);
-    let redirected = File::create(&path).and_then(|log| Ok(nix::unistd::dup2_stderr(log)?));
+    let redirected = atomic::create(&path).and_then(|log| Ok(nix::unistd::dup2_stderr(log)?));
     redirected.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
     supervise(directory)
 }
@@ -92,7 +91,7 @@ fn supervise(directory: &Path) -> Result<(), String> {
         eprintln!("setsid: {error}");
     }
     let lock_path = directory.join(names::LOCK);
-    let lock = File::create(&lock_path).map_err(|error| format!("cannot create {}: {error}", lock_path.display()))?;
+    let lock = atomic::create(&lock_path).map_err(|error| format!("cannot create {}: {error}", lock_path.display()))?;
     if lock.try_lock().is_err() {
         return Err(format!(
             "{} is locked: another supervisor owns this process",

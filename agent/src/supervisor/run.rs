@@ -19,11 +19,12 @@ use super::Reporter;
 use super::cgroup::Cgroup;
 use super::checks::{self, Finding, Subject};
 use super::images;
-use super::launcher::{self, Input, Outputs, Surroundings, open_log};
+use super::launcher::{self, Input, Outputs, Surroundings};
 use super::reaper::Reaper;
 use super::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use super::terminal::{self, Terminal};
 use super::user::Identity;
+use crate::beneath;
 use crate::store::atomic;
 
 /// Rounds of killing what a task left behind; each round kills what the one before brought to light.
@@ -79,7 +80,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     }
     let spec = with_image.as_ref().unwrap_or(spec);
     let identity = launcher::identity_of(spec)?;
-    prepare_sandbox(spec, identity.as_ref())?;
+    let logs = prepare_sandbox(spec, identity.as_ref())?;
     // What the task leaves behind when it ends becomes a child of this process instead of vanishing to init.
     nix::sys::prctl::set_child_subreaper(true).map_err(|error| format!("cannot adopt orphans: {error}"))?;
     let cgroup = match &spec.cgroup {
@@ -94,7 +95,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
         };
         return reporter.report(&killed);
     }
-    let (child, terminal) = start(spec, directory, cgroup.as_ref(), &secrets)?;
+    let (child, terminal) = start(spec, directory, cgroup.as_ref(), &secrets, logs)?;
     drop(secrets);
     let pid = i32::try_from(child.id()).map_err(|_| format!("process id {} is out of range", child.id()))?;
     if let Err(error) = reporter.report(&ProcessStatus::running(pid)) {
@@ -133,9 +134,7 @@ impl Drop for Layer {
     fn drop(&mut self) {
         // The kernel leaves a directory there that not even its owner may look into.
         std::fs::set_permissions(self.0.join("work/work"), Permissions::from_mode(0o700)).ok();
-        if let Err(error) = std::fs::remove_dir_all(&self.0)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
+        if let Err(error) = beneath::remove(&self.0) {
             eprintln!("cannot remove {}: {error}", self.0.display());
         }
     }
@@ -184,20 +183,34 @@ fn order(line: &str) -> Option<Event> {
     }
 }
 
-fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<(), String> {
+/// The files that hold the output of a process.
+struct Logs {
+    stdout: File,
+    stderr: File,
+}
+
+impl Logs {
+    fn open(sandbox: &Path, identity: Option<&Identity>) -> Result<Self, String> {
+        let open = |name: &str| {
+            beneath::append(sandbox, name, identity)
+                .map_err(|error| format!("cannot open {}: {error}", sandbox.join(name).display()))
+        };
+        Ok(Logs {
+            stdout: open("stdout")?,
+            stderr: open("stderr")?,
+        })
+    }
+}
+
+/// Only the agent can write to the directories above a sandbox or a persistent volume. What is in them is the task's.
+fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Logs, String> {
     let sandbox = &spec.sandbox;
     if let Some(identity) = identity {
         std::os::unix::fs::chown(sandbox, Some(identity.uid), Some(identity.gid))
             .map_err(|error| format!("cannot give {} to uid {}: {error}", sandbox.display(), identity.uid))?;
     }
-    for name in ["stdout", "stderr"] {
-        let path = sandbox.join(name);
-        open_log(&path)?;
-        if let Some(identity) = identity {
-            std::os::unix::fs::lchown(&path, Some(identity.uid), Some(identity.gid))
-                .map_err(|error| format!("cannot give {} to uid {}: {error}", path.display(), identity.uid))?;
-        }
-    }
+    // They are there also when a fetch fails.
+    let logs = Logs::open(sandbox, identity)?;
     for (name, target) in &spec.links {
         if let Some(identity) = identity {
             std::os::unix::fs::chown(target, Some(identity.uid), Some(identity.gid))
@@ -206,10 +219,14 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<()
         std::os::unix::fs::symlink(target, sandbox.join(name))
             .map_err(|error| format!("cannot link '{name}' to {}: {error}", target.display()))?;
     }
+    if spec.fetch.is_empty() {
+        return Ok(logs);
+    }
     for item in &spec.fetch {
         super::fetch::fetch(item, sandbox, identity)?;
     }
-    Ok(())
+    // An archive may have replaced them.
+    Logs::open(sandbox, identity)
 }
 
 /// Starts the process in its group, while this one is in it only for a moment.
@@ -218,8 +235,8 @@ fn start(
     directory: &Path,
     cgroup: Option<&Cgroup>,
     secrets: &[Vec<u8>],
+    Logs { stdout, stderr }: Logs,
 ) -> Result<(Child, Option<Terminal>), String> {
-    let stdout = open_log(&spec.sandbox.join("stdout"))?;
     let mut surroundings = Surroundings {
         scratch: directory.join(names::MOUNTS),
         ..Surroundings::default()
@@ -231,7 +248,7 @@ fn start(
     let Some((rows, columns)) = spec.terminal else {
         let outputs = Outputs {
             stdout: stdout.into(),
-            stderr: open_log(&spec.sandbox.join("stderr"))?.into(),
+            stderr: stderr.into(),
         };
         let child = in_cgroup(cgroup, || launcher::start(spec, &surroundings, secrets, outputs))?;
         return Ok((child, None));

@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,6 +19,7 @@ use proto::v1::tty_info::WindowSize;
 use tokio::io::AsyncWriteExt;
 
 use super::launcher::Outputs;
+use crate::beneath::path_of;
 use crate::terminal;
 
 /// Opens a connection that hears.
@@ -109,7 +110,7 @@ impl Terminal {
 
 /// A path to the socket that is short enough for an address, however deep the folder lies.
 fn short(folder: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()))
+    path_of(folder).join(SOCKET)
 }
 
 /// Copies the output until no program has the terminal open.

@@ -2,36 +2,52 @@
 
 use super::*;
 
+pub(super) fn header(kind: EntryType, bytes: usize) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    header.set_entry_type(kind);
+    header.set_mode(0o755);
+    header.set_size(bytes as u64);
+    header
+}
+
+/// Gives the container of a task an image.
+pub(super) fn using(name: &str, mut task: TaskInfo) -> TaskInfo {
+    let image = Image {
+        r#type: image::Type::Docker as i32,
+        docker: Some(image::Docker {
+            name: name.into(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    task.container.as_mut().unwrap().mesos = Some(container_info::MesosInfo { image: Some(image) });
+    task
+}
+
 fn layer(entries: &[(&str, &str)], links: &[(&str, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (path, content) in entries {
-        let mut header = tar::Header::new_gnu();
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        let is_directory = path.ends_with('/');
-        header.set_entry_type(if is_directory {
+        let kind = if path.ends_with('/') {
             EntryType::Directory
         } else {
             EntryType::Regular
-        });
-        header.set_mode(0o755);
-        header.set_size(content.len() as u64);
-        builder.append_data(&mut header, path, content.as_bytes()).unwrap();
+        };
+        builder
+            .append_data(&mut header(kind, content.len()), path, content.as_bytes())
+            .unwrap();
     }
     for (path, target) in links {
-        let mut header = tar::Header::new_gnu();
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        header.set_entry_type(EntryType::Symlink);
-        header.set_size(0);
-        builder.append_link(&mut header, path, target).unwrap();
+        builder
+            .append_link(&mut header(EntryType::Symlink, 0), path, target)
+            .unwrap();
     }
     builder.into_inner().unwrap()
 }
 
-fn digest(bytes: &[u8]) -> String {
+pub(super) fn digest(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -96,16 +112,7 @@ async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
             arguments: ["-c", script].map(str::to_owned).to_vec(),
             ..Default::default()
         });
-        let image = Image {
-            r#type: image::Type::Docker as i32,
-            docker: Some(image::Docker {
-                name: name.into(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
-        task.container.as_mut().unwrap().mesos = Some(container_info::MesosInfo { image: Some(image) });
-        task
+        using(name, task)
     };
     let script = "pwd; echo $OF_IMAGE $MESOS_SANDBOX; ls /etc; cat /etc/of-image /run/secrets/token; echo; \
                   echo mine > /etc/of-image; echo kept > $MESOS_SANDBOX/file; exec sleep 1000";

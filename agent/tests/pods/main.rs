@@ -4,6 +4,7 @@
 
 mod checks;
 mod images;
+mod links;
 mod sessions;
 #[path = "../support/mod.rs"]
 mod support;

@@ -140,8 +140,9 @@ impl Subject {
                     "/dev/null",
                     &url,
                 ];
-                // The host's, whatever the task sees.
+                // The host's, whatever the task sees. Variables of the task or its image would choose the program and its libraries.
                 let spec = ProcessSpec {
+                    environment: vec![("PATH".into(), crate::config::PROCESS_PATH.into())],
                     root: None,
                     volumes: Vec::new(),
                     shell: false,

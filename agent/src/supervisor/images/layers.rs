@@ -5,8 +5,9 @@
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -15,7 +16,7 @@ use sha2::{Digest, Sha256};
 use tar::{Archive, EntryType};
 
 use super::hex;
-use crate::supervisor::mounts::{beneath, path_of};
+use crate::beneath::{self, Links};
 
 /// Begins the name of something that a layer takes away.
 const WHITEOUT: &[u8] = b".wh.";
@@ -25,17 +26,14 @@ const OPAQUE: &[u8] = b".wh..wh..opq";
 
 /// Unpacks the archive of a whole image into an empty directory.
 pub(super) fn unpack_archive(archive: &Path, into: &Path) -> Result<(), String> {
-    let unpacked = open(archive)?.unpack(into);
-    unpacked.map_err(|error| format!("cannot unpack {}: {error}", archive.display()))
+    let failed = |error: std::io::Error| format!("cannot unpack {}: {error}", archive.display());
+    let file = File::open(archive).map_err(failed)?;
+    Archive::new(decompressed(file)?).unpack(into).map_err(failed)
 }
 
-fn open(path: &Path) -> Result<Archive<Box<dyn Read>>, String> {
-    Ok(Archive::new(decompressed(path)?))
-}
-
-fn decompressed(path: &Path) -> Result<Box<dyn Read>, String> {
-    let failed = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
-    let mut file = BufReader::new(File::open(path).map_err(failed)?);
+fn decompressed(file: File) -> Result<Box<dyn Read>, String> {
+    let failed = |error: std::io::Error| format!("cannot read an archive: {error}");
+    let mut file = BufReader::new(file);
     match file.fill_buf().map_err(failed)? {
         [0x1f, 0x8b, ..] => Ok(Box::new(MultiGzDecoder::new(file))),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Err("a layer is compressed by zstd, which this agent does not read".into()),
@@ -58,7 +56,7 @@ impl<R: Read> Read for Hashed<R> {
 }
 
 /// Unpacks one layer on top of those below it. `digest` is that of the layer without compression.
-pub(super) fn unpack_layer(layer: &Path, digest: &str, root: &Path) -> Result<(), String> {
+pub(super) fn unpack_layer(layer: File, digest: &str, root: &Path) -> Result<(), String> {
     let mut reader = Hashed {
         inner: decompressed(layer)?,
         digest: Sha256::new(),
@@ -93,6 +91,7 @@ pub(super) fn unpack_layer(layer: &Path, digest: &str, root: &Path) -> Result<()
             if !is_directory && let Some(name) = path.file_name() {
                 remove(root, parent, name)?;
             }
+            // It rejects links that lead out, by name. That is enough where nobody else can write.
             entry.unpack_in(root).map_err(failed)?;
             made.extend(path.ancestors().map(Path::to_path_buf));
         }
@@ -109,35 +108,29 @@ pub(super) fn unpack_layer(layer: &Path, digest: &str, root: &Path) -> Result<()
 
 /// Removes what a directory has from earlier layers.
 fn clear(root: &Path, directory: &Path, made: &HashSet<PathBuf>) -> Result<(), String> {
-    let Some(open) = beneath::find(root, directory)? else {
+    let Some(open) = find(root, directory)? else {
         return Ok(());
     };
-    let entries = fs::read_dir(path_of(&open)).map_err(|error| format!("cannot unpack a layer: {error}"))?;
-    for entry in entries
-        .flatten()
-        .filter(|entry| !made.contains(&directory.join(entry.file_name())))
-    {
-        remove(root, directory, &entry.file_name())?;
-    }
-    Ok(())
+    let names = beneath::names_in(&open).map_err(|error| format!("cannot unpack a layer: {error}"))?;
+    let mut earlier = names.iter().filter(|name| !made.contains(&directory.join(name)));
+    earlier.try_for_each(|name| remove(root, directory, name))
 }
 
 /// Removes an entry of a directory, if it is there.
 fn remove(root: &Path, directory: &Path, name: &OsStr) -> Result<(), String> {
-    let Some(open) = beneath::find(root, directory)? else {
-        return Ok(());
-    };
-    let path = path_of(&open).join(name);
-    let removed = match path.symlink_metadata() {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(&path),
-        Ok(_) => fs::remove_file(&path),
-        Err(_) => return Ok(()),
-    };
+    let removed = find(root, directory)?.map_or(Ok(()), |open| beneath::remove_in(&open, name));
     removed.map_err(|error| format!("cannot replace '{}': {error}", directory.join(name).display()))
+}
+
+fn find(root: &Path, directory: &Path) -> Result<Option<OwnedFd>, String> {
+    let found = beneath::resolve(root, directory, Links::Never);
+    let found = found.map_err(|error| format!("cannot open '{}' of a layer: {error}", directory.display()))?;
+    Ok(found.exists().then_some(found.handle))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     use tar::{Builder, Header};
@@ -145,7 +138,7 @@ mod tests {
     use super::*;
 
     /// A layer of files with their content, and its digest.
-    fn layer(directory: &Path, name: &str, files: &[(&str, &str)]) -> (PathBuf, String) {
+    fn layer(directory: &Path, name: &str, files: &[(&str, &str)]) -> (File, String) {
         let mut builder = Builder::new(Vec::new());
         for (path, content) in files {
             let mut header = Header::new_gnu();
@@ -159,7 +152,10 @@ mod tests {
         let bytes = builder.into_inner().unwrap();
         let path = directory.join(name);
         fs::write(&path, &bytes).unwrap();
-        (path, format!("sha256:{}", hex(&Sha256::digest(&bytes))))
+        (
+            File::open(path).unwrap(),
+            format!("sha256:{}", hex(&Sha256::digest(&bytes))),
+        )
     }
 
     #[test]
@@ -170,8 +166,8 @@ mod tests {
         fs::create_dir_all(&outside).unwrap();
         fs::write(outside.join("victim"), "").unwrap();
         let add = |name: &str, files: &[(&str, &str)]| {
-            let (path, digest) = layer(directory.path(), name, files);
-            unpack_layer(&path, &digest, &root)
+            let (file, digest) = layer(directory.path(), name, files);
+            unpack_layer(file, &digest, &root)
         };
         add(
             "1",
@@ -202,10 +198,11 @@ mod tests {
         symlink(&outside, root.join("link")).unwrap();
         assert!(add("3", &[("link/.wh.victim", "")]).is_err());
         assert!(add("4", &[("link/new", "4")]).is_err());
+        assert!(add("parent", &[(".wh...", "")]).is_err());
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 1);
-        let (path, _) = layer(directory.path(), "5", &[("x", "5")]);
+        let (file, _) = layer(directory.path(), "5", &[("x", "5")]);
         assert!(
-            unpack_layer(&path, "sha256:00", &root)
+            unpack_layer(file, "sha256:00", &root)
                 .unwrap_err()
                 .contains("expected sha256:00")
         );

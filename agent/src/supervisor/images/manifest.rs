@@ -2,19 +2,26 @@
 //!
 //! Source: OCI image specification, `image-layout.md`, `image-index.md`, `manifest.md`; Docker image specification 1.2.
 
-use std::path::{Component, Path, PathBuf};
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::beneath::{self, Found, Links};
+
+/// The manifest of `docker save`.
+const SAVED: &str = "manifest.json";
+
 /// Indexes within indexes that are followed.
 const DEPTH_MAX: u32 = 4;
 
-/// Configuration and layers, the lowest first. Every path is below the directory of the image.
-#[derive(Debug, PartialEq, Eq)]
+/// Configuration and layers, the lowest first. All are regular files below the directory of the image.
+#[derive(Debug)]
 pub(super) struct Parts {
-    pub(super) configuration: PathBuf,
-    pub(super) layers: Vec<PathBuf>,
+    pub(super) configuration: File,
+    pub(super) layers: Vec<File>,
 }
 
 /// One image of `manifest.json`.
@@ -51,9 +58,8 @@ struct Platform {
 impl Parts {
     /// Reads the manifest in `directory`.
     pub(super) fn read(directory: &Path) -> Result<Parts, String> {
-        let saved = directory.join("manifest.json");
-        if saved.exists() {
-            let images: Vec<Saved> = decode(&saved)?;
+        if directory.join(SAVED).symlink_metadata().is_ok() {
+            let images: Vec<Saved> = decode(directory, SAVED)?;
             let [image] = images.as_slice() else {
                 return Err(format!("{} images in one archive, expected 1", images.len()));
             };
@@ -63,19 +69,19 @@ impl Parts {
                 layers: layers.collect::<Result<_, _>>()?,
             });
         }
-        let mut content: Content = decode(&directory.join("index.json"))?;
+        let mut content: Content = decode(directory, "index.json")?;
         for _ in 0..DEPTH_MAX {
             if let Some(configuration) = &content.config {
-                let layers = content.layers.iter().map(|layer| blob(directory, layer));
+                let layers = content.layers.iter().map(|layer| inside(directory, &blob(layer)));
                 return Ok(Parts {
-                    configuration: blob(directory, configuration)?,
+                    configuration: inside(directory, &blob(configuration))?,
                     layers: layers.collect::<Result<_, _>>()?,
                 });
             }
             let suits = |descriptor: &&Descriptor| descriptor.platform.as_ref().is_none_or(Platform::is_own);
             let next = content.manifests.iter().find(suits);
             let next = next.ok_or("its index has nothing for this agent's platform")?;
-            content = decode(&blob(directory, next)?)?;
+            content = decode(directory, &blob(next))?;
         }
         Err("its index does not lead to a manifest".into())
     }
@@ -92,30 +98,18 @@ impl Platform {
     }
 }
 
-fn decode<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
-    let name = path.file_name().unwrap_or_default().display();
-    let text = std::fs::read(path).map_err(|error| format!("cannot read its '{name}': {error}"))?;
-    serde_json::from_slice(&text).map_err(|error| format!("its '{name}' does not decode: {error}"))
+fn decode<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<T, String> {
+    let file = BufReader::new(inside(directory, name)?);
+    serde_json::from_reader(file).map_err(|error| format!("its '{name}' does not decode: {error}"))
 }
 
-fn blob(directory: &Path, descriptor: &Descriptor) -> Result<PathBuf, String> {
+fn blob(descriptor: &Descriptor) -> String {
     let (algorithm, digest) = descriptor.digest.split_once(':').unwrap_or_default();
-    inside(directory, &format!("blobs/{algorithm}/{digest}"))
+    format!("blobs/{algorithm}/{digest}")
 }
 
-/// A file of the image. It is opened by name, so that the name must not lead elsewhere.
-fn inside(directory: &Path, name: &str) -> Result<PathBuf, String> {
-    let path = directory.join(name);
-    let is_plain = Path::new(name)
-        .components()
-        .all(|part| matches!(part, Component::Normal(_)));
-    let is_inside = || match (path.canonicalize(), directory.canonicalize()) {
-        (Ok(path), Ok(directory)) => path.starts_with(directory),
-        _ => false,
-    };
-    if is_plain && is_inside() {
-        Ok(path)
-    } else {
-        Err(format!("it has no file '{name}'"))
-    }
+/// Opens a file of the image. `docker save` writes a layer that comes twice as a link.
+fn inside(directory: &Path, name: &str) -> Result<File, String> {
+    let file = beneath::resolve(directory, Path::new(name), Links::All).and_then(Found::read);
+    file.map_err(|error| format!("it has no file '{name}': {error}"))
 }

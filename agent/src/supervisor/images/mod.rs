@@ -12,6 +12,7 @@ mod layers;
 mod manifest;
 
 use std::fs::{self, File, Permissions};
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -20,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use self::manifest::Parts;
 use super::spec::{ImageSpec, ProcessSpec, RootSpec};
+use crate::beneath::remove;
 
 /// Where the sandbox is in a container with an image, as in Mesos.
 pub(super) const SANDBOX: &str = "/mnt/mesos/sandbox";
@@ -123,7 +125,7 @@ fn unpacked(image: &ImageSpec) -> Result<(PathBuf, Defaults), String> {
 
 fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<(PathBuf, Defaults), String> {
     let failed = |error: std::io::Error| format!("cannot unpack it: {error}");
-    let parts = if source.is_dir() {
+    let mut parts = if source.is_dir() {
         Parts::read(source)?
     } else {
         let archive = temporary.join("archive");
@@ -131,7 +133,8 @@ fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<(PathBuf, Def
         layers::unpack_archive(source, &archive)?;
         Parts::read(&archive)?
     };
-    let text = fs::read(&parts.configuration).map_err(failed)?;
+    let mut text = Vec::new();
+    parts.configuration.read_to_end(&mut text).map_err(failed)?;
     let configuration: Configuration =
         serde_json::from_slice(&text).map_err(|error| format!("its configuration does not decode: {error}"))?;
     let diff_ids = &configuration.rootfs.diff_ids;
@@ -145,7 +148,7 @@ fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<(PathBuf, Def
     }
     let unfinished = temporary.join("root");
     fs::create_dir_all(&unfinished).map_err(failed)?;
-    for (layer, digest) in parts.layers.iter().zip(diff_ids) {
+    for (layer, digest) in parts.layers.into_iter().zip(diff_ids) {
         layers::unpack_layer(layer, digest, &unfinished)?;
     }
     fs::rename(&unfinished, &root).map_err(failed)?;
@@ -168,13 +171,6 @@ fn find(directory: &Path, name: &str) -> Result<PathBuf, String> {
     let archive = directory.join(format!("{tagged}.tar"));
     let found = [layout, archive].into_iter().find(|path| path.exists());
     found.ok_or_else(|| format!("--image_dir has neither '{tagged}.tar' nor a directory '{tagged}'"))
-}
-
-fn remove(directory: &Path) -> std::io::Result<()> {
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 fn hex(digest: &[u8]) -> String {

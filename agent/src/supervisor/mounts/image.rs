@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use nix::unistd::{geteuid, pivot_root};
 
-use super::beneath::{self, Leaf};
-use super::{bind, path_of};
+use super::bind;
+use crate::beneath::{self, Leaf, path_of};
 use crate::supervisor::spec::RootSpec;
 
 /// Where the host's files are until the namespace is complete.

@@ -3,16 +3,17 @@
 //! Nothing on the host changes. A mount point that the host does not have is put into a copy of its directory that only
 //! this process sees ([`mirror`]); in its own sandbox, and in volumes it may write to, it is made. An agent that is not root
 //! does the same in a user namespace, where the kernel lets it. Must be called in a process without further threads, which
-//! then becomes the process it is for ([`super::launcher`]). Must never follow a link out of a sandbox ([`beneath`]).
+//! then becomes the process it is for ([`super::launcher`]). Tasks and images control the paths to mount points, so these
+//! are resolved by [`beneath`] ([`places`]).
 
-pub(super) mod beneath;
 mod image;
 mod mirror;
+mod places;
 mod table;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
@@ -21,10 +22,11 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 
-use self::beneath::Leaf;
+use self::places::{Missing, Mounted};
 use super::images;
 use super::spec::{RootSpec, Volume, VolumeSource};
 use super::user::Identity;
+use crate::beneath::{self, Leaf, Links, path_of};
 
 /// No source, type or data of a mount.
 pub(super) const NONE: Option<&str> = None;
@@ -126,15 +128,13 @@ fn separate() -> Result<(), String> {
     mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE).map_err(refused)
 }
 
-/// The path of what is open: names may have changed since.
-pub(in crate::supervisor) fn path_of(open: &impl AsRawFd) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()))
-}
-
 /// A namespace while volumes are put into it.
 struct View<'a> {
+    /// Without links.
     scratch: PathBuf,
     sandbox: PathBuf,
+    /// The same without links.
+    real_sandbox: PathBuf,
     owner: Option<&'a Identity>,
     /// Where the host's files are, if those of an image are in their place.
     former_root: Option<PathBuf>,
@@ -142,25 +142,19 @@ struct View<'a> {
     stages: u32,
     /// Devices of the directories that only this process sees: whatever is made there does not touch the host.
     own_devices: Vec<u64>,
-    /// Mount points of volumes, and what may be done about a directory that is missing in them.
-    mounted: Vec<(PathBuf, Missing)>,
-}
-
-/// How a mount point comes to be where there is none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Missing {
-    /// It is made there.
-    Make,
-    /// It is made in a mirror of the directory.
-    Mirror,
-    /// Not at all: a mirror would hide what others write there later, and the directory is the host's.
-    Refuse,
+    /// The sandbox and the volumes.
+    mounted: Vec<Mounted>,
 }
 
 impl<'a> View<'a> {
     fn new(plan: &Plan<'a>) -> Result<Self, String> {
+        let real = |path: &Path| {
+            path.canonicalize()
+                .map_err(|error| format!("cannot open {}: {error}", path.display()))
+        };
         let mut view = View {
-            scratch: plan.scratch.to_path_buf(),
+            scratch: real(plan.scratch)?,
+            real_sandbox: real(plan.sandbox)?,
             sandbox: plan.sandbox.to_path_buf(),
             owner: plan.owner,
             former_root: None,
@@ -184,6 +178,8 @@ impl<'a> View<'a> {
         let secrets: usize = plan.volumes.iter().map(|(_, content)| content.len()).sum();
         mount_memory(plan.scratch, SCRATCH_BYTES_MAX + secrets)?;
         view.note_device(plan.scratch)?;
+        let sandbox = Mounted::new(view.real_sandbox.clone(), &open_path(plan.sandbox)?, Missing::Make)?;
+        view.mounted.push(sandbox);
         Ok(view)
     }
 
@@ -195,20 +191,22 @@ impl<'a> View<'a> {
 
     /// Puts the files of an image in the place of the host's.
     fn enter_image(&mut self, root: &RootSpec) -> Result<(), String> {
-        let open = |path: &Path| open_path(path).map_err(|error| format!("cannot open {}: {error}", path.display()));
-        let sandbox = open(&self.sandbox)?;
+        let sandbox = open_path(&self.sandbox)?;
         let network = image::NETWORK_FILES
             .map(Path::new)
             .into_iter()
             .filter(|path| path.exists());
         let network = network
-            .map(|path| Ok((path, open(path)?)))
+            .map(|path| Ok((path, open_path(path)?)))
             .collect::<Result<Vec<_>, String>>()?;
         let former = image::enter(root, &self.scratch.join("root"))?;
         self.scratch = former.join(self.scratch.strip_prefix("/").unwrap_or(&self.scratch));
         self.former_root = Some(former);
         self.note_device(Path::new("/"))?;
-        self.mount(Path::new(images::SANDBOX), &sandbox, false)?;
+        self.mounted.clear();
+        self.real_sandbox = self.mount(Path::new(images::SANDBOX), &sandbox, false)?;
+        let sandbox = Mounted::new(self.real_sandbox.clone(), &sandbox, Missing::Make)?;
+        self.mounted.push(sandbox);
         self.sandbox = images::SANDBOX.into();
         for (path, file) in &network {
             self.mount(path, file, true)?;
@@ -216,9 +214,14 @@ impl<'a> View<'a> {
         Ok(())
     }
 
+    /// What is needed only until all volumes are mounted.
+    fn hidden(&self) -> &Path {
+        self.former_root.as_ref().unwrap_or(&self.scratch)
+    }
+
     /// Hides everything that was needed to get here; what is mounted from it stays where it is.
     fn finish(self) -> Result<(), String> {
-        let hidden = self.former_root.as_ref().unwrap_or(&self.scratch);
+        let hidden = self.hidden();
         umount2(hidden, MntFlags::MNT_DETACH).map_err(|error| format!("cannot hide {}: {error}", hidden.display()))?;
         match &self.former_root {
             Some(former) => {
@@ -242,14 +245,14 @@ impl<'a> View<'a> {
         let made = if leaf == Leaf::Directory {
             fs::create_dir(&stage)
         } else {
-            File::create(&stage).map(|_| ())
+            File::create_new(&stage).map(|_| ())
         };
         made.map_err(|error| format!("cannot make {}: {error}", stage.display()))?;
         bind(&path_of(source), &stage)?;
         if is_read_only {
             table::make_read_only(&stage)?;
         }
-        let (place, path) = self.place(container_path, leaf)?;
+        let (place, path) = self.mount_point(container_path, leaf)?;
         move_mount(&stage, &path_of(&place))?;
         Ok(path)
     }
@@ -261,17 +264,18 @@ impl<'a> View<'a> {
             (VolumeSource::Host { .. }, false) => Missing::Refuse,
             _ => Missing::Make,
         };
-        self.mounted.push((path, missing));
+        self.mounted.push(Mounted::new(path, source, missing)?);
         Ok(())
     }
 
     /// Opens what a volume shows.
     fn source(&self, number: usize, volume: &Volume, content: &[u8]) -> Result<OwnedFd, String> {
         match &volume.source {
-            VolumeSource::Host { path } => open_path(path).map_err(|error| match error.kind() {
-                std::io::ErrorKind::NotFound => format!("this agent's host has no '{}'", path.display()),
-                _ => format!("cannot open '{}' of the host: {error}", path.display()),
-            }),
+            VolumeSource::Host { path } => match beneath::resolve(Path::new("/"), path, Links::Owned) {
+                Ok(found) if found.exists() => Ok(found.handle),
+                Ok(_) => Err(format!("this agent's host has no '{}'", path.display())),
+                Err(error) => Err(format!("cannot open '{}' of the host: {error}", path.display())),
+            },
             VolumeSource::Directory { root, path, is_open } => {
                 let leaf = if *is_open { Leaf::OpenDirectory } else { Leaf::Directory };
                 beneath::make(root, path, leaf, self.owner)
@@ -291,108 +295,17 @@ impl<'a> View<'a> {
                         // Whatever the mask of this process leaves of it.
                         file.set_permissions(fs::Permissions::from_mode(*mode))
                     });
-                written
-                    .and_then(|()| open_path(&path))
-                    .map_err(|error| format!("cannot keep a secret in memory: {error}"))
+                written.map_err(|error| format!("cannot keep a secret in memory: {error}"))?;
+                open_path(&path)
             }
         }
-    }
-
-    /// Opens the mount point of a volume, and tells its real path.
-    fn place(&mut self, container_path: &Path, leaf: Leaf) -> Result<(OwnedFd, PathBuf), String> {
-        let inside = match container_path.strip_prefix(&self.sandbox) {
-            Ok(inside) => Some(inside),
-            Err(_) if container_path.is_relative() => Some(container_path),
-            Err(_) => None,
-        };
-        if let Some(inside) = inside {
-            let place = beneath::make(&self.sandbox, inside, leaf, self.owner)?;
-            return Ok((place, self.sandbox.join(inside)));
-        }
-        let (existing, missing) = nearest_existing(container_path)?;
-        if missing.as_os_str().is_empty() {
-            let place =
-                open_path(&existing).map_err(|error| format!("cannot open '{}': {error}", existing.display()))?;
-            let is_directory = beneath::kind(&place).map_err(|error| error.to_string())? == nix::libc::S_IFDIR;
-            return match (is_directory, leaf) {
-                (true, Leaf::File) => Err("a file cannot be mounted over a directory".into()),
-                (false, Leaf::Directory | Leaf::OpenDirectory) => {
-                    Err("a directory cannot be mounted over a file".into())
-                }
-                _ => Ok((place, existing)),
-            };
-        }
-        let parent = self.parent_of_missing(&existing)?;
-        let place = beneath::make_in(parent.into(), &missing, leaf, self.owner)?;
-        Ok((place, existing.join(missing)))
-    }
-
-    /// Opens a directory in which a mount point may be made, which is a mirror of it where the host's must not change.
-    fn parent_of_missing(&mut self, path: &Path) -> Result<File, String> {
-        let open = || {
-            let opened = OpenOptions::new()
-                .read(true)
-                .custom_flags(OFlag::O_DIRECTORY.bits())
-                .open(path);
-            opened.map_err(|error| format!("cannot open the directory '{}': {error}", path.display()))
-        };
-        let directory = open()?;
-        match self.missing_in(&directory, path) {
-            Missing::Make => return Ok(directory),
-            Missing::Refuse => {
-                return Err(format!(
-                    "'{}' belongs to the host, which has no such mount point there",
-                    path.display()
-                ));
-            }
-            Missing::Mirror => {}
-        }
-        let stage = self.scratch.join(format!("mirror-{}", self.own_devices.len()));
-        self.own_devices.push(mirror::replace(&directory, &stage)?);
-        let mirrored = open()?;
-        match self.missing_in(&mirrored, path) {
-            Missing::Make => Ok(mirrored),
-            // The path leads elsewhere now, or is `/` itself, where a link that leads nowhere has the name.
-            _ => Err(format!(
-                "the host has no such mount point, and '{}' cannot be mirrored",
-                path.display()
-            )),
-        }
-    }
-
-    fn missing_in(&self, directory: &File, path: &Path) -> Missing {
-        let device = directory.metadata().map(|found| found.dev());
-        if device.is_ok_and(|device| self.own_devices.contains(&device)) {
-            return Missing::Make;
-        }
-        let above = self.mounted.iter().filter(|(mounted, _)| path.starts_with(mounted));
-        let nearest = above.max_by_key(|(mounted, _)| mounted.components().count());
-        nearest.map_or(Missing::Mirror, |(_, missing)| *missing)
     }
 }
 
-/// Opens a path without reading it; links are followed.
-fn open_path(path: &Path) -> std::io::Result<OwnedFd> {
-    let opened = OpenOptions::new()
-        .read(true)
-        .custom_flags(OFlag::O_PATH.bits())
-        .open(path);
-    opened.map(OwnedFd::from)
-}
-
-/// The real path of the longest part of `path` that exists, and the rest.
-fn nearest_existing(path: &Path) -> Result<(PathBuf, PathBuf), String> {
-    for part in path.ancestors() {
-        match part.canonicalize() {
-            Ok(existing) => {
-                let missing = path.strip_prefix(part).unwrap_or(Path::new(""));
-                return Ok((existing, missing.to_path_buf()));
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(format!("cannot look at '{}': {error}", part.display())),
-        }
-    }
-    Err(format!("'{}' is not absolute", path.display()))
+/// Opens a path of the agent's own without reading it; links are followed.
+fn open_path(path: &Path) -> Result<OwnedFd, String> {
+    let opened = nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, nix::sys::stat::Mode::empty());
+    opened.map_err(|error| format!("cannot open {}: {error}", path.display()))
 }
 
 /// Mounts an empty file system of at most so many bytes, in memory.

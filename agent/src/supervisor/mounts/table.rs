@@ -1,6 +1,7 @@
-//! The kernel's table of mounts, as far as making some of them read-only takes.
+//! The kernel's table of mounts, as far as telling them apart and making some of them read-only takes.
 
 use std::ffi::OsString;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,16 @@ const FLAGS: [(&str, MsFlags); 7] = [
 
 /// `MS_NOSYMFOLLOW`.
 const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
+
+/// The id of the mount through which something is open. Source: proc(5), `/proc/[pid]/fdinfo`.
+pub(super) fn mount_id(handle: &OwnedFd) -> Result<u64, String> {
+    let path = format!("/proc/self/fdinfo/{}", handle.as_raw_fd());
+    let text = std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    let id = text
+        .lines()
+        .find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
+    id.ok_or_else(|| format!("{path} names no mount"))
+}
 
 /// Forbids writing through the mount at `path` and everything mounted below it.
 pub(super) fn make_read_only(path: &Path) -> Result<(), String> {

@@ -1,19 +1,18 @@
-//! Files and directories below a directory that others may write to: no link and no `..` leads out of it.
-//!
-//! Each step is taken from the open directory before it and refuses links, so that nobody wins by changing a name between
-//! a check and its use.
+//! Creates files and directories below a directory that others may write to.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::os::fd::{AsFd, OwnedFd};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Component, Path};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, RenameFlags, openat, renameat2};
-use nix::sys::stat::{Mode, fchmod, fstat, mkdirat};
+use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
 
+use super::{Found, Links, entry, kind, names_in, open_directory, path_of, remove_in, resolve};
 use crate::supervisor::user::Identity;
 
 /// Mode of what is made for one user.
@@ -27,7 +26,7 @@ static TEMPORARY: AtomicU32 = AtomicU32::new(0);
 
 /// What the last part of a path is to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leaf {
+pub(crate) enum Leaf {
     /// A directory.
     Directory,
     /// A directory into which every user may write, if it is made here.
@@ -39,13 +38,13 @@ pub(super) enum Leaf {
 /// Opens `path` below `root`; what is missing of it is made, and given to `owner`.
 ///
 /// Errors: a sentence that names the part which is a link, or something else than asked for.
-pub(super) fn make(root: &Path, path: &Path, leaf: Leaf, owner: Option<&Identity>) -> Result<OwnedFd, String> {
-    let root_directory = File::open(root).map_err(|error| format!("cannot open {}: {error}", root.display()))?;
-    make_in(root_directory.into(), path, leaf, owner).map_err(|error| format!("{error} below {}", root.display()))
+pub(crate) fn make(root: &Path, path: &Path, leaf: Leaf, owner: Option<&Identity>) -> Result<OwnedFd, String> {
+    let directory = Found::root(root).map_err(|error| format!("cannot open {}: {error}", root.display()))?;
+    make_in(directory.handle, path, leaf, owner).map_err(|error| format!("{error} below {}", root.display()))
 }
 
 /// [`make`] below an open directory.
-pub(super) fn make_in(root: OwnedFd, path: &Path, leaf: Leaf, owner: Option<&Identity>) -> Result<OwnedFd, String> {
+pub(crate) fn make_in(root: OwnedFd, path: &Path, leaf: Leaf, owner: Option<&Identity>) -> Result<OwnedFd, String> {
     let mut names = Vec::new();
     for part in path.components() {
         match part {
@@ -75,29 +74,21 @@ pub(super) fn make_in(root: OwnedFd, path: &Path, leaf: Leaf, owner: Option<&Ide
     .map_err(|error| failed(last, error))
 }
 
-/// Opens the directory `path` below `root`; `None` if it is not there.
-///
-/// Errors: a link or a file is in its way.
-pub(in crate::supervisor) fn find(root: &Path, path: &Path) -> Result<Option<OwnedFd>, String> {
-    let failed = |error: Errno| format!("'{}' leads through a link or a file: {error}", path.display());
-    let mut directory =
-        OwnedFd::from(File::open(root).map_err(|error| format!("cannot open {}: {error}", root.display()))?);
-    for part in path.components() {
-        let Component::Normal(name) = part else {
-            return Err(format!("'{}' is not a path inside", path.display()));
-        };
-        directory = match open_directory(&directory, name) {
-            Ok(next) => next,
-            Err(Errno::ENOENT) => return Ok(None),
-            Err(error) => return Err(failed(error)),
-        };
+/// Opens the file `name` of `root` for output of `owner`. Anything of that name is replaced unless it is, or leads within `root` to, a
+/// regular file of `owner`.
+pub(crate) fn append(root: &Path, name: &str, owner: Option<&Identity>) -> io::Result<File> {
+    if let Ok(found) = resolve(root, Path::new(name), Links::All) {
+        let is_own = owner.map_or(found.stat.st_nlink == 1, |owner| owner.uid == found.stat.st_uid);
+        if found.exists() && found.is_file() && is_own {
+            return File::options().append(true).open(path_of(&found.handle));
+        }
+        if found.is_directory() && found.missing.file_name() == Some(found.missing.as_os_str()) {
+            return Ok(create_file(&found.handle, found.missing.as_os_str(), owner)?.into());
+        }
     }
-    Ok(Some(directory))
-}
-
-fn open_directory(parent: impl AsFd, name: &OsStr) -> Result<OwnedFd, Errno> {
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    openat(parent, name, flags, Mode::empty())
+    let (root, name) = (Found::root(root)?.handle, OsStr::new(name));
+    remove_in(&root, name)?;
+    Ok(create_file(&root, name, owner)?.into())
 }
 
 /// Opens a directory, which appears with its owner and mode if it is new: somebody else may be about to use it.
@@ -117,6 +108,10 @@ fn make_directory(parent: &OwnedFd, name: &OsStr, mode: Mode, owner: Option<&Ide
         }
     };
     let made = open_directory(parent, &temporary)?;
+    // The owner of `parent` may have renamed a directory of somebody else to that name.
+    if !names_in(&made).is_ok_and(|names| names.is_empty()) {
+        return Err(Errno::ENOTEMPTY);
+    }
     let prepared = give(&made, owner).and_then(|()| fchmod(&made, mode));
     let placed = prepared.and_then(|()| {
         renameat2(
@@ -142,29 +137,22 @@ fn make_directory(parent: &OwnedFd, name: &OsStr, mode: Mode, owner: Option<&Ide
 }
 
 fn make_file(parent: &OwnedFd, name: &OsStr, owner: Option<&Identity>) -> Result<OwnedFd, Errno> {
-    let new = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    match openat(parent, name, new, Mode::from_bits_truncate(0o644)) {
-        Ok(made) => give(&made, owner).map(|()| made),
-        Err(Errno::EEXIST) => {
-            let found = openat(
-                parent,
-                name,
-                OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC,
-                Mode::empty(),
-            )?;
-            match kind(&found)? {
-                nix::libc::S_IFDIR => Err(Errno::EISDIR),
-                nix::libc::S_IFLNK => Err(Errno::ELOOP),
-                _ => Ok(found),
-            }
-        }
-        Err(error) => Err(error),
+    let found = match create_file(parent, name, owner) {
+        Err(Errno::EEXIST) => entry(parent, name)?,
+        created => return created,
+    };
+    match kind(&found)? {
+        nix::libc::S_IFDIR => Err(Errno::EISDIR),
+        nix::libc::S_IFLNK => Err(Errno::ELOOP),
+        _ => Ok(found),
     }
 }
 
-/// The type bits of the mode of what is open.
-pub(super) fn kind(open: impl AsFd) -> Result<u32, Errno> {
-    Ok(fstat(open)?.st_mode & nix::libc::S_IFMT)
+/// Only a new file changes its owner: one that exists may be a hard link to any other.
+fn create_file(parent: &OwnedFd, name: &OsStr, owner: Option<&Identity>) -> Result<OwnedFd, Errno> {
+    let new = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+    let created = openat(parent, name, new, Mode::from_bits_truncate(0o644))?;
+    give(&created, owner).map(|()| created)
 }
 
 fn give(open: &OwnedFd, owner: Option<&Identity>) -> Result<(), Errno> {
