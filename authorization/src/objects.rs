@@ -13,7 +13,7 @@ pub fn executor_user<'a>(executor: &'a ExecutorInfo, framework: &'a FrameworkInf
     own.unwrap_or(&framework.user)
 }
 
-/// The users that a launch of `task` in `executor` starts processes as, the task's first.
+/// The users that a launch of `task` in `executor` starts processes as, its checks included; the task's first.
 ///
 /// Mesos asks about the first alone, so that a task group of an allowed user can bring an executor that runs as root.
 pub fn launch_users<'a>(
@@ -25,8 +25,15 @@ pub fn launch_users<'a>(
         .filter(|executor| executor.command.is_some())
         .map(|executor| executor_user(executor, framework));
     let of_task = task.command.as_ref().and_then(|command| command.user.as_deref());
+    let of_checks = [
+        task.health_check.as_ref().and_then(|check| check.command.as_ref()),
+        task.check
+            .as_ref()
+            .and_then(|check| Some(&check.command.as_ref()?.command)),
+    ];
     std::iter::once(of_task.or(of_executor).unwrap_or(&framework.user))
         .chain(of_executor)
+        .chain(of_checks.into_iter().filter_map(|command| command?.user.as_deref()))
         .map(process_user)
 }
 

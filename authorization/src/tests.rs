@@ -142,6 +142,12 @@ fn a_launch_is_judged_by_every_user_it_runs_as() {
         let users: Vec<_> = launch_users(&task, Some(&executor), &framework).collect();
         assert_eq!(users, expected);
     }
+    let checked = message(&json!({
+        "name": "t", "task_id": {"value": "x"}, "agent_id": {"value": "x"},
+        "health_check": {"command": {"user": "0"}}, "check": {"command": {"command": {"user": "c"}}},
+    }));
+    let users: Vec<_> = launch_users(&checked, None, &framework).collect();
+    assert_eq!(users, ["fw", "root", "c"]);
 }
 
 #[test]
