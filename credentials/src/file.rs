@@ -1,4 +1,4 @@
-//! Credential files in the two forms Mesos reads: JSON, and lines of two words.
+//! Credential files in the two forms Mesos reads: JSON, and lines of two words. In both, a line that begins with `#` is a comment.
 //!
 //! Errors name the file and the line and never quote the content: what is wrong in a credentials file may be a secret.
 
@@ -87,6 +87,12 @@ fn secret<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<SecretStr
 pub(crate) fn read_all(path: &Path) -> Result<Vec<Credential>, CredentialsError> {
     let path = without_scheme(path);
     let text = read(path)?;
+    for line in former_credentials(text.expose_secret()) {
+        tracing::warn!(
+            "{}:{line}: this line is a comment; earlier releases read it as a principal and its secret",
+            path.display()
+        );
+    }
     parse(text.expose_secret()).map_err(|problem| malformed(path, problem))
 }
 
@@ -133,8 +139,31 @@ fn malformed(path: &Path, (line, problem): Problem) -> CredentialsError {
     }
 }
 
+/// The lines of a file, without the byte order mark that some editors put before the first.
+fn lines(text: &str) -> std::str::Lines<'_> {
+    text.trim_start_matches('\u{feff}').lines()
+}
+
+fn is_comment(line: &str) -> bool {
+    line.trim_start().starts_with('#')
+}
+
+/// The numbers of the comment lines that have the form of a credential.
+fn former_credentials(text: &str) -> impl Iterator<Item = usize> {
+    let numbered = (1..).zip(lines(text));
+    numbered
+        .filter(|(_, line)| is_comment(line) && line.split_ascii_whitespace().count() == 2)
+        .map(|(number, _)| number)
+}
+
 /// At least one credential.
 fn parse(text: &str) -> Result<Vec<Credential>, Problem> {
+    // Comments become empty lines, so that problems name the right one.
+    let kept: Vec<&str> = lines(text)
+        .map(|line| if is_comment(line) { "" } else { line })
+        .collect();
+    let text = SecretString::from(kept.join("\n"));
+    let text = text.expose_secret();
     let credentials = if text.trim_start().starts_with('{') {
         parse_json(text)?
     } else {
@@ -223,9 +252,23 @@ mod tests {
     }
 
     #[test]
+    fn comment_lines_are_no_credentials_and_those_that_were_are_found() {
+        let text = "\u{feff}#first pw\n# who may log in\nops #p#w\n\t#former pw2\r\n# operators\n#\n";
+        assert_eq!(parts(text), [("ops".to_owned(), "#p#w".to_owned())]);
+        assert_eq!(former_credentials(text).collect::<Vec<_>>(), [1, 4, 5]);
+        let json = r##"# the list
+            {"credentials": [
+              # {"principal": "former", "secret": "pw2"},
+              {"principal": "#ops", "secret": "pw"}]}"##;
+        assert_eq!(parts(json), [("#ops".to_owned(), "pw".to_owned())]);
+    }
+
+    #[test]
     fn problems_name_the_line_and_never_a_secret() {
         for (text, line, expected) in [
             ("", 1, "no credential"),
+            ("#a hunter2\n", 1, "no credential"),
+            ("#a s1\nb hunter2 # old\n", 2, "found 4 words"),
             ("{\"credentials\":[]}", 1, "no credential"),
             ("a s1\nb hunter2 x\n", 2, "found 3 words"),
             ("a s1\n\nhunter2\n", 3, "found 1 words"),
