@@ -49,9 +49,9 @@ pub(crate) fn line(fields: &impl Serialize) -> Vec<u8> {
         fields: F,
     }
     let time = format!("{:.6}", jiff::Timestamp::now());
-    let mut line = serde_json::to_vec(&Line { time, fields }).expect("fields are an object whose keys are strings");
-    line.push(b'\n');
-    line
+    let json = serde_json::to_string(&Line { time, fields }).expect("fields are an object whose keys are strings");
+    // JSON itself allows C1 controls and bidirectional overrides, and people read this file in a terminal.
+    (pages::text::escaped(&json) + "\n").into_bytes()
 }
 
 fn shorten(text: &mut String) {

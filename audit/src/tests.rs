@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
@@ -35,6 +36,17 @@ fn new_path() -> (tempfile::TempDir, PathBuf) {
 #[test]
 fn without_a_file_no_entry_is_made() {
     AuditLog::default().record(|| panic!("an entry was made"));
+}
+
+#[test]
+fn the_file_is_private_and_plain_text_whatever_callers_send() {
+    let (_folder, path) = new_path();
+    let call = "a\u{1b}\u{7f}\u{9b}\u{202e}\nb";
+    write(&AuditLog::open(&path).unwrap(), entry(call));
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.trim_end().bytes().all(|byte| byte.is_ascii_graphic()), "{text:?}");
+    assert_eq!(column(&path, "call"), [call]);
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 }
 
 #[test]

@@ -2,10 +2,13 @@
 
 mod recent;
 
+use std::io;
 use std::sync::OnceLock;
 
 use clap::ValueEnum;
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use self::recent::Recent;
@@ -69,6 +72,34 @@ impl Level {
     }
 }
 
+/// Makes each event one line without control characters: names in it must not forge another event or steer a terminal.
+struct OneLine<T>(T);
+
+impl<'a, T: MakeWriter<'a>> MakeWriter<'a> for OneLine<T> {
+    type Writer = OneLine<T::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        OneLine(self.0.make_writer())
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        OneLine(self.0.make_writer_for(event))
+    }
+}
+
+impl<T: io::Write> io::Write for OneLine<T> {
+    /// `tracing` writes an event in one piece.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let line = pages::text::escaped(text.trim_end_matches('\n')) + "\n";
+        self.0.write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Replaces the filter of the running process.
 type Refilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
@@ -101,7 +132,7 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("{FILTER_VARIABLE}='{text}' is no log filter: {error}"))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr.and(&RECENT));
+        .with_writer(OneLine(io::stderr.and(&RECENT)));
     // The filter can only be replaced by somebody who knows the format; it fails only when nothing logs any more.
     let (started, refilter): (_, Refilter) = match flags.log_format {
         Format::Text => {

@@ -1,6 +1,8 @@
 //! The one binary of mesoraft. Each subcommand is one module of `commands`.
 //!
 //! Nothing of a master, an agent or a client lives here: this crate reads flags, starts the libraries, and prints.
+// Text reaches the terminal through `output`, which sanitizes it.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod access;
@@ -13,6 +15,7 @@ mod logging;
 mod output;
 mod patient_network;
 mod ports;
+mod private;
 mod process;
 mod question;
 mod removal;
@@ -159,7 +162,7 @@ fn main() -> ExitCode {
         Command::AgentExecutor(args) => Ok(commands::agent_executor::main(args)),
     };
     result.unwrap_or_else(|error| {
-        output::complain(&format!("mesoraft: {error:#}"));
+        output::report_error(&format!("mesoraft: {error:#}"));
         if is_status {
             ExitCode::from(STATUS_UNKNOWN)
         } else {
@@ -181,7 +184,7 @@ fn explain(unread: &Unread, bad_usage: u8) -> ExitCode {
                 output::complain(&format!("The value is that of the environment variable {variable}."));
             }
         }
-        Unread::Refused(problem) => output::complain(problem),
+        Unread::Refused(problem) => output::report_error(problem),
     }
     ExitCode::from(bad_usage)
 }

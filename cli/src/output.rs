@@ -1,4 +1,7 @@
 //! What commands print for people: lines that survive a closed pipe, and tables.
+//!
+//! Any text may come from a framework, an agent or a task, so nothing in it steers the terminal or begins a line of its own. The one
+//! exception is [`write()`].
 
 use std::io::{ErrorKind, Write};
 use std::ops::ControlFlow;
@@ -6,8 +9,9 @@ use std::ops::ControlFlow;
 use anyhow::Context;
 use clap::ValueEnum;
 use jiff::Timestamp;
-use pages::text::{count, printable, relative};
+use pages::text::{count, escaped, printable, relative};
 use pages::view::List;
+use serde::Serialize;
 
 /// Longest cell before the last column, whose width every row pays for. Task ids have at most 255 bytes.
 const CELL_CHARACTERS_MAX: usize = 255;
@@ -28,7 +32,19 @@ pub(crate) fn say(line: &str) {
     print_to(&mut std::io::stdout().lock(), line);
 }
 
-/// Writes to standard output; breaks when the reader is gone.
+/// Prints a value as indented JSON.
+pub(crate) fn say_json(value: &impl Serialize) -> anyhow::Result<()> {
+    write_lines(serde_json::to_string_pretty(value)?.lines()).map(drop)
+}
+
+/// Prints lines to standard output, with the result of [`write()`].
+pub(crate) fn write_lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> anyhow::Result<ControlFlow<()>> {
+    let text: String = lines.into_iter().map(|line| one_line(line.as_ref()) + "\n").collect();
+    write(text.as_bytes())
+}
+
+/// Writes bytes to standard output as they are: our own escape sequences, or output of a task that the user asked for. Breaks when the
+/// reader is gone.
 ///
 /// Errors: anything else, such as a full disk.
 pub(crate) fn write(bytes: &[u8]) -> anyhow::Result<ControlFlow<()>> {
@@ -46,9 +62,21 @@ pub(crate) fn complain(line: &str) {
     print_to(&mut std::io::stderr().lock(), line);
 }
 
+/// Prints an error, which may have several lines. Those after the first are indented, so that none passes for another message.
+pub(crate) fn report_error(text: &str) {
+    for (number, line) in text.lines().enumerate() {
+        complain(&format!("{}{line}", if number == 0 { "" } else { "  " }));
+    }
+}
+
 fn print_to(stream: &mut impl Write, line: &str) {
     // Nobody is left to tell when even this fails.
-    drop(writeln!(stream, "{line}").and_then(|()| stream.flush()));
+    drop(writeln!(stream, "{}", one_line(line)).and_then(|()| stream.flush()));
+}
+
+/// Text as one line of a terminal. JSON keeps its value: it has no raw line break or tab within a string.
+pub(crate) fn one_line(text: &str) -> String {
+    escaped(&text.replace(['\n', '\t'], " "))
 }
 
 /// A moment in microseconds since the Unix epoch, to the second.
@@ -64,6 +92,8 @@ pub(crate) fn time(micros: u64) -> String {
 
 /// Lays rows out in columns, two blanks apart; the first row is the head. Columns are as wide as their widest cell.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
+    // One character for one, so that the widths hold.
+    let shown = |cell: &String| printable(cell, usize::MAX);
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter()
@@ -75,7 +105,10 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     let widths: Vec<usize> = (0..columns).map(width).collect();
     rows.iter()
         .map(|row| {
-            let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}"));
+            let cells = row
+                .iter()
+                .zip(&widths)
+                .map(|(cell, &width)| format!("{:<width$}", shown(cell)));
             cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
         })
         .collect()
@@ -138,6 +171,17 @@ pub(crate) fn fields<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_character_steers_the_terminal_and_json_keeps_all_of_them() {
+        let text: String = ('\0'..='\u{2fff}').chain(['🙂']).collect();
+        let steers = |character: char| character.is_control() || "\u{2028}\u{202e}\u{2066}".contains(character);
+        let json = one_line(&serde_json::to_string(&text).unwrap());
+        for line in [&one_line(&text), &table(&[vec![text.clone()]])[0], &json] {
+            assert!(!line.contains(steers) && line.contains('ä') && line.contains('🙂'));
+        }
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+    }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {

@@ -23,7 +23,7 @@ fn has_terminal() -> bool {
 
 fn ask(question: &str, input: &mut impl BufRead, output: &mut impl Write) -> bool {
     let mut answer = String::new();
-    let asked = write!(output, "{question} [y/N] ").and_then(|()| output.flush());
+    let asked = write!(output, "{} [y/N] ", crate::output::one_line(question)).and_then(|()| output.flush());
     asked.and_then(|()| input.read_line(&mut answer)).is_ok()
         && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }

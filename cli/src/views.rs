@@ -160,7 +160,7 @@ fn best<T, R: Ord>(
         let shown = rows
             .iter()
             .take(CANDIDATES_SHOWN)
-            .map(|row| format!("\n  {}", printable(&describe(row), 400)));
+            .map(|row| format!("\n{}", printable(&describe(row), 400)));
         bail!(
             "'{name}' matches {} {noun}s, such as:{}",
             rows.len(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::OperatorError;
 use serde::Serialize;
 
-use crate::output::{Form, complain, write};
+use crate::output::{Form, complain, write, write_lines};
 use crate::terminal::CLEAR;
 
 /// Between two looks at the cluster.
@@ -37,13 +37,16 @@ impl ViewFlags {
             let json = serde_json::to_string(&view)?;
             if redraws || json != shown {
                 let text = match self.output {
-                    Form::Json if self.watch => json.clone(),
-                    Form::Json => serde_json::to_string_pretty(&view)?,
-                    Form::Table if redraws => format!("{CLEAR}{}", lines(&view).join("\n")),
-                    Form::Table if self.watch => lines(&view).join("\n") + "\n",
-                    Form::Table => lines(&view).join("\n"),
+                    Form::Json if self.watch => vec![json.clone()],
+                    Form::Json => serde_json::to_string_pretty(&view)?
+                        .lines()
+                        .map(str::to_owned)
+                        .collect(),
+                    Form::Table if self.watch && !redraws => [lines(&view), vec![String::new()]].concat(),
+                    Form::Table => lines(&view),
                 };
-                if write((text + "\n").as_bytes())?.is_break() || !self.watch {
+                let is_closed = (redraws && write(CLEAR.as_bytes())?.is_break()) || write_lines(text)?.is_break();
+                if is_closed || !self.watch {
                     return Ok(());
                 }
                 shown = json;

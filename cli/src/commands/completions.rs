@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use clap_complete::Shell;
 
 use crate::Cli;
-use crate::output::say;
+use crate::output::write;
 
 /// Flags of `completions`.
 #[derive(Debug, clap::Args)]
@@ -19,6 +19,5 @@ pub(crate) struct Args {
 pub(crate) fn main(args: &Args) -> anyhow::Result<ExitCode> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "mesoraft", &mut script);
-    say(String::from_utf8(script)?.trim_end());
-    Ok(ExitCode::SUCCESS)
+    write(&script).map(|_| ExitCode::SUCCESS)
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
-use crate::output::{Form, fields, say};
+use crate::output::{Form, fields, say, say_json};
 use crate::question::is_agreed;
 use crate::tls_flags::{self, RaftTlsFlags};
 use crate::views;
@@ -97,8 +97,8 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         failover(&operator, &admin, former, &drill).await
     })?;
     match drill.output {
-        Form::Json => say(&serde_json::to_string_pretty(&report)?),
-        Form::Table => say(&report.lines().join("\n")),
+        Form::Json => say_json(&report)?,
+        Form::Table => report.lines().iter().for_each(|line| say(line)),
     }
     Ok(ExitCode::from(u8::from(!report.passed)))
 }

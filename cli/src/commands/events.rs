@@ -1,6 +1,5 @@
 //! `mesoraft events`: prints what happens in the cluster, as it happens, across changes of the leader.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::bail;
@@ -12,7 +11,7 @@ use proto::v1::master::{Event, event};
 use proto::v1::{AgentInfo, FrameworkInfo, TaskState};
 
 use crate::credential::CredentialFlag;
-use crate::output::{Form, complain};
+use crate::output::{Form, complain, write_lines};
 
 /// Flags of `events`.
 #[derive(Debug, clap::Args)]
@@ -57,8 +56,7 @@ async fn follow(args: Args) -> anyhow::Result<ExitCode> {
             (notice, Form::Json) => json(notice),
             (notice, Form::Table) => text(&notice),
         };
-        let mut out = io::stdout().lock();
-        if writeln!(out, "{line}").and_then(|()| out.flush()).is_err() {
+        if write_lines([line])?.is_break() {
             // Nobody reads any more (`| head`).
             break;
         }

@@ -399,6 +399,8 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     };
     let detection_threads = detection_runtime.as_ref().map(|runtime| runtime.handle().clone());
     let code = super::run_member(&args.log.clone(), notes, || {
+        // Not `--work_dir` itself, which an agent may share.
+        crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;

@@ -7,7 +7,7 @@ use client::Operator;
 use proto::v1::WeightInfo;
 
 use crate::credential::MasterFlags;
-use crate::output::{Form, say, table};
+use crate::output::{Form, say, say_json, table};
 
 /// Flags of `weights`.
 #[derive(Debug, clap::Args)]
@@ -53,7 +53,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
         Action::List { output } => {
             let weights = operator.get_weights().await?;
             match output {
-                Form::Json => say(&serde_json::to_string_pretty(&weights)?),
+                Form::Json => say_json(&weights)?,
                 Form::Table => lines(&weights).iter().for_each(|line| say(line)),
             }
         }

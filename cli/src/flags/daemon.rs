@@ -240,7 +240,7 @@ impl Reader<'_> {
             }
         }
         if !self.refused.is_empty() {
-            let lines = sentences(&self.refused).map(|line| format!("\n  {line}"));
+            let lines = sentences(&self.refused).map(|line| format!("\n{line}"));
             let lines: String = lines.collect();
             return Err(format!(
                 "started with settings that it cannot heed; take them away if you can do without:{lines}"

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -81,7 +82,10 @@ impl Services {
             return Ok(());
         }
         let path = home("lock");
-        let file = fs::create_dir_all(home("kubelet.d"))
+        let file = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(home("kubelet.d"))
             .and_then(|()| File::create(&path))
             .map_err(at(&path))?;
         file.try_lock().map_err(|error| match error {

@@ -2,7 +2,9 @@
 
 mod bundle;
 mod cluster;
+mod private;
 mod tasks;
+mod text;
 
 use std::process::{Command, Output};
 

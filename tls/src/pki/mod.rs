@@ -6,7 +6,7 @@ mod certificate;
 
 use std::fs::Permissions;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use self::certificate::Signed;
@@ -138,7 +138,8 @@ fn save(signed: &Signed, to: &Identity) -> Result<(), Error> {
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Error> {
     let written = || -> std::io::Result<()> {
         let folder = path.parent().unwrap_or(path);
-        std::fs::create_dir_all(folder)?;
+        // Whatever the umask, nobody else may replace a key or an authority.
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(bytes)?;
         file.as_file().set_permissions(Permissions::from_mode(mode))?;

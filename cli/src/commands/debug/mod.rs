@@ -81,7 +81,9 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     bundle
         .save(&file, &name)
         .with_context(|| format!("cannot write {}", file.display()))?;
-    say(&format!("{}\nSaved as {}", bundle.summary(), file.display()));
+    bundle.summary().lines().for_each(say);
+    say("");
+    say(&format!("Saved as {}", file.display()));
     Ok(ExitCode::SUCCESS)
 }
 

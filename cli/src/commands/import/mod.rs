@@ -3,6 +3,9 @@
 
 mod inventory;
 
+use std::fs::Permissions;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,7 +16,7 @@ use proto::v1::master::{Call, Response, call};
 
 use self::inventory::{Difference, Inventory};
 use crate::credential::CredentialFlag;
-use crate::output::{Form, say};
+use crate::output::{Form, say, say_json};
 
 /// Flags of `import`.
 #[derive(Debug, clap::Args)]
@@ -77,7 +80,7 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 fn show(differences: &[Difference], form: Form) -> anyhow::Result<()> {
     match form {
-        Form::Json => say(&serde_json::to_string_pretty(differences)?),
+        Form::Json => say_json(&differences)?,
         Form::Table => inventory::lines(differences).iter().for_each(|line| say(line)),
     }
     Ok(())
@@ -150,8 +153,13 @@ fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
 fn write(file: &Path, state: &Response) -> anyhow::Result<()> {
     let mut text = serde_json::to_vec_pretty(state)?;
     text.push(b'\n');
-    let mut part = file.as_os_str().to_owned();
-    part.push(".part");
-    let written = std::fs::write(&part, text).and_then(|()| std::fs::rename(&part, file));
+    // It holds no secret, and masters read it as another user.
+    let part = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o644))
+        .tempfile_in(file.parent().unwrap_or(file));
+    let written = part.and_then(|mut part| {
+        part.write_all(&text)?;
+        Ok(part.persist(file).map(drop)?)
+    });
     written.with_context(|| format!("cannot write {}", file.display()))
 }

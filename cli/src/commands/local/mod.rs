@@ -8,7 +8,9 @@ mod narrator;
 mod plan;
 mod supervisor;
 
-use std::path::PathBuf;
+use std::fs::{DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -84,11 +86,11 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (work_dir, is_temporary) = match &args.work_dir {
         Some(dir) => (std::path::absolute(dir).context("--work_dir")?, false),
         None => (
-            std::env::temp_dir().join(format!("mesoraft-local-{}", std::process::id())),
+            temporary_work_dir().context("cannot create a temporary directory")?,
             true,
         ),
     };
-    std::fs::create_dir_all(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
+    create_directory(&work_dir)?;
     let mut plan = Plan::new(args.masters, args.agents, args.port, &work_dir).await?;
     let control_plane = match args.kubernetes {
         true => Some(kubernetes::add(&mut plan, &work_dir, &args).await?),
@@ -130,8 +132,21 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     code
 }
 
+/// Its name cannot be guessed. Other users can pass through it, as tasks must to reach their sandboxes.
+fn temporary_work_dir() -> std::io::Result<PathBuf> {
+    let directory = crate::private::temporary_directory("mesoraft-local-", &std::env::temp_dir())?;
+    std::fs::set_permissions(directory.path(), Permissions::from_mode(0o711))?;
+    Ok(directory.keep())
+}
+
+/// Other users cannot write to it, whatever the umask. Each member protects its own state.
+fn create_directory(path: &Path) -> anyhow::Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
+    created.with_context(|| format!("cannot create {}", path.display()))
+}
+
 /// Says who is where and what to try.
-fn introduce(plan: &Plan, work_dir: &std::path::Path, is_temporary: bool, demo: bool) {
+fn introduce(plan: &Plan, work_dir: &Path, is_temporary: bool, demo: bool) {
     let count = |kind, noun: &str| match plan.of_kind(kind).count() {
         1 => format!("1 {noun}"),
         n => format!("{n} {noun}s"),

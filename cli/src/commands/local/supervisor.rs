@@ -5,7 +5,6 @@
 //! agent dies (we are its "subreaper"), so that at the end nothing is left.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::OpenOptions;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -171,10 +170,8 @@ impl Keeper {
 
     fn spawn(&self) -> anyhow::Result<Child> {
         let log = &self.member.log;
-        std::fs::create_dir_all(&self.member.data)
-            .with_context(|| format!("cannot create {}", self.member.data.display()))?;
-        let output = OpenOptions::new()
-            .create(true)
+        super::create_directory(&self.member.data)?;
+        let output = crate::private::file()
             .append(true)
             .open(log)
             .with_context(|| format!("cannot open {}", log.display()))?;

@@ -13,7 +13,7 @@ use seams::Seams;
 use self::plan::{find, parse_machine, with_window, without};
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
-use crate::output::{Form, say};
+use crate::output::{Form, say, say_json};
 
 /// Flags of `maintenance`.
 #[derive(Debug, clap::Args)]
@@ -84,7 +84,7 @@ async fn run(operator: &Operator, action: Action, now: u64) -> anyhow::Result<()
             match output {
                 Form::Json => {
                     let both = serde_json::json!({"schedule": schedule, "status": status});
-                    say(&serde_json::to_string_pretty(&both)?);
+                    say_json(&both)?;
                 }
                 Form::Table => table::lines(&schedule, &status, now).iter().for_each(|line| say(line)),
             }

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use replicated_log::{Admin, AdminError};
 use seams::Seams;
 
-use crate::output::{Form, say};
+use crate::output::{Form, say, say_json};
 use crate::ports::{self, Found, Port};
 use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 
@@ -104,7 +104,7 @@ async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {
         Action::List { output } => {
             let members = admin.members().await?;
             match output {
-                Form::Json => say(&serde_json::to_string_pretty(&members)?),
+                Form::Json => say_json(&members)?,
                 Form::Table => table::lines(&members).iter().for_each(|line| say(line)),
             }
         }

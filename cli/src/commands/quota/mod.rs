@@ -11,7 +11,7 @@ use proto::v1::quota::QuotaConfig;
 
 use self::amounts::Amounts;
 use crate::credential::MasterFlags;
-use crate::output::{Form, say};
+use crate::output::{Form, say, say_json};
 
 /// Flags of `quota`.
 #[derive(Debug, clap::Args)]
@@ -67,7 +67,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
         Action::List { output } => {
             let configs = operator.get_quota().await?.configs;
             match output {
-                Form::Json => say(&serde_json::to_string_pretty(&configs)?),
+                Form::Json => say_json(&configs)?,
                 Form::Table => table::lines(&configs).iter().for_each(|line| say(line)),
             }
         }

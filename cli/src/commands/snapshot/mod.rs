@@ -16,7 +16,7 @@ use master_server::inspect_snapshot;
 
 use self::report::Report;
 use crate::credential::MasterFlags;
-use crate::output::{Form, say};
+use crate::output::{Form, say, say_json};
 
 /// Flags of `snapshot`.
 #[derive(Debug, clap::Args)]
@@ -50,7 +50,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             Action::Inspect { file, output } => {
                 let report = inspect(&file).with_context(|| format!("{} cannot be used", file.display()))?;
                 match output {
-                    Form::Json => say(&serde_json::to_string_pretty(&report)?),
+                    Form::Json => say_json(&report)?,
                     Form::Table => report.lines().iter().for_each(|line| say(line)),
                 }
             }

@@ -56,9 +56,9 @@ impl Target {
         })
     }
 
-    /// An empty directory on the same disk, for as long as it is kept.
+    /// An empty, private directory on the same disk, for as long as it is kept.
     pub(super) fn scratch(&self) -> io::Result<TempDir> {
-        TempDir::with_prefix_in(".mesoraft-", parent(self.part.path()))
+        crate::private::temporary_directory(".mesoraft-", parent(self.part.path()))
     }
 
     /// What is to become the snapshot.
@@ -124,6 +124,9 @@ mod tests {
         kept.file().write_all(b"wrong").unwrap();
         kept.begin_anew().unwrap();
         kept.file().write_all(b"all").unwrap();
+        let scratch = kept.scratch().unwrap();
+        assert_eq!(scratch.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        drop(scratch);
         kept.keep().unwrap();
         assert_eq!(fs::read(&name).unwrap(), b"all");
         assert_eq!(names(folder.path()), ["a.snapshot"]);

@@ -1,6 +1,7 @@
 //! The files of a local cluster with kubelets. Rights and the scheduler's settings are those of the manual.
 
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 use anyhow::Context;
@@ -44,7 +45,9 @@ pub(super) fn write(
         ("Corefile", &corefile),
         ("objects.yaml", &objects.join("\n---\n")),
     ] {
-        fs::write(data.join(name), text).with_context(|| format!("cannot write {}", quoted(name)))?;
+        let file = crate::private::file().write(true).truncate(true).open(data.join(name));
+        file.and_then(|mut file| file.write_all(text.as_bytes()))
+            .with_context(|| format!("cannot write {}", quoted(name)))?;
     }
     fs::create_dir_all(data.join("bin"))?;
     for (name, target) in [
