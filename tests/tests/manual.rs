@@ -251,3 +251,33 @@ fn every_metric_exists() -> Result<()> {
     }
     cluster.passed()
 }
+
+#[test]
+fn everything_that_the_threat_model_rules_out_has_a_test() -> Result<()> {
+    let page = fs::read_to_string(root().join("docs/threat-model.md"))?;
+    let mut sources = Command::new("grep");
+    sources.args([
+        "-rhA1",
+        "--include=*.rs",
+        "test]",
+        "tests/tests",
+        "agent/tests",
+        "master/server/src",
+    ]);
+    let tests = String::from_utf8(sources.current_dir(root()).output()?.stdout)?;
+    let claims: Vec<&str> = page
+        .lines()
+        .filter(|line| line.contains("cannot") || line.contains("nobody can"))
+        .collect();
+    ensure!(claims.len() > 10, "{claims:?}");
+    for claim in claims {
+        let last_cell = claim
+            .trim_end_matches('|')
+            .rsplit_once('|')
+            .map_or("", |(_, cell)| cell);
+        let names: Vec<&str> = last_cell.split('`').skip(1).step_by(2).collect();
+        let exists = |name: &&str| tests.contains(&format!("fn {name}()"));
+        ensure!(!names.is_empty() && names.iter().all(exists), "no such test: {claim}");
+    }
+    Ok(())
+}

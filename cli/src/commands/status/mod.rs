@@ -20,7 +20,7 @@ use self::quorum::{Quorum, leader};
 use self::replica::Replica;
 use self::report::{Fleet, Report, Unseen};
 use crate::credential::CredentialFlag;
-use crate::output::{Form, complain, say};
+use crate::output::{Form, complain, say, say_json};
 
 /// Limit of one question to one replica; one that needs longer counts as absent. TCP, TLS and the request take four round
 /// trips of up to 300 ms, and a lost packet adds a second.
@@ -61,7 +61,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         Ok(look(&masters).await)
     })?;
     match args.output {
-        Form::Json => say(&serde_json::to_string_pretty(&report)?),
+        Form::Json => say_json(&report)?,
         Form::Table => report.lines().iter().for_each(|line| say(line)),
     }
     for sentence in report.problems.iter().chain(&report.notes) {
