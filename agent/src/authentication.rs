@@ -23,6 +23,7 @@ use proto::internal::{
 };
 
 use crate::config::Config;
+use crate::decoding::message as decode;
 use crate::messages::from_master;
 
 /// How the ids of the actors that speak for an attempt begin, as in Mesos.
@@ -265,16 +266,6 @@ impl Authentication {
             data: Some(bytes::Bytes::new()),
         };
         Next::Say(self.say(from, &start))
-    }
-}
-
-fn decode<T: prost::Message + Default + proto::json::JsonMessage>(message: &Message) -> Option<T> {
-    match proto::wire::decode(&message.body, &message.name) {
-        Ok(decoded) => Some(decoded),
-        Err(error) => {
-            tracing::warn!(name = message.name, %error, "dropped a message that does not decode");
-            None
-        }
     }
 }
 

@@ -17,6 +17,7 @@ use client::Encoding;
 use futures_util::future::BoxFuture;
 use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service, Token};
 use proto::json::JsonMessage;
+use proto::limits::{Lease, Rejection};
 use proto::v1::agent::{Call as OperatorCall, Response, call as operator_call, response};
 use proto::v1::executor::{Call, call};
 use proto::v1::{Metric, VersionInfo};
@@ -29,6 +30,7 @@ use crate::actor::{Input, OpenStream};
 use crate::authentication::is_authenticatee;
 use crate::book::view::Question;
 use crate::config::{Config, MESOS_VERSION};
+use crate::decoding;
 use crate::sessions::Sessions;
 use crate::store::Layout;
 use access::{Access, Realm};
@@ -228,10 +230,13 @@ impl Port {
     }
 
     async fn executor(&self, request: HttpRequest) -> HttpResponse {
-        let call: Call = match decode(&request) {
-            Ok(call) => call,
+        let (call, _lease) = match decode::<Call>(&request) {
+            Ok(decoded) => decoded,
             Err(response) => return response,
         };
+        if let Err(rejection) = decoding::check_status(&call) {
+            return rejected(rejection);
+        }
         let token = access::bearer_token(&request.headers);
         if call.r#type != Some(call::Type::Subscribe as i32) {
             let (reply, answer) = oneshot::channel();
@@ -287,8 +292,8 @@ impl Port {
     }
 
     async fn operator(&self, request: HttpRequest, caller: &Caller) -> HttpResponse {
-        let call: OperatorCall = match decode(&request) {
-            Ok(call) => call,
+        let (call, _lease) = match decode::<OperatorCall>(&request) {
+            Ok(decoded) => decoded,
             Err(response) => return response,
         };
         if let Err(refusal) = self.authorize(caller, &call).await {
@@ -406,14 +411,18 @@ fn stopping() -> HttpResponse {
     HttpResponse::text(503, "Agent is stopping")
 }
 
+fn rejected(rejection: Rejection) -> HttpResponse {
+    HttpResponse::text(rejection.status(), rejection.to_string())
+}
+
 /// Reads a call in the form its `Content-Type` says.
-fn decode<T: prost::Message + Default + JsonMessage>(request: &HttpRequest) -> Result<T, HttpResponse> {
+fn decode<T: prost::Message + Default + JsonMessage>(request: &HttpRequest) -> Result<(T, Lease), HttpResponse> {
     let content_type = request.headers.get("Content-Type").unwrap_or_default();
     let body: &Bytes = &request.body;
     let refuse = |text: String| HttpResponse::text(400, text);
     match content_type.split(';').next().unwrap_or_default().trim() {
-        JSON => proto::json::from_slice(body, "Call").map_err(|error| refuse(error.to_string())),
-        PROTOBUF => proto::wire::decode(body, "Call").map_err(|error| refuse(error.to_string())),
+        JSON => decoding::call(Encoding::Json, body).map_err(rejected),
+        PROTOBUF => decoding::call(Encoding::Protobuf, body).map_err(rejected),
         "" => Err(refuse("Expecting 'Content-Type' to be present".into())),
         _ => Err(HttpResponse::text(
             415,

@@ -27,6 +27,7 @@ mod authentication;
 mod beneath;
 mod book;
 mod config;
+mod decoding;
 mod detector;
 mod http;
 mod messages;

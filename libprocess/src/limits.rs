@@ -14,8 +14,8 @@ pub struct Limits {
     /// Most bytes of bodies above 64 KiB that all connections hold together, while they are received and until they are dealt with; a
     /// further one is answered `503`, and its connection closed.
     pub max_bodies_bytes: usize,
-    /// Longest head (request line and header fields) in bytes; a longer one closes the connection unanswered, as the
-    /// parser of Mesos does.
+    /// Longest head (request line and header fields) in bytes; a longer one is answered `431`, and its
+    /// connection closed.
     pub max_header_bytes: usize,
     /// Most connections open at once, so that file descriptors remain for the log and the peers. A further one takes the
     /// place of the oldest on which nothing was ever asked; if there is none, it is closed as it arrives. An agent holds

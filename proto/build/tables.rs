@@ -1,9 +1,10 @@
-//! Statics that describe messages: required fields (for the strict decoder and the JSON reader) and enum value names.
+//! Statics that describe messages: required fields (for the strict decoder and the JSON reader), fields that
+//! allocate memory (for the limits), and enum value names.
 
 use std::fmt::Write;
 
 use prost_types::FieldDescriptorProto;
-use prost_types::field_descriptor_proto::Label;
+use prost_types::field_descriptor_proto::{Label, Type};
 
 use crate::model::{Message, Model};
 
@@ -41,13 +42,18 @@ pub(crate) fn generate(model: &Model, code: &mut String) {
             message.full_name,
             fields.len()
         );
+        let all_fields = message.descriptor.field.iter();
+        let allocations: Vec<String> = all_fields.filter_map(|field| allocation(model, field)).collect();
         line(code, &format!("/// `{}`.", message.full_name));
         line(
             code,
             &format!(
-                "static M{}: MessageTable = MessageTable {{ fields: &[{}] }};",
+                "static M{}: MessageTable = MessageTable {{ name: {:?}, size: size_of::<{}>(), fields: &[{}], allocations: &[{}] }};",
                 message.index,
-                fields.join(", ")
+                message.full_name,
+                rust_type(model, message),
+                fields.join(", "),
+                allocations.join(", ")
             ),
         );
     }
@@ -67,16 +73,49 @@ fn field_entry(model: &Model, message: &Message, field: &FieldDescriptorProto) -
         (None, Some(item)) => format!("Kind::Enum(&E{})", item.index),
         (None, None) => "Kind::Other".to_owned(),
     };
-    let shape = match target {
+    Some(format!(
+        "FieldTable {{ number: {}, name: {:?}, required: {required}, shape: {}, kind: {kind} }}",
+        field.number(),
+        field.name(),
+        shape(model, field)
+    ))
+}
+
+fn shape(model: &Model, field: &FieldDescriptorProto) -> &'static str {
+    match model.message_of(field) {
         Some(target) if target.is_map_entry => "Shape::Map",
         _ if field.label() == Label::Repeated => "Shape::Repeated",
         _ => "Shape::Single",
+    }
+}
+
+/// The table entry of a field that may allocate memory.
+fn allocation(model: &Model, field: &FieldDescriptorProto) -> Option<String> {
+    let content = match (model.message_of(field), field.r#type()) {
+        (Some(nested), _) => format!("Content::Message(&M{})", nested.index),
+        (None, Type::String | Type::Bytes) => "Content::Text".to_owned(),
+        (None, _) if field.label() == Label::Repeated => "Content::Number".to_owned(),
+        (None, _) => return None,
     };
     Some(format!(
-        "FieldTable {{ number: {}, name: {:?}, required: {required}, shape: {shape}, kind: {kind} }}",
+        "Allocation {{ number: {}, name: {:?}, shape: {}, content: {content} }}",
         field.number(),
-        field.name()
+        field.name(),
+        shape(model, field)
     ))
+}
+
+/// The type that a message is decoded into; for the entry of a map, its key and its value.
+fn rust_type(model: &Model, message: &Message) -> String {
+    if !message.is_map_entry {
+        return message.rust_path.clone();
+    }
+    let value = message
+        .descriptor
+        .field
+        .iter()
+        .find_map(|field| model.message_of(field));
+    format!("(String, {})", value.map_or("String", |value| &value.rust_path))
 }
 
 pub(crate) fn line(code: &mut String, text: &str) {

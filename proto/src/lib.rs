@@ -5,6 +5,7 @@
 //! * [`internal`]: the messages between master, agents and v0 drivers over libprocess.
 //! * [`wire`]: binary decoding that refuses messages without their required fields.
 //! * [`json`]: Mesos's own JSON mapping, both directions, with its error texts.
+//! * [`limits`]: decoding of requests within the limits of fields and memory.
 //! * [`recordio`]: the framing of event streams.
 //! * [`ext`]: small conveniences on the generated types.
 //!
@@ -13,6 +14,7 @@
 
 pub mod ext;
 pub mod json;
+pub mod limits;
 pub mod recordio;
 pub mod table;
 pub mod wire;
@@ -29,7 +31,7 @@ mod generated {
         use crate::json::put::{self, FieldSink, Value};
         use crate::json::read::{self, Reading};
         use crate::json::{ConvertError, JsonMessage, Node};
-        use crate::table::{EnumTable, FieldTable, Kind, MessageTable, Shape};
+        use crate::table::{Allocation, Content, EnumTable, FieldTable, Kind, MessageTable, Shape};
 
         include!(concat!(env!("OUT_DIR"), "/mapping.rs"));
     }

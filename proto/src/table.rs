@@ -1,5 +1,5 @@
-//! What the generated statics say about a message: its required fields, the way to those of nested messages, and the
-//! names of enum values. Fields that neither are required nor lead to required ones are not listed.
+//! What the generated statics say about a message: its required fields, the way to those of nested messages, the fields
+//! that allocate memory, and the names of enum values.
 
 /// Messages inside each other that both decoders accept. Mesos's own reach a dozen; the rest up to the 100 levels that
 /// prost decodes is left for those who put a message into a larger one.
@@ -8,7 +8,42 @@ pub const MAX_MESSAGE_DEPTH: usize = 64;
 /// The listed fields of a message, in the order of the `.proto` file.
 #[derive(Debug)]
 pub struct MessageTable {
+    /// `mesos.v1.scheduler.Call`.
+    pub(crate) name: &'static str,
+    /// Bytes of the struct; for the entry of a map, of its key and its value.
+    pub(crate) size: usize,
+    /// The fields that are required or lead to required ones.
     pub(crate) fields: &'static [FieldTable],
+    /// All fields but single numbers.
+    pub(crate) allocations: &'static [Allocation],
+}
+
+/// A field whose values may allocate memory.
+#[derive(Debug)]
+pub(crate) struct Allocation {
+    pub(crate) number: u32,
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
+    pub(crate) content: Content,
+}
+
+pub(crate) enum Content {
+    Message(&'static MessageTable),
+    /// A string or bytes.
+    Text,
+    /// A number, a boolean or an enum.
+    Number,
+}
+
+// Not derived: a message may contain itself.
+impl std::fmt::Debug for Content {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Content::Message(table) => table.name,
+            Content::Text => "Text",
+            Content::Number => "Number",
+        })
+    }
 }
 
 #[derive(Debug)]

@@ -79,7 +79,7 @@ fn check_required(table: &MessageTable, body: &[u8]) -> Result<(), Reason> {
         path: Vec::new(),
         missing: Vec::new(),
     };
-    walk.message(table, body)?;
+    walk.message(table, &[body])?;
     if walk.missing.is_empty() {
         Ok(())
     } else {
@@ -118,12 +118,11 @@ fn is_plainly_complete(table: &MessageTable, body: &[u8], depth: usize) -> bool 
 /// One step from a message into a field, with the index if it is repeated.
 type Step = (&'static str, Option<usize>);
 
-/// A message inside a message, with the parts that came after the first.
+/// A message inside a message, with a part for each time it occurs.
 struct Singular<'a> {
     name: &'static str,
     table: &'static MessageTable,
-    content: &'a [u8],
-    more: Vec<&'a [u8]>,
+    parts: Vec<&'a [u8]>,
 }
 
 struct Walk {
@@ -132,7 +131,8 @@ struct Walk {
 }
 
 impl Walk {
-    fn message(&mut self, table: &MessageTable, body: &[u8]) -> Result<(), Reason> {
+    /// The parts are not joined: that would copy the body once per level.
+    fn message(&mut self, table: &MessageTable, parts: &[&[u8]]) -> Result<(), Reason> {
         if table.fields.is_empty() {
             return Ok(());
         }
@@ -146,8 +146,13 @@ impl Walk {
         // Singular messages are merged if they occur again, which is what their bytes one after the other mean.
         let mut singular: Vec<Singular<'_>> = Vec::new();
         let mut counts: Vec<(u32, usize)> = Vec::new();
-        let mut rest = body;
-        while !rest.is_empty() {
+        let mut parts = parts.iter().filter(|part| !part.is_empty());
+        let mut rest: &[u8] = &[];
+        loop {
+            if rest.is_empty() {
+                let Some(&part) = parts.next() else { break };
+                rest = part;
+            }
             let (number, wire_type) = decode_key(&mut rest)?;
             let Some((index, field)) = table
                 .fields
@@ -168,31 +173,20 @@ impl Walk {
             let content = without_length(value)?;
             if field.shape == Shape::Single {
                 match singular.iter_mut().find(|known| known.name == field.name) {
-                    Some(known) => known.more.push(content),
+                    Some(known) => known.parts.push(content),
                     None => singular.push(Singular {
                         name: field.name,
                         table: nested,
-                        content,
-                        more: Vec::new(),
+                        parts: vec![content],
                     }),
                 }
             } else {
                 let element = next_index(&mut counts, number);
-                self.nested((field.name, Some(element)), nested, content)?;
+                self.nested((field.name, Some(element)), nested, &[content])?;
             }
         }
-        for Singular {
-            name,
-            table,
-            content,
-            more,
-        } in singular
-        {
-            if more.is_empty() {
-                self.nested((name, None), table, content)?;
-            } else {
-                self.nested((name, None), table, &[content, &more.concat()].concat())?;
-            }
+        for Singular { name, table, parts } in singular {
+            self.nested((name, None), table, &parts)?;
         }
         let own = table
             .fields
@@ -205,9 +199,9 @@ impl Walk {
         Ok(())
     }
 
-    fn nested(&mut self, step: Step, table: &MessageTable, content: &[u8]) -> Result<(), Reason> {
+    fn nested(&mut self, step: Step, table: &MessageTable, parts: &[&[u8]]) -> Result<(), Reason> {
         self.path.push(step);
-        let result = self.message(table, content);
+        let result = self.message(table, parts);
         self.path.pop();
         result
     }

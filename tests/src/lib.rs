@@ -18,6 +18,7 @@ pub mod network;
 pub mod node;
 pub mod pki;
 pub mod processes;
+pub mod releases;
 pub mod replay;
 pub mod subscriber;
 pub mod terminal;

@@ -1,30 +1,15 @@
 //! An agent finds again what its program of an earlier release has stored. `tests/releases/` says what that is; the masters' data
 //! are compared record by record in `master-server`.
 
-use std::path::Path;
-use std::process::Command;
-
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::master;
+use cluster_tests::releases::unpack;
 use cluster_tests::wait::wait_until;
 use serde_json::json;
 
 /// Of the cluster that was stored.
 const CLUSTER_ID: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
-
-fn unpack(archive: &str, folder: &Path) -> Result<()> {
-    std::fs::create_dir_all(folder)?;
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(archive);
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf")
-        .arg(archive)
-        .arg("--strip-components=1")
-        .arg("-C")
-        .arg(folder);
-    ensure!(tar.status()?.success(), "{tar:?} failed");
-    Ok(())
-}
 
 #[test]
 fn an_agent_of_8f52d2f_comes_back_under_its_id_with_its_reservation_and_says_what_it_has_lost() -> Result<()> {

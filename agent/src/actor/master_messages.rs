@@ -12,24 +12,13 @@ use proto::internal::{
     RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage, SlaveRegisteredMessage,
     SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
 };
-use proto::json::JsonMessage;
 use recurring::Recurring;
 use tokio::time::Instant;
 
 use super::{Actor, PING_TIMEOUT, SHUTDOWN_GRACE_MAX, SHUTDOWN_LIMIT};
 use crate::AgentError;
+use crate::decoding::message as decode;
 use crate::messages::{self, from_master};
-
-/// Decodes a message; one that does not decode is said and dropped.
-pub(super) fn decode<T: prost::Message + Default + JsonMessage>(message: &Message) -> Option<T> {
-    match proto::wire::decode(&message.body, &message.name) {
-        Ok(decoded) => Some(decoded),
-        Err(error) => {
-            tracing::warn!(name = message.name, %error, "dropped a message that does not decode");
-            None
-        }
-    }
-}
 
 impl Actor {
     /// Takes one message.

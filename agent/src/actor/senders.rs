@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::Actor;
-use super::master_messages::decode;
+use crate::decoding::message as decode;
 use crate::messages::from_master;
 
 /// Least time between two searches for the leader that unauthenticated pings cause.

@@ -89,14 +89,11 @@ impl Book {
         let container_id = run.container_id.clone();
         let executor_info: ExecutorInfo = run.info.clone();
         // A task handed over before, of which the executor has not heard, was lost with the former stream.
+        let tasks = subscribe.unacknowledged_tasks.iter();
+        let received: std::collections::BTreeSet<&String> = tasks.map(|task| &task.task_id.value).collect();
         for (id, entry) in &mut run.tasks {
             let is_new = entry.task.state == TaskState::TaskStaging as i32;
-            if is_new
-                && !subscribe
-                    .unacknowledged_tasks
-                    .iter()
-                    .any(|task| task.task_id.value == *id)
-            {
+            if is_new && !received.contains(id) {
                 entry.delivered = false;
             }
         }

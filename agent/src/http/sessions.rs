@@ -350,11 +350,8 @@ impl Calls {
     async fn next(&mut self) -> Result<Option<Call>, String> {
         loop {
             if let Some(record) = self.records.next().map_err(|error| error.to_string())? {
-                let call = match self.encoding {
-                    Encoding::Json => proto::json::from_slice(&record, "Call").map_err(|error| error.to_string()),
-                    Encoding::Protobuf => proto::wire::decode(&record, "Call").map_err(|error| error.to_string()),
-                };
-                return call.map(Some);
+                let (call, _) = crate::decoding::call(self.encoding, &record).map_err(|error| error.to_string())?;
+                return Ok(Some(call));
             }
             match self.body.next().await.map_err(|error| error.to_string())? {
                 Some(piece) => self.records.push(&piece),

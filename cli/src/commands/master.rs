@@ -253,7 +253,8 @@ struct FleetFlags {
           value_parser = size::bytes)]
     max_body_bytes: usize,
 
-    /// Large request bodies held at once, in bytes of all connections together; further ones are answered 503
+    /// Large request bodies held at once, in bytes of all connections together, and as much again for their
+    /// decoded forms; further ones are answered 503
     #[arg(long = "max_bodies_bytes", env = "MESOS_MAX_BODIES_BYTES", value_name = "BYTES", default_value = "2GB",
           value_parser = size::bytes)]
     max_bodies_bytes: usize,

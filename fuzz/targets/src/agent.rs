@@ -57,7 +57,7 @@ pub fn agent_messages(bytes: &[u8]) {
 
 /// As strictly as the port decodes; what cannot be read is dropped.
 fn decoded<M: prost::Message + JsonMessage + Default>(body: &[u8]) -> Option<M> {
-    proto::wire::decode(body, "message").ok()
+    proto::limits::Lease::unshared(body).relayed(body, "message").ok()
 }
 
 /// Only decoded, and printed as operators' tools would.

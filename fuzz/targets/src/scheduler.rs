@@ -23,9 +23,9 @@ pub fn scheduler_calls(bytes: &[u8]) {
         return;
     };
     let call: Option<Call> = if encoding % 2 == 0 {
-        proto::json::from_slice(body, "Call").ok()
+        proto::limits::Lease::unshared(body).json(body, "Call").ok()
     } else {
-        proto::wire::decode(body, "Call").ok()
+        proto::limits::Lease::unshared(body).protobuf(body, "Call").ok()
     };
     let Some(call) = call else { return };
     if validate::call(&call, None).is_err() {

@@ -129,6 +129,7 @@ impl Connection {
     async fn serve_requests(&mut self) -> Next {
         loop {
             match self.taken.take().or_else(|| self.take_request()) {
+                Some(Err(error @ Malformed::HeadTooLong { .. })) => return self.refuse(431, error.to_string()).await,
                 Some(Err(error)) => {
                     debug!(peer = %self.peer, %error, "closing a connection unanswered");
                     return Next::Abort;
@@ -143,7 +144,7 @@ impl Connection {
                 None => {
                     let received = self.transport.input.len() + self.decoder.held();
                     if let Err(no_room) = self.share.grow_to(received) {
-                        return self.refuse(no_room).await;
+                        return self.refuse(503, no_room.to_string()).await;
                     }
                     if !self.receive().await {
                         return Next::Continue;
@@ -203,9 +204,9 @@ impl Connection {
         }
     }
 
-    /// Answers a request whose body is given up half received.
-    async fn refuse(&mut self, no_room: NoRoom) -> Next {
-        debug!(peer = %self.peer, %no_room, "refusing a request");
+    /// Answers a request that is rejected half received.
+    async fn refuse(&mut self, status: u16, reason: String) -> Next {
+        debug!(peer = %self.peer, reason, "refusing a request");
         self.transport.input = bytes::BytesMut::new();
         self.decoder = RequestDecoder::new(self.limits.max_header_bytes, self.limits.max_body_bytes);
         self.share.release();
@@ -215,8 +216,7 @@ impl Connection {
             keep_alive: false,
             accepts_gzip: false,
         };
-        self.answer(HttpResponse::text(503, no_room.to_string()), answer_to)
-            .await
+        self.answer(HttpResponse::text(status, reason), answer_to).await
     }
 
     async fn serve(&mut self, request: ReceivedRequest) -> Next {

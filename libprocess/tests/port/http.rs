@@ -88,11 +88,21 @@ async fn trailer_is_refused_and_the_connection_stays_usable() {
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_closed_unanswered() {
+async fn a_head_that_is_too_long_is_answered_431() {
     let port = Port::start().await;
     let long_url = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(100_000));
     let long_header = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "a".repeat(200_000));
     let unended = format!("GET / HTTP/1.1\r\nX: {}", "a".repeat(100_000));
+    for request in [long_url, long_header, unended] {
+        let answer = port.exchange_open(request.as_str()).await;
+        assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+        assert!(answer.ends_with("exceeds the limit of 81920 bytes"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn what_is_no_http_is_closed_unanswered() {
+    let port = Port::start().await;
     for request in [
         "POST /echo HTTP/1.1\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
         "POST /echo HTTP/1.1\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nhi",
@@ -118,9 +128,6 @@ async fn what_is_no_http_is_closed_unanswered() {
         "GET / HTTP/1.1\r\nX: \0\r\n",
         "GET /?x=%zz HTTP/1.1\r\n\r\n",
         "GET /?x=%4 HTTP/1.1\r\n\r\n",
-        &long_url,
-        &long_header,
-        &unended,
     ] {
         let answer = port.exchange_open(request).await;
         assert_eq!(answer, "", "{}", &request[..request.len().min(80)]);

@@ -68,6 +68,8 @@ pub(crate) struct Context {
     /// Failed proposals and confirmed reads; bounded by the proposals in flight.
     pub(crate) completions: mpsc::UnboundedSender<Completion>,
     pub(crate) mailbox: Mailbox,
+    /// The memory of decoded requests.
+    pub(crate) decoding: proto::limits::Budget,
     /// Who leads, for the HTTP edge.
     pub(crate) leader: watch::Sender<LeaderView>,
     /// The newest leader that could be named to anybody; stays while the next one is elected.

@@ -198,6 +198,7 @@ impl Master {
             metrics,
             completions: completions_sender,
             mailbox: mailbox_sender,
+            decoding: proto::limits::Budget::new(config.max_bodies_bytes),
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),
             detection: detection_port.as_ref().map(Port::statistics),

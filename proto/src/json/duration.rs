@@ -5,7 +5,12 @@ use super::read::{self, Reading};
 use super::{ConvertError, JsonMessage, Node};
 use crate::table::MessageTable;
 
-static DURATION: MessageTable = MessageTable { fields: &[] };
+static DURATION: MessageTable = MessageTable {
+    name: "google.protobuf.Duration",
+    size: size_of::<prost_types::Duration>(),
+    fields: &[],
+    allocations: &[],
+};
 
 impl JsonMessage for prost_types::Duration {
     fn table(&self) -> &'static MessageTable {

@@ -136,6 +136,8 @@ impl<'a> Parser<'a> {
         loop {
             items.push(self.value()?);
             if !self.take(b',') {
+                // Spare capacity would be most of the tree.
+                items.shrink_to_fit();
                 return self.take(b']').then_some(Node::List(items));
             }
         }
@@ -156,6 +158,7 @@ impl<'a> Parser<'a> {
             }
             members.push((key, self.value()?));
             if !self.take(b',') {
+                members.shrink_to_fit();
                 return self.take(b'}').then(|| Node::Object(Object::new(members)));
             }
         }

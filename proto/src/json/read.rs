@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::JsonMessage;
 use super::error::{ConvertError, SyntaxError};
 use super::node::{Node, Number, Object};
-use super::parse::{echo, parse};
+use super::parse::{MAX_ECHO, echo, parse};
 use crate::table::{EnumTable, MAX_MESSAGE_DEPTH};
 
 /// What was noticed while a message is read.
@@ -212,6 +212,10 @@ fn number(name: &str, node: &Node<'_>) -> Result<Number, ConvertError> {
 }
 
 fn parsed_text<'t>(text: &'t str, name: &str, expected: &'static str) -> Result<Node<'t>, ConvertError> {
+    // No number is this long, and the tree of a long text would be outside the limit of memory.
+    if text.len() > MAX_ECHO {
+        return Err(bad_text(text, name, expected, SyntaxError::UnexpectedType));
+    }
     parse(text.as_bytes()).map_err(|reason| bad_text(text, name, expected, reason))
 }
 

@@ -11,7 +11,9 @@ use serde_json::{Map, Number, Value};
 
 use super::names::Names;
 
-const FILES: [&str; 4] = [
+const FILES: [&str; 6] = [
+    "mesos/v1/agent/agent.proto",
+    "mesos/v1/executor/executor.proto",
     "mesos/v1/master/master.proto",
     "mesos/v1/scheduler/scheduler.proto",
     "mesos/scheduler/scheduler.proto",

@@ -150,8 +150,9 @@ impl Allocator {
             return;
         };
         if let Some(facts) = self.facts_mut(number) {
+            let roles: BTreeSet<&str> = roles.iter().map(String::as_str).collect();
             let subscribed = facts.roles.iter();
-            let named = subscribed.filter(|role| roles.is_empty() || roles.iter().any(|named| **named == ***role));
+            let named = subscribed.filter(|role| roles.is_empty() || roles.contains(&***role));
             let named: Vec<_> = named.cloned().collect();
             facts.suppressed.extend(named);
         }
@@ -163,7 +164,8 @@ impl Allocator {
         let Some(number) = self.frameworks.number(id) else {
             return;
         };
-        let is_named = |role: &str| roles.is_empty() || roles.iter().any(|named| named == role);
+        let roles: BTreeSet<&str> = roles.iter().map(String::as_str).collect();
+        let is_named = |role: &str| roles.is_empty() || roles.contains(role);
         if let Some(facts) = self.facts_mut(number) {
             facts.suppressed.retain(|role| !is_named(role));
         }

@@ -1,31 +1,45 @@
 //! Sums of scalar resources by name, for shares and minimum offers; reservations and roles play no part here.
 
 use crate::resources::{Entry, Resources, Value};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The first names, which are found without a lookup.
+const USUAL: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
 /// The scalar names met so far; a name's place is its index in every [`Quantities`].
 #[derive(Debug)]
-pub(super) struct Names(Vec<Arc<str>>);
+pub(super) struct Names {
+    texts: Vec<Arc<str>>,
+    /// Indexes of the names behind the usual ones.
+    others: BTreeMap<Arc<str>, usize>,
+}
 
 impl Names {
     pub(super) fn new() -> Self {
-        Names(["cpus", "mem", "disk", "gpus"].map(Arc::from).to_vec())
+        Names {
+            texts: USUAL.map(Arc::from).to_vec(),
+            others: BTreeMap::new(),
+        }
     }
 
     pub(super) fn index(&mut self, name: &str) -> usize {
         self.find(name).unwrap_or_else(|| {
-            self.0.push(name.into());
-            self.0.len() - 1
+            let (name, index) = (Arc::<str>::from(name), self.texts.len());
+            self.texts.push(name.clone());
+            self.others.insert(name, index);
+            index
         })
     }
 
     /// The index of a name that was met already.
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        self.0.iter().position(|known| &**known == name)
+        let usual = USUAL.iter().position(|usual| *usual == name);
+        usual.or_else(|| self.others.get(name).copied())
     }
 
     pub(super) fn text(&self, index: usize) -> &str {
-        self.0.get(index).map_or("", |name| name)
+        self.texts.get(index).map_or("", |name| name)
     }
 
     /// The sums of all scalars.

@@ -2,8 +2,12 @@
 //!
 //! Every list is kept sorted while shares change, so that a run never sorts: taking the next client is a walk from the
 //! root. A role's own frameworks hang below a virtual leaf that competes with the role's sub-roles, as in Mesos.
+//!
+//! A node holds only its own part of the name, and the tree has at most [`ROLE_LEVELS_MAX`] levels of roles, so that memory
+//! is linear in the length of a role. A deeper role, which an earlier release may have accepted, is one node on the last level.
 
 use super::quantities::{Names, Quantities};
+use proto::limits::ROLE_LEVELS_MAX;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -13,6 +17,9 @@ use std::sync::Arc;
 pub const DEFAULT_WEIGHT: f64 = 1.0;
 
 const ROOT: u32 = 0;
+
+/// The name of a virtual leaf; no role has it as a component.
+const LEAF: &str = ".";
 
 /// What decides the order among siblings: smaller share, then fewer allocations so far, then the text.
 #[derive(Clone, Debug)]
@@ -69,8 +76,8 @@ struct Slot {
 pub(super) struct RoleTree {
     nodes: Vec<Node>,
     free_nodes: Vec<u32>,
-    /// Role text to its inner node; the leaf is found by the virtual name.
-    roles: BTreeMap<Arc<str>, u32>,
+    /// Nodes by their parent and their own name.
+    by_name: BTreeMap<(u32, Arc<str>), u32>,
     slots: Vec<Option<Slot>>,
     free_slots: Vec<u32>,
     weights: BTreeMap<Arc<str>, f64>,
@@ -84,7 +91,7 @@ impl RoleTree {
         let mut tree = RoleTree {
             nodes: Vec::new(),
             free_nodes: Vec::new(),
-            roles: BTreeMap::new(),
+            by_name: BTreeMap::new(),
             slots: Vec::new(),
             free_slots: Vec::new(),
             weights: BTreeMap::new(),
@@ -109,7 +116,8 @@ impl RoleTree {
 
     pub(super) fn set_weight(&mut self, role: &str, weight: f64) {
         self.weights.insert(role.into(), weight);
-        if let Some(&node) = self.roles.get(role) {
+        let child = |parent, (name, _): (&str, &str)| self.by_name.get(&(parent, name.into())).copied();
+        if let Some(node) = levels(role).try_fold(ROOT, child) {
             self.nodes[node as usize].weight = weight;
             self.stale = true;
         }
@@ -149,8 +157,8 @@ impl RoleTree {
                 break;
             }
             let parent = this.parent;
-            self.roles.retain(|_, &mut at| at != node);
-            self.nodes[parent as usize].children.retain(|&child| child != node);
+            self.by_name.remove(&(parent, this.rank.text.clone()));
+            self.remove_child(parent, node);
             self.free_nodes.push(node);
             node = parent;
         }
@@ -253,19 +261,18 @@ impl RoleTree {
     /// The leaf that holds the role's own frameworks, created with its ancestors if need be.
     fn leaf(&mut self, role: &str) -> u32 {
         let mut parent = ROOT;
-        for (end, _) in role.match_indices('/').chain([(role.len(), "")]) {
-            parent = self.child(parent, &role[..end]);
+        for (name, path) in levels(role) {
+            parent = self.child(parent, name, self.weights.get(path).copied());
         }
-        self.child(parent, &format!("{role}/."))
+        self.child(parent, LEAF, None)
     }
 
-    fn child(&mut self, parent: u32, path: &str) -> u32 {
-        if let Some(&node) = self.roles.get(path) {
+    fn child(&mut self, parent: u32, name: &str, weight: Option<f64>) -> u32 {
+        let key: (u32, Arc<str>) = (parent, name.into());
+        if let Some(&node) = self.by_name.get(&key) {
             return node;
         }
-        let weight = self.weights.get(path).copied().unwrap_or(DEFAULT_WEIGHT);
-        let path: Arc<str> = path.into();
-        let node = Node::new(path.clone(), parent, weight);
+        let node = Node::new(key.1.clone(), parent, weight.unwrap_or(DEFAULT_WEIGHT));
         let index = if let Some(index) = self.free_nodes.pop() {
             self.nodes[index as usize] = node;
             index
@@ -273,7 +280,7 @@ impl RoleTree {
             self.nodes.push(node);
             (self.nodes.len() - 1) as u32
         };
-        self.roles.insert(path, index);
+        self.by_name.insert(key, index);
         self.insert_child(parent, index);
         index
     }
@@ -409,9 +416,9 @@ impl RoleTree {
 }
 
 impl Node {
-    fn new(path: Arc<str>, parent: u32, weight: f64) -> Self {
+    fn new(name: Arc<str>, parent: u32, weight: f64) -> Self {
         Node {
-            rank: Rank::new(path),
+            rank: Rank::new(name),
             parent,
             weight,
             allocated: Quantities::default(),
@@ -421,6 +428,16 @@ impl Node {
             slots: 0,
         }
     }
+}
+
+/// The nodes from the top down to a role: the name of each, and the role that it stands for.
+fn levels(role: &str) -> impl Iterator<Item = (&str, &str)> {
+    let mut start = 0;
+    role.splitn(ROLE_LEVELS_MAX, '/').map(move |name| {
+        let end = start + name.len();
+        start = end + 1;
+        (name, &role[..end])
+    })
 }
 
 fn find_near(list: &[u32], guess: usize, wanted: u32) -> Option<usize> {

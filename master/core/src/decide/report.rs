@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proto::internal::ReregisterSlaveMessage;
+use proto::limits::{Lease, Rejection};
 use proto::v1;
-use proto::wire::{self, DecodeError, Value, fields};
+use proto::wire::{self, DecodeError, Field, Value, fields};
 
 use super::reregistration::{Reregistration, decide};
 use crate::ids::AgentId;
@@ -41,11 +42,47 @@ impl Report {
         body: &[u8],
         is_disconnected: impl FnOnce(&AgentId) -> bool,
     ) -> Result<Report, DecodeError> {
-        let (rest, tasks) = without_tasks(body).unwrap_or_else(|| (body.to_vec(), Vec::new()));
-        let mut message: ReregisterSlaveMessage = wire::decode(&rest, "ReregisterSlaveMessage")?;
-        if tasks.is_empty() {
-            return Ok(message.into());
-        }
+        Report::read_with(
+            registry,
+            body,
+            is_disconnected,
+            &mut (),
+            |(), rest| wire::decode(rest, "ReregisterSlaveMessage"),
+            |(), task| wire::decode(task, "Task"),
+        )
+    }
+
+    /// The same within the limit of memory. Fields are not limited: an earlier release may have accepted their content.
+    ///
+    /// # Errors
+    /// That part is no valid message, or takes too much memory.
+    pub fn read_limited(
+        registry: &Registry,
+        body: &[u8],
+        is_disconnected: impl FnOnce(&AgentId) -> bool,
+    ) -> Result<Report, Rejection> {
+        Report::read_with(
+            registry,
+            body,
+            is_disconnected,
+            &mut Lease::unshared(body),
+            |lease, rest| lease.relayed(rest, "ReregisterSlaveMessage"),
+            |lease, task| lease.relayed(task, "Task"),
+        )
+    }
+
+    fn read_with<D, E>(
+        registry: &Registry,
+        body: &[u8],
+        is_disconnected: impl FnOnce(&AgentId) -> bool,
+        decoder: &mut D,
+        decode_message: fn(&mut D, &[u8]) -> Result<ReregisterSlaveMessage, E>,
+        decode_task: fn(&mut D, &[u8]) -> Result<v1::Task, E>,
+    ) -> Result<Report, E> {
+        let Some(rest) = without_tasks(body).filter(|rest| rest.len() < body.len()) else {
+            return decode_message(decoder, body).map(Report::from);
+        };
+        let mut message = decode_message(decoder, &rest)?;
         let agent = message.slave.id.as_ref().and_then(|id| registry.agent(&id.into()));
         let known: Vec<&Arc<Task>> = agent
             .filter(|agent| !agent.is_restored() && !is_disconnected(&agent.id))
@@ -53,13 +90,13 @@ impl Report {
         let mut launches = std::mem::take(&mut message.tasks_launched_at).into_iter();
         let owners = Owners::of(&message.frameworks, &message.executor_infos);
         let mut unchanged = Vec::with_capacity(known.len());
-        for task in tasks {
+        for task in fields(body).flatten().filter_map(task_in) {
             let launched_at = launches.next();
             let outline = Outline::of(task).filter(|outline| owners.include(outline));
             match outline.and_then(|outline| outline.confirms_one_of(&known)) {
                 Some(known) => unchanged.push(known.clone()),
                 None => {
-                    message.tasks.push(wire::decode(task, "Task")?);
+                    message.tasks.push(decode_task(decoder, task)?);
                     message.tasks_launched_at.extend(launched_at);
                 }
             }
@@ -94,17 +131,23 @@ fn fetched<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> impl Iterator<Item
     prefetched(tasks, |task| ends(task.id.as_str()))
 }
 
-/// The other fields as a message, and the tasks.
-fn without_tasks(body: &[u8]) -> Option<(Vec<u8>, Vec<&[u8]>)> {
-    let (mut rest, mut tasks) = (Vec::new(), Vec::new());
+/// The other fields as a message.
+fn without_tasks(body: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = Vec::new();
     for field in fields(body) {
         let field = field.ok()?;
-        match (field.number, field.value) {
-            (TASKS, Value::Delimited(task)) => tasks.push(task),
-            _ => rest.extend_from_slice(field.encoded),
+        if task_in(field).is_none() {
+            rest.extend_from_slice(field.encoded);
         }
     }
-    Some((rest, tasks))
+    Some(rest)
+}
+
+fn task_in(field: Field<'_>) -> Option<&[u8]> {
+    match (field.number, field.value) {
+        (TASKS, Value::Delimited(task)) => Some(task),
+        _ => None,
+    }
 }
 
 /// What tells whether a reported task is news.

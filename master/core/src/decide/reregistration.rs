@@ -422,7 +422,8 @@ fn redeliverable(
                 // The agent has some of the group: it has seen the group, and answers for the rest.
                 continue;
             }
-            tasks.sort_by_key(|task| group.task_ids.iter().position(|id| *id == task.id));
+            let places: BTreeMap<_, usize> = group.task_ids.iter().zip(0..).collect();
+            tasks.sort_by_key(|task| places.get(&task.id));
         }
         // The books have the executor since the launch was committed; the agent has it only if it reports it. The first
         // of several launches that were all missed starts it.
@@ -491,13 +492,15 @@ fn executor_differences(
 
 /// Tasks that are missing and not sent again: the agent answers for each.
 fn reconciliations(registry: &Registry, missing: &[&Task], resend: &[SendTasks]) -> Vec<ReconcileTasksMessage> {
-    let sent_again = |task: &Task| {
-        resend.iter().any(|launch| {
-            launch.framework_id == task.framework_id && launch.tasks.iter().any(|sent| sent.id == task.id)
-        })
-    };
+    let resent: BTreeSet<_> = resend
+        .iter()
+        .flat_map(|launch| launch.tasks.iter().map(|sent| (&launch.framework_id, &sent.id)))
+        .collect();
     let mut by_framework: BTreeMap<&FrameworkId, (Vec<TaskStatus>, Vec<u64>)> = BTreeMap::new();
-    for task in missing.iter().filter(|task| !sent_again(task)) {
+    for task in missing
+        .iter()
+        .filter(|task| !resent.contains(&(&task.framework_id, &task.id)))
+    {
         let (statuses, launched_at) = by_framework.entry(&task.framework_id).or_default();
         let agent = registry.agent(&task.agent_id);
         if agent.is_some_and(|agent| agent.deduplicates_launches) {

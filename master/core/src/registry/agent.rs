@@ -94,7 +94,9 @@ impl Agent {
     /// What of it no task and no executor uses. A shared volume is in use as soon as one of them has it.
     pub fn free(&self) -> Resources {
         let used = self.used.unallocated();
-        let is_used = |kind: &Kind| used.iter().any(|entry| entry.kind() == kind);
+        let shared = used.iter().map(|entry| entry.kind()).filter(|kind| kind.is_shared());
+        let shared: std::collections::BTreeSet<&Kind> = shared.collect();
+        let is_used = |kind: &Kind| shared.contains(kind);
         let mut free = self
             .total
             .filter(|entry| !entry.kind().is_shared() || !is_used(entry.kind()));

@@ -14,9 +14,7 @@ impl Resources {
     /// # Errors
     /// `Resource '<text>' is invalid: <why>` for the first one that is not acceptable.
     pub fn from_proto(resources: &[v1::Resource]) -> Result<Resources, ResourceError> {
-        let mut all = Resources {
-            entries: Vec::with_capacity(resources.len()),
-        };
+        let mut entries = Vec::with_capacity(resources.len());
         let mut last_role: Option<Arc<str>> = None;
         for resource in resources {
             check(resource)?;
@@ -25,8 +23,9 @@ impl Resources {
             if last_role.as_deref() != role {
                 last_role = role.map(Arc::from);
             }
-            all.add_entry(&entry_from_checked(resource, last_role.clone()));
+            entries.push(entry_from_checked(resource, last_role.clone()));
         }
+        let mut all = Resources::from_entries(entries);
         all.entries.shrink_to_fit();
         Ok(all)
     }

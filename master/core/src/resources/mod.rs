@@ -110,6 +110,25 @@ impl Resources {
         self.entries.binary_search_by(|entry| entry.key().cmp(&key))
     }
 
+    /// Normalises entries in any order. Adding them one by one would take quadratic time.
+    fn from_entries(mut entries: Vec<Entry>) -> Self {
+        entries.retain(|entry| !entry.value.is_empty());
+        entries.sort_by(|one, other| one.key().cmp(&other.key()));
+        for same in entries.chunk_by_mut(|one, other| one.key() == other.key()) {
+            if let [first, rest @ ..] = same
+                && !rest.is_empty()
+            {
+                first.value.add_all(rest.iter().map(|entry| &entry.value));
+            }
+        }
+        entries.dedup_by(|one, other| one.key() == other.key());
+        Resources { entries }
+    }
+
+    fn drop_empty_entries(&mut self) {
+        self.entries.retain(|entry| !entry.value.is_empty());
+    }
+
     fn add_entry(&mut self, entry: &Entry) {
         if entry.value.is_empty() {
             return;
@@ -162,20 +181,22 @@ impl Resources {
         if !self.contains(other) {
             return false;
         }
+        let mut has_emptied = false;
         for entry in &other.entries {
             if let Ok(index) = self.position(entry.key()) {
                 self.entries[index].value.subtract(&entry.value);
-                if self.entries[index].value.is_empty() {
-                    self.entries.remove(index);
-                }
+                has_emptied |= self.entries[index].value.is_empty();
             }
+        }
+        if has_emptied {
+            self.drop_empty_entries();
         }
         true
     }
 
     /// Takes away whatever of `wanted` is here and returns the part that was not (for books that must not go negative).
     pub fn take_available(&mut self, wanted: &Resources) -> Resources {
-        let mut missing = Resources::new();
+        let (mut missing, mut has_emptied) = (Resources::new(), false);
         for entry in &wanted.entries {
             let Ok(index) = self.position(entry.key()) else {
                 missing.add_entry(entry);
@@ -188,9 +209,10 @@ impl Resources {
                 missing.add_entry(&rest);
             }
             have.subtract(&entry.value);
-            if have.is_empty() {
-                self.entries.remove(index);
-            }
+            has_emptied |= have.is_empty();
+        }
+        if has_emptied {
+            self.drop_empty_entries();
         }
         missing
     }
@@ -198,6 +220,11 @@ impl Resources {
     /// The entry of this kind that holds a scalar or a shared volume, if there is one.
     pub fn scalar_entry(&self, kind: &Kind) -> Option<&Entry> {
         self.position((kind, 0)).ok().map(|index| &self.entries[index])
+    }
+
+    /// The amount of the same kind and type as `entry`.
+    pub(crate) fn value_like(&self, entry: &Entry) -> Option<&Value> {
+        self.position(entry.key()).ok().map(|index| &self.entries[index].value)
     }
 
     /// The sum of all scalars of this name, of whatever kind, in thousandths.
@@ -211,13 +238,12 @@ impl Resources {
 
     /// All values of this name, of whatever kind (for example every port).
     pub fn ranges(&self, name: &str) -> Ranges {
-        let mut all = Ranges::default();
-        for entry in self.entries.iter().filter(|entry| entry.kind.name() == name) {
-            if let Value::Ranges(ranges) = &entry.value {
-                all.add(ranges);
-            }
-        }
-        all
+        let named = self.entries.iter().filter(|entry| entry.kind.name() == name);
+        let intervals = named.flat_map(|entry| match &entry.value {
+            Value::Ranges(ranges) => ranges.intervals(),
+            _ => &[],
+        });
+        Ranges::from_intervals(intervals.copied())
     }
 
     /// The same resources, all of them allocated to this role.
@@ -252,7 +278,8 @@ impl Resources {
     /// At most `room` thousandths of each name (None: everything), in the order of the kinds; what can only be taken whole
     /// and does not fit is left out. Ranges and sets stay.
     pub fn shrunk_to(&self, room: impl Fn(&str) -> Option<i64>) -> Resources {
-        let mut left: Vec<(&str, Option<i64>)> = Vec::new();
+        // Entries of one name are next to each other.
+        let mut current: Option<(&str, Option<i64>)> = None;
         let mut shrunk = Resources::new();
         for entry in &self.entries {
             let Value::Scalar(amount) = entry.value else {
@@ -260,11 +287,10 @@ impl Resources {
                 continue;
             };
             let name = entry.kind.name();
-            let place = left.iter().position(|(of, _)| *of == name).unwrap_or_else(|| {
-                left.push((name, room(name)));
-                left.len() - 1
-            });
-            let Some(left) = &mut left[place].1 else {
+            if current.is_none_or(|(of, _)| of != name) {
+                current = Some((name, room(name)));
+            }
+            let Some((_, Some(left))) = &mut current else {
                 shrunk.entries.push(entry.clone());
                 continue;
             };
@@ -283,15 +309,9 @@ impl Resources {
 
     /// Applies a change to every kind and normalises again.
     fn map_kinds(&self, mut change: impl FnMut(&mut Kind)) -> Resources {
-        let mut changed = Resources {
-            entries: Vec::with_capacity(self.entries.len()),
-        };
-        for entry in &self.entries {
-            let mut entry = entry.clone();
-            change(&mut entry.kind);
-            changed.add_entry(&entry);
-        }
-        changed
+        let mut entries = self.entries.clone();
+        entries.iter_mut().for_each(|entry| change(&mut entry.kind));
+        Resources::from_entries(entries)
     }
 }
 

@@ -322,6 +322,18 @@ prop_compose! {
     fn any_range()(begin in 0u64..200, length in 0u64..20) -> (u64, u64) { (begin, begin + length) }
 }
 
+/// Would take hours in quadratic time.
+#[test]
+fn long_lists_and_many_ranges_are_added_and_subtracted() {
+    const COUNT: u64 = 100_000;
+    let port = |number: u64| ranges("ports", &[(number, number)]);
+    let even = Resources::from_proto(&Vec::from_iter((0..COUNT).rev().map(|half| port(2 * half)))).unwrap();
+    assert_eq!(even.ranges("ports").intervals().len() as u64, COUNT);
+    let mut rest = even.clone();
+    assert!(rest.subtract(&even));
+    assert!(rest.is_empty());
+}
+
 fn any_intervals() -> impl Strategy<Value = Vec<(u64, u64)>> {
     proptest::collection::vec(prop_oneof![8 => any_range(), 1 => Just((u64::MAX - 3, u64::MAX))], 0..8)
 }
@@ -359,6 +371,14 @@ fn without_sets(resources: &Resources) -> Resources {
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    // Replicas of earlier releases add entries one by one, and must come to the same state.
+    #[test]
+    fn a_list_is_the_sum_of_its_entries(list in any_resources()) {
+        let each = list.iter().map(|one| Resources::from_proto(std::slice::from_ref(one)).unwrap());
+        let sum: Resources = each.collect::<Vec<_>>().iter().sum();
+        prop_assert_eq!(Resources::from_proto(&list).unwrap(), sum);
+    }
 
     #[test]
     fn adding_and_taking_away_gives_the_same_again(a in any_resources(), b in any_resources()) {

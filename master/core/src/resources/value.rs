@@ -92,11 +92,9 @@ impl Ranges {
         let mut left = Vec::with_capacity(self.0.len() + other.0.len());
         for &(begin, end) in &self.0 {
             let mut from = Some(begin);
-            for &(cut_begin, cut_end) in &other.0 {
+            let first_cut = other.0.partition_point(|(_, cut_end)| *cut_end < begin);
+            for &(cut_begin, cut_end) in &other.0[first_cut..] {
                 let Some(start) = from else { break };
-                if cut_end < start {
-                    continue;
-                }
                 if cut_begin > end {
                     break;
                 }
@@ -159,12 +157,26 @@ impl Value {
         }
     }
 
+    /// Adds many amounts; ranges are normalised once, not once per amount.
+    pub(crate) fn add_all<'a>(&mut self, others: impl Iterator<Item = &'a Value>) {
+        let Value::Ranges(have) = self else {
+            return others.for_each(|other| self.add(other));
+        };
+        let more = others.flat_map(|other| match other {
+            Value::Ranges(ranges) => ranges.intervals(),
+            _ => &[],
+        });
+        **have = Ranges::from_intervals(have.0.iter().copied().chain(more.copied()));
+    }
+
     /// Takes an amount of the same type away; callers check `contains` first, scalars never go below zero here.
     pub(crate) fn subtract(&mut self, other: &Value) {
         match (self, other) {
             (Value::Scalar(have), Value::Scalar(less)) => *have = have.saturating_sub(*less).max(0),
             (Value::Ranges(have), Value::Ranges(less)) => have.subtract(less),
-            (Value::Set(have), Value::Set(less)) => have.retain(|item| !less.contains(item)),
+            (Value::Set(have), Value::Set(less)) => less.iter().for_each(|item| {
+                have.remove(item);
+            }),
             (Value::Shared(have), Value::Shared(less)) => have.1 = have.1.saturating_sub(less.1),
             _ => {}
         }

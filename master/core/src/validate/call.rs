@@ -1,10 +1,14 @@
 //! Any scheduler call by itself: what must be present. The texts become the body of a `400`.
 
+use proto::limits::at_most;
 use proto::v1::scheduler::Call;
 use proto::v1::scheduler::call::Type;
 
 /// Bytes of a uuid.
 const UUID_BYTES: usize = 16;
+
+/// Encoded size of a framework's offer constraints. The leader keeps them, and no entry of the log bounds them.
+const CONSTRAINTS_BYTES_MAX: usize = 4 << 20;
 
 /// Checks the shape of a call. `principal` is the authenticated one, if authentication is on.
 ///
@@ -20,6 +24,7 @@ fn shape(call: &Call, principal: Option<&str>) -> Result<(), String> {
         .r#type
         .and_then(|kind| Type::try_from(kind).ok())
         .ok_or("Expecting 'type' to be present")?;
+    constraints_size(call)?;
     if kind == Type::Subscribe {
         return subscribe(call, principal);
     }
@@ -53,6 +58,13 @@ fn shape(call: &Call, principal: Option<&str>) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+fn constraints_size(call: &Call) -> Result<(), String> {
+    let subscribed = call.subscribe.iter().flat_map(|it| &it.offer_constraints);
+    let updated = call.update_framework.iter().flat_map(|it| &it.offer_constraints);
+    let bytes = subscribed.chain(updated).map(prost::Message::encoded_len).sum();
+    at_most("'offer_constraints'", bytes, "bytes", CONSTRAINTS_BYTES_MAX).map_err(|rejection| rejection.to_string())
 }
 
 fn subscribe(call: &Call, principal: Option<&str>) -> Result<(), String> {

@@ -7,8 +7,13 @@ use super::task_resources::executor_resources;
 use crate::ids::{AgentId, ExecutorId, FrameworkId};
 use crate::registry::Registry;
 use crate::resources::Resources;
+use prost::Message;
 use proto::v1::{self, container_info, executor_info};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+/// Encoded size of the largest executor that an error message prints; every task of a call may get that message.
+const PRINTED_BYTES_MAX: usize = 8 << 10;
 
 /// Whose executor it is, and where.
 #[derive(Clone, Copy)]
@@ -31,11 +36,16 @@ impl StartingExecutors {
         let id = ExecutorId::from(&executor.executor_id);
         self.0.entry(id).or_insert_with(|| executor.clone());
     }
+
+    /// Whether an executor with this id was added.
+    pub fn contains(&self, id: &ExecutorId) -> bool {
+        self.0.contains_key(id)
+    }
 }
 
 impl Place<'_> {
     /// The executor of this id that the agent already runs or is about to, as it is launched.
-    pub(super) fn existing(&self, executor: &v1::ExecutorInfo) -> Option<v1::ExecutorInfo> {
+    pub(super) fn existing(&self, executor: &v1::ExecutorInfo) -> Option<Cow<'_, v1::ExecutorInfo>> {
         let id = ExecutorId::from(&executor.executor_id);
         // What the registry stores was encoded from this type; undecodable would be as good as none.
         let running = || {
@@ -45,7 +55,8 @@ impl Place<'_> {
                 .decode()
                 .ok()
         };
-        self.starting.0.get(&id).cloned().or_else(running)
+        let starting = self.starting.0.get(&id);
+        starting.map(Cow::Borrowed).or_else(|| running().map(Cow::Owned))
     }
 
     /// Whether the agent can be told of these resources. One that was replaced by an older version may not know its own reservations.
@@ -165,11 +176,33 @@ fn common(executor: &v1::ExecutorInfo, place: Place<'_>) -> Result<Resources, St
 
 /// Resources are compared as such; the framework id was filled in for the running one.
 pub(super) fn is_same(a: &v1::ExecutorInfo, b: &v1::ExecutorInfo) -> bool {
-    let bare = |info: &v1::ExecutorInfo| v1::ExecutorInfo {
-        resources: Vec::new(),
-        framework_id: None,
-        ..info.clone()
-    };
+    // Names every field, so that a new one cannot be forgotten, and copies none: this runs once per task.
+    fn bare(info: &v1::ExecutorInfo) -> impl PartialEq {
+        let v1::ExecutorInfo {
+            resources: _,
+            framework_id: _,
+            executor_id,
+            r#type,
+            name,
+            source,
+            data,
+            command,
+            container,
+            discovery,
+            shutdown_grace_period,
+            labels,
+        } = info;
+        let identity = (executor_id, r#type, name, source);
+        (
+            identity,
+            data,
+            command,
+            container,
+            discovery,
+            shutdown_grace_period,
+            labels,
+        )
+    }
     let resources = |info: &v1::ExecutorInfo| Resources::from_proto(&info.resources).map(|all| all.unallocated());
     bare(a) == bare(b) && resources(a) == resources(b)
 }
@@ -180,7 +213,10 @@ fn same_as_existing(new: &v1::ExecutorInfo, existing: &v1::ExecutorInfo) -> Resu
     }
     let line = "-".repeat(60);
     // Mesos prints protobuf's text format here; the JSON form says the same.
-    let text = |info: &v1::ExecutorInfo| String::from_utf8_lossy(&proto::json::to_vec(info)).into_owned();
+    let text = |info: &v1::ExecutorInfo| match info.encoded_len() {
+        ..=PRINTED_BYTES_MAX => String::from_utf8_lossy(&proto::json::to_vec(info)).into_owned(),
+        bytes => format!("({bytes} bytes)"),
+    };
     Err(format!(
         "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID.\n{line}\n\
          Existing ExecutorInfo:\n{}\n{line}\nExecutorInfo:\n{}\n{line}\n",

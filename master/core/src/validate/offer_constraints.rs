@@ -12,8 +12,9 @@ const REGEX_BYTES_MAX: usize = 4_096;
 
 /// Checks constraints against the subscribed roles. Texts are Mesos's, missing blanks included.
 pub(super) fn offer_constraints(constraints: &OfferConstraints, roles: &[&str]) -> Result<(), String> {
+    let roles: std::collections::BTreeSet<&str> = roles.iter().copied().collect();
     for role in constraints.role_constraints.keys() {
-        if !roles.contains(&role.as_str()) {
+        if !roles.contains(role.as_str()) {
             return Err(format!(
                 "Offer constraints specify `role_constraints` for a role '{role}'not contained in the set of roles"
             ));

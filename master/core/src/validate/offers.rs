@@ -25,10 +25,9 @@ pub fn offers<'a>(
     if offer_ids.is_empty() {
         return Err("No offers specified".into());
     }
-    for (position, id) in offer_ids.iter().enumerate() {
-        if offer_ids[..position].contains(id) {
-            return Err(format!("Duplicate offer {id} in offer list"));
-        }
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some(id) = offer_ids.iter().find(|id| !seen.insert(*id)) {
+        return Err(format!("Duplicate offer {id} in offer list"));
     }
     let views = offer_ids
         .iter()

@@ -66,7 +66,7 @@ fn quoted(roles: &BTreeSet<&str>) -> String {
 
 /// Suppressed roles must be subscribed.
 pub(super) fn suppressed(info: &v1::FrameworkInfo, suppressed: &[String]) -> Result<(), String> {
-    let roles = listed_roles(info);
+    let roles = BTreeSet::from_iter(listed_roles(info));
     let foreign: BTreeSet<&str> = suppressed
         .iter()
         .map(String::as_str)
@@ -86,10 +86,10 @@ pub(super) fn suppressed(info: &v1::FrameworkInfo, suppressed: &[String]) -> Res
 /// # Errors
 /// Which role; for the log only, the framework is told nothing.
 pub fn subscribed_roles(framework: &Framework, roles: &[String]) -> Result<(), String> {
-    let subscribed = framework.roles();
+    let subscribed = BTreeSet::from_iter(framework.roles());
     for role in roles {
         role_syntax(role)?;
-        if !subscribed.contains(&role.as_str()) {
+        if !subscribed.contains(role.as_str()) {
             return Err(format!("framework {} is not subscribed to role '{role}'", framework.id));
         }
     }

@@ -69,12 +69,10 @@ fn unique_volumes(resources: &Resources) -> Result<(), String> {
 
 /// One name must not be both revocable and not.
 pub(super) fn not_mixed(resources: &Resources) -> Result<(), String> {
-    for entry in resources.iter().filter(|entry| entry.kind().is_revocable()) {
-        let name = entry.kind().name();
-        if resources
-            .iter()
-            .any(|other| other.kind().name() == name && !other.kind().is_revocable())
-        {
+    // Entries of one name are next to each other.
+    for (one, next) in resources.iter().zip(resources.iter().skip(1)) {
+        let name = one.kind().name();
+        if one.kind().is_revocable() != next.kind().is_revocable() && name == next.kind().name() {
             return Err(format!(
                 "Cannot use both revocable and non-revocable '{name}' at the same time"
             ));
@@ -85,14 +83,10 @@ pub(super) fn not_mixed(resources: &Resources) -> Result<(), String> {
 
 /// True when both hold the same port, or the same item of a set.
 pub(super) fn overlap(a: &Resources, b: &Resources) -> bool {
-    a.iter().any(|mine| {
-        b.iter()
-            .filter(|other| other.kind() == mine.kind())
-            .any(|other| match (mine.value(), other.value()) {
-                (Value::Ranges(mine), Value::Ranges(other)) => mine.overlaps(other),
-                (Value::Set(mine), Value::Set(other)) => !mine.is_disjoint(other),
-                _ => false,
-            })
+    a.iter().any(|mine| match (mine.value(), b.value_like(mine)) {
+        (Value::Ranges(mine), Some(Value::Ranges(other))) => mine.overlaps(other),
+        (Value::Set(mine), Some(Value::Set(other))) => !mine.is_disjoint(other),
+        _ => false,
     })
 }
 

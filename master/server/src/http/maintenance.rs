@@ -8,6 +8,7 @@ use libprocess::{HttpRequest, HttpResponse};
 use master_core::command::{StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule};
 use master_core::{CommandKind, Encoded, Outcome};
 use proto::json::Node;
+use proto::limits::BULK_ENTRIES_MAX;
 use proto::v1::MachineId;
 use proto::v1::maintenance::cluster_status::DrainingMachine;
 use proto::v1::maintenance::{ClusterStatus, Schedule};
@@ -15,6 +16,7 @@ use proto::v1::master::{Call, call};
 
 use super::answer::{json, parameters};
 use super::caller::Caller;
+use super::limits;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -139,6 +141,14 @@ pub(super) async fn endpoint(context: &Context, caller: &Caller, endpoint: Endpo
         }
         .into();
     }
+    let checked = match endpoint {
+        Endpoint::Schedule => limits::check_json::<Schedule>(context, &request.body, BULK_ENTRIES_MAX),
+        _ => limits::check_json::<MachineId>(context, &request.body, BULK_ENTRIES_MAX),
+    };
+    let _lease = match checked {
+        Ok(lease) => lease,
+        Err(response) => return response.into(),
+    };
     match wanted(endpoint, &request.body) {
         Ok(command) => change(context, caller, command, answer).await,
         Err(problem) => HttpResponse::text(400, problem).into(),

@@ -12,6 +12,7 @@ mod flags;
 mod gauges;
 mod guard;
 mod legacy;
+mod limits;
 mod logging;
 mod maintenance;
 pub(crate) mod metrics;

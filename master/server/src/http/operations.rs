@@ -12,8 +12,8 @@ use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, Resource};
 
 use super::caller::{Caller, forbidden};
-use super::guard;
 use super::service::current_state;
+use super::{guard, limits};
 use crate::actor::{Context, Input};
 use crate::leadership::operations::OperatorOperation;
 use crate::leadership::reply::{Answer, Reply};
@@ -163,6 +163,10 @@ pub(super) async fn endpoint(context: &Context, endpoint: Endpoint, request: Htt
     if request.method != "POST" {
         return HttpResponse::method_not_allowed(&["POST"], request.method).into();
     }
+    let _lease = match limits::check_resources_form(context, &request.body) {
+        Ok(lease) => lease,
+        Err(response) => return response.into(),
+    };
     let registry = match current_state(context).await {
         Ok(state) => state.registry,
         Err(answer) => return answer,

@@ -10,12 +10,14 @@ use master_core::resources::thousandths_to_f64;
 use master_core::{Outcome, Rejection, validate};
 use proto::ext::resource::scalar;
 use proto::json::Node;
+use proto::limits::ENTRIES_MAX;
 use proto::v1::master::call;
 use proto::v1::quota;
 use proto::v1::value::Scalar;
 
 use super::answer::{json, parameters};
 use super::caller::Caller;
+use super::limits;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -110,6 +112,10 @@ fn remove_answer(outcome: &Outcome) -> HttpResponse {
 
 /// `/quota`; `path` is that of the request with the actor in front.
 pub(super) async fn endpoint(context: &Context, caller: &Caller, path: &str, request: HttpRequest) -> Answer {
+    let _lease = match limits::check_json::<quota::QuotaRequest>(context, &request.body, ENTRIES_MAX) {
+        Ok(lease) => lease,
+        Err(response) => return response.into(),
+    };
     match request.method {
         "GET" => match current_state(context).await {
             Ok(state) => json(&parameters(&request), &status(&state.registry, &caller.rights)).into(),

@@ -106,8 +106,15 @@ impl<'a> Roles<'a> {
         self.all().filter(|(name, _)| self.rights.sees_role(name))
     }
 
-    /// Hidden ones too, for sums.
-    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
+    /// A role and those below it, hidden ones too.
+    pub(super) fn subtree(&self, name: &str) -> impl Iterator<Item = &Role<'a>> {
+        // `0` follows `/` in ASCII.
+        let below = self.roles.range(format!("{name}/")..format!("{name}0"));
+        self.roles.get(name).into_iter().chain(below.map(|(_, role)| role))
+    }
+
+    /// Hidden ones too.
+    fn all(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
         self.roles.iter().map(|(name, role)| (name.as_str(), role))
     }
 }

@@ -1,9 +1,11 @@
 //! `POST /api/v1/scheduler`: decoding and the checks that need no state.
 
 use libprocess::{HttpRequest, HttpResponse};
+use proto::limits::Lease;
 use proto::v1::scheduler::{Call, call};
 
 use super::caller::Caller;
+use super::limits::rejected;
 use crate::actor::{Context, Input};
 use crate::leadership::SchedulerCall;
 use crate::leadership::reply::{Answer, Reply};
@@ -13,7 +15,8 @@ use crate::leadership::stream::MediaType;
 pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Caller) -> Answer {
     let (reply, answer) = Reply::channel();
     let turn = request.turn.clone();
-    let call = match checked(request, caller, reply) {
+    let mut lease = context.decoding.lease(&request.body);
+    let call = match checked(request, &mut lease, caller, reply) {
         Ok(call) => call,
         Err(response) => return response.into(),
     };
@@ -60,12 +63,17 @@ fn keeps_order(kind: call::Type) -> bool {
 }
 
 /// The checks that need no state.
-fn checked(request: HttpRequest, caller: &Caller, reply: Reply) -> Result<Box<SchedulerCall>, HttpResponse> {
+fn checked(
+    request: HttpRequest,
+    lease: &mut Lease,
+    caller: &Caller,
+    reply: Reply,
+) -> Result<Box<SchedulerCall>, HttpResponse> {
     if request.method != "POST" {
         return Err(HttpResponse::method_not_allowed(&["POST"], request.method));
     }
     let media_type = content_type(&request)?;
-    let call: Call = decode(media_type, &request.body, "Call")?;
+    let call: Call = decode(lease, media_type, &request.body, "Call")?;
     if let Err(text) = master_core::validate::call(&call, caller.principal.as_deref()) {
         return Err(HttpResponse::text(400, text));
     }
@@ -110,17 +118,13 @@ pub(super) fn content_type(request: &HttpRequest) -> Result<MediaType, HttpRespo
 }
 
 /// Decodes a call in either encoding.
-pub(super) fn decode<M>(media_type: MediaType, body: &[u8], label: &str) -> Result<M, HttpResponse>
+pub(super) fn decode<M>(lease: &mut Lease, media_type: MediaType, body: &[u8], label: &str) -> Result<M, HttpResponse>
 where
     M: prost::Message + Default + proto::json::JsonMessage,
 {
     match media_type {
-        MediaType::Json => {
-            proto::json::from_slice(body, label).map_err(|error| HttpResponse::text(400, error.to_string()))
-        }
-        MediaType::Protobuf => {
-            proto::wire::decode(body, label).map_err(|error| HttpResponse::text(400, error.to_string()))
-        }
+        MediaType::Json => lease.json(body, label).map_err(rejected),
+        MediaType::Protobuf => lease.protobuf(body, label).map_err(rejected),
     }
 }
 

@@ -4,10 +4,12 @@ use authorization::Rights;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::{Outcome, Registry, validate};
 use proto::json::Node;
+use proto::limits::ENTRIES_MAX;
 use proto::v1::WeightInfo;
 
 use super::answer::{json, parameters};
 use super::caller::Caller;
+use super::limits;
 use super::service::current_state;
 use super::settings::change;
 use crate::actor::Context;
@@ -43,6 +45,10 @@ fn update_answer(outcome: &Outcome) -> HttpResponse {
 
 /// `/weights`.
 pub(super) async fn endpoint(context: &Context, caller: &Caller, request: HttpRequest) -> Answer {
+    let _lease = match limits::check_json::<WeightInfo>(context, &request.body, ENTRIES_MAX) {
+        Ok(lease) => lease,
+        Err(response) => return response.into(),
+    };
     match request.method {
         "GET" => match current_state(context).await {
             Ok(state) => json(&parameters(&request), &weight_infos(&state.registry, &caller.rights)).into(),

@@ -22,11 +22,15 @@ use proto::v1::{self, ExecutorInfo, TaskInfo, TaskState, TaskStatus};
 use replicated_log::ProposeError;
 
 use super::Leadership;
+use super::launch_sizes::fits_into_log;
 use super::planted_bugs;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::offer_history::Fate;
 use super::state::offers::Offer;
+
+/// Bytes of the message in an update about a rejected task. It may quote the call, and is repeated for every task.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// What an ACCEPT works on: one agent's offered resources, shrinking.
 pub(super) struct Pool {
@@ -59,6 +63,9 @@ impl Executors {
 
 impl Leadership {
     pub(super) fn accept(&mut self, framework_id: &FrameworkId, peer: SocketAddr, accept: call::Accept, reply: Reply) {
+        if let Err(response) = self.check_framework_copies(framework_id, &accept.operations) {
+            return reply.send(response);
+        }
         let offer_ids: Vec<OfferId> = accept.offer_ids.iter().map(OfferId::from).collect();
         let lookup = |id: &OfferId| {
             self.offers.get(id).map(|offer| validate::OfferView {
@@ -229,21 +236,26 @@ impl Leadership {
         }
     }
 
-    /// Lets validation compare an executor with the plain form of the one that runs under its id.
+    /// Lets validation compare an executor with the plain form of the one that runs under its id, which is decoded once per
+    /// ACCEPT.
     fn decrypt_running(&self, pool: &mut Pool, executor: &ExecutorInfo) {
-        let keys = &self.context.config.secrets_keys;
-        if keys.is_empty() {
+        let id = ExecutorId::from(&executor.executor_id);
+        if pool.starting.contains(&id) {
             return;
         }
-        let running = self
-            .registry
-            .executor(&pool.agent_id, &pool.framework_id, &(&executor.executor_id).into());
-        match running.map(|running| keys.open(&pool.framework_id, &running.info)) {
-            Some(Ok(running)) => pool.starting.add(&running),
-            Some(Err(problem)) => {
+        let Some(running) = self.registry.executor(&pool.agent_id, &pool.framework_id, &id) else {
+            return;
+        };
+        let keys = &self.context.config.secrets_keys;
+        let plain = match keys.is_empty() {
+            true => running.info.decode().map_err(|error| error.to_string()),
+            false => keys.open(&pool.framework_id, &running.info),
+        };
+        match plain {
+            Ok(running) => pool.starting.add(&running),
+            Err(problem) => {
                 tracing::warn!(framework_id = %pool.framework_id, problem, "a running executor cannot be given further tasks");
             }
-            None => {}
         }
     }
 
@@ -252,12 +264,12 @@ impl Leadership {
             mut executor,
             mut task_group,
         } = group;
-        let admitted = validate::launch_group_format(&executor, &task_group)
+        let admitted = fits_into_log(&executor, task_group.tasks.len(), &pool.reply)
+            .and_then(|()| validate::launch_group_format(&executor, &task_group))
             .and_then(|()| self.authorize_group(pool, &executor, &task_group.tasks));
         allocate_to(&mut executor.resources, &pool.role);
         self.decrypt_running(pool, &executor);
         for task in &mut task_group.tasks {
-            task.executor.get_or_insert_with(|| executor.clone());
             complete_task(task, &pool.framework_id, &pool.role);
         }
         let in_flight = task_group
@@ -285,8 +297,12 @@ impl Leadership {
         let used = match checked {
             Ok(used) => used,
             Err(refusal) => {
-                for task in &task_group.tasks {
-                    self.task_error(pool, task, refusal.reason, &refusal.message);
+                for mut task in task_group.tasks {
+                    task.executor.get_or_insert_with(|| ExecutorInfo {
+                        executor_id: executor.executor_id.clone(),
+                        ..ExecutorInfo::default()
+                    });
+                    self.task_error(pool, &task, refusal.reason, &refusal.message);
                 }
                 return;
             }
@@ -310,7 +326,11 @@ impl Leadership {
                 },
             ));
         }
-        let tasks = task_group.tasks.iter().map(Encoded::new).collect();
+        let with_executor = |mut task: TaskInfo| {
+            task.executor.get_or_insert_with(|| executor.clone());
+            Encoded::new(&task)
+        };
+        let tasks = task_group.tasks.into_iter().map(with_executor).collect();
         let mut executors = Executors::default();
         executors.add(&executor);
         self.propose_launch(pool, tasks, Some(Encoded::new(&executor)), requested, executors);
@@ -457,7 +477,7 @@ impl Leadership {
         let status = TaskStatus {
             task_id: task.task_id.clone(),
             state: state as i32,
-            message: Some(message.to_owned()),
+            message: Some(message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned()),
             source: Some(Source::Master as i32),
             reason: Some(reason as i32),
             ..TaskStatus::default()

@@ -10,6 +10,7 @@ use proto::internal::{
     ExecutorToFrameworkMessage, ExitedExecutorMessage, RegisterSlaveMessage, StatusUpdateMessage,
     SubmitSchedulerResponse, UnregisterSlaveMessage, UpdateOperationStatusMessage, UpdateSlaveMessage,
 };
+use proto::limits::{Lease, Rejection};
 use proto::v1::scheduler::{Event, event};
 use uuid::Uuid;
 
@@ -18,6 +19,13 @@ use super::proposals::Pending;
 use super::state::proposals::UpdateKey;
 use super::stream::event;
 use crate::metrics::Event as Counted;
+
+/// The messages with which a driver can subscribe.
+const SUBSCRIPTIONS: [&str; 3] = [
+    "mesos.scheduler.Call",
+    "mesos.internal.RegisterFrameworkMessage",
+    "mesos.internal.ReregisterFrameworkMessage",
+];
 
 impl Leadership {
     pub(super) fn agent_message(&mut self, message: &Message) {
@@ -60,14 +68,15 @@ impl Leadership {
         message: &Message,
         then: impl FnOnce(&mut Self, &Upid, M),
     ) {
-        self.read_with(message, |_| proto::wire::decode(&message.body, &message.name), then);
+        let read = |_: &Self| Lease::unshared(&message.body).protobuf(&message.body, &message.name);
+        self.read_with(message, read, then);
     }
 
     /// The same for a message that has its own way to be read.
     pub(super) fn read_with<M>(
         &mut self,
         message: &Message,
-        read: impl FnOnce(&Self) -> Result<M, proto::wire::DecodeError>,
+        read: impl FnOnce(&Self) -> Result<M, Rejection>,
         then: impl FnOnce(&mut Self, &Upid, M),
     ) {
         let Some(from) = &message.from else {
@@ -77,6 +86,14 @@ impl Leadership {
         };
         match read(self) {
             Ok(decoded) => then(self, from, decoded),
+            Err(error @ Rejection::Exceeded { .. }) => {
+                tracing::warn!(name = message.name, %from, %error, "rejected a message that exceeds a limit");
+                self.context.metrics.dropped_message();
+                // A driver would retry its subscription forever. A subscribed one keeps running without this call.
+                if SUBSCRIPTIONS.contains(&message.name.as_str()) && self.frameworks.at(from).is_none() {
+                    self.end_driver(from, &error.to_string());
+                }
+            }
             Err(error) => {
                 tracing::info!(message = message.name, %from, %error, "dropping a message that cannot be read");
                 self.context.metrics.dropped_message();

@@ -29,6 +29,7 @@ pub(crate) mod glance;
 mod held_back;
 mod inverse_offers;
 mod launch_messages;
+mod launch_sizes;
 mod moved_agents;
 pub(crate) mod names;
 mod nudge;

@@ -195,7 +195,7 @@ impl Leadership {
 
     /// One role that is not subscribed drops the whole call, as in Mesos.
     fn subscribed_roles(&self, framework_id: &FrameworkId, roles: &[String]) -> bool {
-        let subscribed = self.roles_of(framework_id);
+        let subscribed = std::collections::BTreeSet::from_iter(self.roles_of(framework_id));
         roles.iter().all(|role| subscribed.contains(role))
     }
 
@@ -235,7 +235,7 @@ impl Leadership {
 
     /// Offers of roles the framework no longer subscribes to.
     pub(super) fn rescind_foreign_roles(&mut self, framework_id: &FrameworkId) {
-        let roles = self.roles_of(framework_id);
+        let roles = std::collections::BTreeSet::from_iter(self.roles_of(framework_id));
         for id in self
             .offers
             .ids_where(|offer| offer.framework_id == *framework_id && !roles.contains(&offer.role))

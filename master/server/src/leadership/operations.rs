@@ -377,14 +377,27 @@ impl Leadership {
         asked: &[call::reconcile_operations::Operation],
         reply: Reply,
     ) {
-        let statuses: Vec<OperationStatus> = if asked.is_empty() {
-            let own = self.registry.operations();
-            let own = own.filter(|operation| operation.framework_id.as_ref() == Some(framework_id));
-            own.map(|operation| operation.latest_status()).collect()
-        } else {
-            asked.iter().map(|one| self.reconciled(framework_id, one)).collect()
+        // A clone, so that each status is sent before the next one is built.
+        let registry = self.registry.clone();
+        let own = || {
+            let all = registry.operations();
+            all.filter(|operation| operation.framework_id.as_ref() == Some(framework_id))
         };
-        for mut status in statuses {
+        let mut by_id = std::collections::BTreeMap::new();
+        for (id, operation) in own().filter_map(|operation| Some((operation.id()?, operation))) {
+            by_id.entry(id.value).or_insert(operation);
+        }
+        let mut all = own().filter(|_| asked.is_empty());
+        let mut asked = asked.iter();
+        loop {
+            let mut status = match (asked.next(), all.next()) {
+                (Some(one), _) => match by_id.get(&one.operation_id.value) {
+                    Some(known) => known.latest_status(),
+                    None => self.unknown_operation(one),
+                },
+                (None, Some(operation)) => operation.latest_status(),
+                (None, None) => break,
+            };
             status.uuid = None;
             if !self.forward_operation_status(framework_id, status) {
                 break;
@@ -393,15 +406,8 @@ impl Leadership {
         reply.send(HttpResponse::new(202));
     }
 
-    fn reconciled(&self, framework_id: &FrameworkId, asked: &call::reconcile_operations::Operation) -> OperationStatus {
-        let known = self.registry.operations().find(|operation| {
-            operation.framework_id.as_ref() == Some(framework_id)
-                && operation.id().as_ref() == Some(&asked.operation_id)
-        });
+    fn unknown_operation(&self, asked: &call::reconcile_operations::Operation) -> OperationStatus {
         let agent_id = asked.agent_id.as_ref().map(AgentId::from);
-        if let Some(known) = known {
-            return known.latest_status();
-        }
         let (state, text) = match &agent_id {
             None => (
                 OperationState::OperationUnknown,

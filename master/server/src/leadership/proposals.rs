@@ -17,7 +17,7 @@ use super::Leadership;
 use super::reply::{Reply, SharedReply};
 use super::settings::Answering;
 use super::state::proposals::PROPOSALS_IN_FLIGHT;
-use super::subscribe::Subscription;
+use super::subscribe::{Caller, Subscription};
 use crate::state_machine::{self, ProposalId};
 
 /// How often waiting callers are looked at; their deadline is coarser than a failover takes.
@@ -98,6 +98,11 @@ pub(crate) fn unknown_outcome() -> HttpResponse {
 /// Certainly not done.
 pub(crate) fn unavailable(reason: &str) -> HttpResponse {
     HttpResponse::text(503, format!("The call was not carried out: {reason}"))
+}
+
+/// Certainly not done, and a retry cannot succeed.
+pub(super) fn too_large(error: &ProposeError) -> HttpResponse {
+    HttpResponse::text(413, format!("The call does not fit into the replicated log: {error}"))
 }
 
 impl Leadership {
@@ -212,12 +217,14 @@ impl Leadership {
     /// Nothing came of a proposal: callers are told, resources return.
     pub(super) fn proposal_failed(&mut self, pending: Pending, error: &ProposeError) {
         tracing::info!(term = self.term(), %error, ?pending, "a proposal failed");
-        let is_moving = error.is_certainly_not_proposed() && !self.is_accepting();
+        let is_too_large = matches!(error, ProposeError::TooLarge { .. });
+        let is_moving = error.is_certainly_not_proposed() && !is_too_large && !self.is_accepting();
         let asks_leader = is_moving || matches!(error, ProposeError::NotLeader { .. });
         let is_call = matches!(pending, Pending::Call(_) | Pending::Answered(..));
         let response = || match error {
             ProposeError::Unknown if is_planted(Bug::UnknownAsDone) && is_call => HttpResponse::new(202),
             ProposeError::Unknown | ProposeError::Fatal { .. } => unknown_outcome(),
+            ProposeError::TooLarge { .. } => too_large(error),
             _ => unavailable(&error.to_string()),
         };
         let answer = |reply: Reply| {
@@ -230,6 +237,9 @@ impl Leadership {
         match pending {
             Pending::Subscribe(subscription) => {
                 self.is_subscribing_no_more(&subscription.caller);
+                if is_too_large && let Caller::Driver { pid, .. } = &subscription.caller {
+                    self.end_driver(pid, &error.to_string());
+                }
                 answer(subscription.reply);
             }
             Pending::Call(reply)
@@ -261,7 +271,8 @@ impl Leadership {
                     self.launches.end_executor(&agent_id, &framework_id, &executor_id);
                 }
                 for (task_id, resources) in tasks {
-                    if !reply.is_heard() && error.is_certainly_not_proposed() {
+                    // Other operations of the call may have succeeded, so a 413 does not say which tasks it is about.
+                    if is_too_large || (!reply.is_heard() && error.is_certainly_not_proposed()) {
                         self.task_not_launched(&framework_id, &agent_id, &task_id, error);
                     }
                     self.launches.end_task(&framework_id, &task_id);

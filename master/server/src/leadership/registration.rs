@@ -106,7 +106,8 @@ impl Leadership {
         let digest = xxh3_64(&message.body);
         let is_repeated = |from| self.agents.is_registering(from) || self.agents.has_crossed_answer(from, digest);
         if !message.from.as_ref().is_some_and(is_repeated) {
-            let read = |this: &Self| decide::Report::read(&this.registry, &message.body, |id| this.has_lost(id));
+            let read =
+                |this: &Self| decide::Report::read_limited(&this.registry, &message.body, |id| this.has_lost(id));
             self.read_with(message, read, |this, from, report| {
                 this.reregister(from, report, digest)
             });

@@ -1,6 +1,7 @@
 //! Quotas, weights and other replicated settings: an operator's change is looked at, proposed, and once it is committed followed by the allocator and
 //! by the outstanding offers, some of which are taken back.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use libprocess::HttpResponse;
@@ -88,7 +89,8 @@ impl Leadership {
             self.allocator.set_quota(role, &quota.guarantees, &quota.limits);
         }
         self.count_recovered_agents();
-        let is_changed = |role: &str| roles.iter().any(|changed| **changed == *top_level_role(role));
+        let changed: BTreeSet<&str> = roles.iter().map(|role| &**role).collect();
+        let is_changed = |role: &str| changed.contains(top_level_role(role));
         for (offer_id, role, resources) in self.offers_where(is_changed) {
             if self.allocator.exceeds_limit(&role, &resources) {
                 self.rescind(&offer_id);
@@ -118,7 +120,8 @@ impl Leadership {
             }
         }
         let mut subscribed = self.registry.frameworks().flat_map(|framework| framework.roles());
-        let concerns_anybody = subscribed.any(|role| roles.iter().any(|changed| **changed == *role));
+        let changed: BTreeSet<&str> = roles.iter().map(|role| &**role).collect();
+        let concerns_anybody = subscribed.any(|role| changed.contains(role));
         drop(subscribed);
         if concerns_anybody {
             let offers: Vec<OfferId> = self.offers.iter().map(|(id, _)| id.clone()).collect();

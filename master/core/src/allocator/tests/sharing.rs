@@ -48,6 +48,19 @@ fn a_role_with_frameworks_of_its_own_competes_with_its_sub_roles() {
 }
 
 #[test]
+fn a_role_of_any_depth_has_its_weight_and_its_ancestors() {
+    let deep = ["a"; 100_000].join("/");
+    let sibling = format!("{deep}x");
+    let mut allocator = cluster(80, &[&[&deep], &[&sibling], &["b"]]);
+    allocator.set_weight(&deep, 3.0);
+    let offers = allocator.allocate(0, 1, None);
+    let counts = counts(&offers, |offer| offer.framework_id.to_string());
+    assert_eq!(counts.values().copied().collect::<Vec<_>>(), [30, 10, 40]);
+    allocator.remove_framework(&framework_id(0));
+    check(&mut allocator);
+}
+
+#[test]
 fn what_counts_is_the_dominant_resource() {
     let mut allocator = Allocator::new(AllocatorConfig::default());
     // The first holds half of the memory, the second a quarter of the cpus.

@@ -91,6 +91,9 @@ pub(super) async fn teardown(context: &Context, caller: &Caller, request: HttpRe
     if request.method != "POST" {
         return HttpResponse::method_not_allowed(&["POST"], request.method).into();
     }
+    if let Err(rejection) = super::limits::check_form(&request.body) {
+        return super::limits::rejected(rejection).into();
+    }
     let parameters = match decode_query(&String::from_utf8_lossy(&request.body)) {
         Ok(parameters) => parameters,
         Err(problem) => return HttpResponse::text(400, format!("Unable to decode query string: {problem}")).into(),

@@ -1,7 +1,7 @@
 //! `/roles`: who subscribes to a role and what it holds.
 
 use master_core::registry::{Amounts, Quota};
-use master_core::resources::{Resources, is_strict_subrole, thousandths_to_f64};
+use master_core::resources::{Resources, thousandths_to_f64};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
@@ -32,12 +32,8 @@ struct RoleJson<'a> {
 impl RoleJson<'_> {
     /// What counts against the role's quota: what it and the roles below it hold.
     fn consumed(&self) -> Resources {
-        let below = self
-            .roles
-            .all()
-            .filter(|(name, _)| *name == self.name || is_strict_subrole(self.name, name));
         let mut sum = Resources::new();
-        for (_, role) in below {
+        for role in self.roles.subtree(self.name) {
             sum.add(&role.allocated.filter(|entry| !entry.kind().is_revocable()));
             sum.add(&role.reserved);
         }

@@ -13,6 +13,7 @@ mod writer;
 use authorization::Action;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::ids::FrameworkId;
+use proto::limits::Lease;
 use proto::v1::Flag;
 use proto::v1::master::{Call, Response, call, response};
 
@@ -28,7 +29,8 @@ use crate::leadership::stream::MediaType;
 
 /// Carries one call out.
 pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Caller) -> Answer {
-    let (call, kind, media_type) = match checked(&request) {
+    let mut lease = context.decoding.lease(&request.body);
+    let (call, kind, media_type) = match checked(&request, &mut lease) {
         Ok(checked) => checked,
         Err(response) => return response.into(),
     };
@@ -115,12 +117,12 @@ fn only_reads(kind: call::Type) -> bool {
 }
 
 /// The checks that need no state, in Mesos's order: method, Content-Type, body, call, Accept.
-fn checked(request: &HttpRequest) -> Result<(Call, call::Type, MediaType), HttpResponse> {
+fn checked(request: &HttpRequest, lease: &mut Lease) -> Result<(Call, call::Type, MediaType), HttpResponse> {
     if request.method != "POST" {
         return Err(HttpResponse::method_not_allowed(&["POST"], request.method));
     }
     let media_type = content_type(request)?;
-    let call: Call = decode(media_type, &request.body, "Call")?;
+    let call: Call = decode(lease, media_type, &request.body, "Call")?;
     let kind = validate::validate(&call)
         .map_err(|problem| HttpResponse::text(400, format!("Failed to validate master::Call: {problem}")))?;
     let answer_type = accepted(request.headers.get("accept")).ok_or_else(not_acceptable)?;
@@ -249,7 +251,11 @@ mod tests {
     use crate::http::tests::request_with;
 
     fn refusal(method: &'static str, headers: &[(&'static str, &str)], body: &str) -> (u16, String) {
-        let response = checked(&request_with(method, "/api/v1", headers, body)).unwrap_err();
+        let response = checked(
+            &request_with(method, "/api/v1", headers, body),
+            &mut Lease::unshared(&[]),
+        )
+        .unwrap_err();
         match response.body {
             Body::Full(body) => (response.status, String::from_utf8_lossy(&body).into_owned()),
             other => panic!("{other:?}"),
@@ -337,7 +343,11 @@ mod tests {
     fn a_protobuf_call_without_accept_is_answered_in_json() {
         let body = String::from_utf8(vec![8, 1]).unwrap();
         let headers = [("Content-Type", "application/x-protobuf")];
-        let (_, kind, media_type) = checked(&request_with("POST", "/api/v1", &headers, &body)).unwrap();
+        let (_, kind, media_type) = checked(
+            &request_with("POST", "/api/v1", &headers, &body),
+            &mut Lease::unshared(&[]),
+        )
+        .unwrap();
         assert_eq!((kind, media_type), (call::Type::GetHealth, MediaType::Json));
     }
 }

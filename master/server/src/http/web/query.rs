@@ -51,6 +51,7 @@ pub(super) struct Query {
 
 impl Query {
     pub(super) fn read(request: &HttpRequest, caller: &Caller) -> Result<Query, Answer> {
+        crate::http::limits::check_form(&request.body).map_err(|it| refusal(it.status(), it.to_string()))?;
         let parameters = match request.method {
             "POST" => percent::decode_query(&String::from_utf8_lossy(&request.body))
                 .map_err(|error| refusal(400, format!("The form cannot be read: {error}")))?,

@@ -224,6 +224,7 @@ impl Frameworks {
 
     /// Without roles, all are revived.
     pub(crate) fn revive(&mut self, framework_id: &FrameworkId, roles: &[String]) {
+        let roles = BTreeSet::from_iter(roles);
         let stays = |role: &String| !roles.is_empty() && !roles.contains(role);
         self.change(framework_id, |it| it.suppressed_roles.retain(stays));
     }

@@ -1,0 +1,20 @@
+//! The data directories of earlier releases in `tests/releases/`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// Unpacks an archive as the `--work_dir` `folder`.
+pub fn unpack(archive: &str, folder: &Path) -> Result<()> {
+    std::fs::create_dir_all(folder)?;
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(archive);
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf")
+        .arg(archive)
+        .arg("--strip-components=1")
+        .arg("-C")
+        .arg(folder);
+    ensure!(tar.status()?.success(), "{tar:?} failed");
+    Ok(())
+}
