@@ -74,6 +74,14 @@ pub(crate) fn injectable() -> Vec<FaultKind> {
         .collect()
 }
 
+/// The kinds that were asked for; all if none was.
+pub(crate) fn kinds_or_all(asked: &[FaultKind]) -> Vec<FaultKind> {
+    match asked.is_empty() {
+        true => injectable(),
+        false => asked.to_vec(),
+    }
+}
+
 /// How long a fault is in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Span {
@@ -220,6 +228,11 @@ impl Plan {
         self.faults = drawn.into_iter().zip(0..).map(fault).collect();
         self.fault_phase = phase;
         self.load = LONG_LOAD;
+    }
+
+    /// Whether its faults last longer than the cluster may take to adapt.
+    pub(crate) fn is_long(&self) -> bool {
+        self.faults.iter().any(|fault| fault.span != Span::Brief)
     }
 
     /// Leaves out every fault that is not named.

@@ -172,10 +172,7 @@ impl Run<'_> {
 /// # Errors
 /// The harness failed: the run says nothing about the product.
 pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
-    let kinds = match request.kinds.is_empty() {
-        true => crate::plan::injectable(),
-        false => request.kinds.clone(),
-    };
+    let kinds = crate::plan::kinds_or_all(&request.kinds);
     let mut plan = Plan::of(request.seed, request.masters, &kinds);
     if let Some(only) = &request.only {
         plan.keep_only(only);

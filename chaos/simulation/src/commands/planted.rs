@@ -6,6 +6,7 @@ use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
+use crate::plan::{Plan, kinds_or_all};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -76,19 +77,24 @@ fn planted(arguments: &Arguments) -> Result<u8> {
 /// Runs seeds until one shows the bug.
 fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
-    let end = arguments.seed.saturating_add(arguments.seeds_max);
-    let mut next = arguments.seed;
+    let kinds = kinds_or_all(&arguments.faults);
+    // Long seeds take most of the time and have few faults. Only liveness needs them.
+    let is_useful = |seed: &u64| bug == Defect::FixedTimers || !Plan::of(*seed, None, &kinds).is_long();
+    let mut left = (arguments.seed..)
+        .filter(is_useful)
+        .take(usize::try_from(arguments.seeds_max)?);
     let mut seeds = 0;
     loop {
-        while next < end && pool.has_room() {
+        while pool.has_room()
+            && let Some(seed) = left.next()
+        {
             pool.start(Child {
-                seed: next,
+                seed,
                 masters: None,
                 faults: arguments.faults.clone(),
                 planted: Some(bug),
                 only: None,
             })?;
-            next += 1;
         }
         let Some((child, outcome)) = pool.next()? else {
             return Ok(None);
