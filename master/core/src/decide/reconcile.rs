@@ -12,7 +12,7 @@ use proto::v1::task_status::{Reason, Source};
 use proto::v1::{TaskState, TaskStatus};
 
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use crate::registry::{Registry, Task};
+use crate::registry::{Registry, Task, is_terminal};
 use crate::timestamp::Timestamp;
 
 /// Agents that may still come with tasks of which nothing is known here.
@@ -46,7 +46,11 @@ pub fn reconcile_explicit(
         return (!is_outdated(registry, task)).then(|| latest(task));
     }
     // A framework that forgot where its task was is told, too.
-    let lost = registry.unreachable_task(framework_id, task_id);
+    let lost = registry.unreachable_task(framework_id, task_id).or_else(|| {
+        // It has ended, but the framework was told that it is unreachable: its agent still holds the last updates.
+        let ended = registry.completed_task(framework_id, task_id)?;
+        (!is_terminal(ended.reported_state()) && registry.unreachable_agent(&ended.agent_id).is_some()).then_some(ended)
+    });
     let agent_id = agent_id.or(lost.map(|task| &task.agent_id));
     let is_awaited = match agent_id {
         Some(agent_id) => match registry.agent(agent_id) {

@@ -2,7 +2,7 @@
 
 use proto::v1;
 use proto::v1::TaskState::{
-    TaskGone, TaskGoneByOperator, TaskLost, TaskRunning, TaskStaging, TaskUnknown, TaskUnreachable,
+    TaskFinished, TaskGone, TaskGoneByOperator, TaskLost, TaskRunning, TaskStaging, TaskUnknown, TaskUnreachable,
 };
 use proto::v1::framework_info::capability::Type::PartitionAware;
 
@@ -10,7 +10,7 @@ use super::super::{Awaited, reconcile_explicit, reconcile_implicit, reregistrati
 use super::{cluster, empty_report};
 use crate::command::{AnnounceLeader, ImportState, MarkAgentGone, MarkAgentUnreachable};
 use crate::encoded::Encoded;
-use crate::fixture::{Fixture, MASTER_PID, agent_facts};
+use crate::fixture::{Fixture, MASTER_PID, agent_facts, status};
 use crate::ids::{AgentId, FrameworkId};
 use crate::outcome::{Outcome, Rejection};
 use crate::registry::Registry;
@@ -27,6 +27,26 @@ fn explicit(fixture: &Fixture, framework: &FrameworkId, task: &str, agent: Optio
         Awaited::Nobody,
     );
     answer.unwrap()
+}
+
+#[test]
+fn a_task_whose_end_is_held_by_an_unreachable_agent_stays_unreachable() {
+    let (mut fixture, framework, agent) = cluster();
+    fixture.launch(&framework, &agent, "held");
+    let mut running = status(&framework, &agent, "held", TaskRunning, 1);
+    let mut update = running.update.decode().unwrap();
+    update.latest_state = Some(TaskFinished as i32);
+    running.update = Encoded::new(&update);
+    fixture.apply(running);
+    fixture.launch(&framework, &agent, "told");
+    fixture.status(&framework, &agent, "told", TaskFinished, 2);
+    fixture.acknowledge(&framework, &agent, "told", 2);
+    fixture.apply(MarkAgentUnreachable {
+        agent_id: agent,
+        since: Timestamp(5),
+    });
+    let states = ["held", "told"].map(|task| explicit(&fixture, &framework, task, None).state());
+    assert_eq!(states, [TaskUnreachable, TaskUnknown]);
 }
 
 #[test]
