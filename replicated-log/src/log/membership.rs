@@ -47,7 +47,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
 
     /// Removes a member, voter or learner. Its id must not be used again.
     pub async fn remove(&self, node_id: NodeId) -> Result<(), MembershipError> {
-        self.with_hint(remove(&self.0.raft, node_id).await)
+        self.with_hint(remove(&self.0.raft, &self.0.peers, node_id).await)
     }
 
     /// The core does not always name the leader that it named before.
@@ -110,13 +110,13 @@ pub(crate) async fn promote(raft: &Raft, node_id: NodeId) -> Result<(), Membersh
     .await
 }
 
-pub(crate) async fn remove(raft: &Raft, node_id: NodeId) -> Result<(), MembershipError> {
+pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
     let mut tries = Tries::begin();
     loop {
         let now = current(raft).await?;
         let mut voters: BTreeSet<NodeId> = now.membership().voter_ids().collect();
         let changes = if voters.remove(&node_id) {
-            if let Err(error) = quorum_answered(raft, &voters, tries.start) {
+            if let Err(error) = quorum_answered(raft, peers, &voters, tries.start) {
                 tries.again_or(error).await?;
                 continue;
             }
@@ -142,12 +142,22 @@ pub(crate) async fn remove(raft: &Raft, node_id: NodeId) -> Result<(), Membershi
 
 /// Refuses voters of whom no quorum has answered what this leader has asked since then: once they are decided on, nothing else can
 /// be, not even their change back. Answers to earlier questions do not count: a voter may have died since.
-fn quorum_answered(raft: &Raft, voters: &BTreeSet<NodeId>, since: Instant) -> Result<(), MembershipError> {
-    let silent = silent_for(
-        &raft.metrics().borrow_watched(),
-        voters.iter().copied(),
-        since.elapsed(),
-    );
+fn quorum_answered(
+    raft: &Raft,
+    peers: &Peers,
+    voters: &BTreeSet<NodeId>,
+    since: Instant,
+) -> Result<(), MembershipError> {
+    // Read first, so that it holds no answer of the head start that `since` does not exclude.
+    let answers = raft.metrics().borrow_watched().heartbeat.clone();
+    let since = peers.head_start().last_answer().map_or(since, |last| last.max(since));
+    let is_silent = |voter: &NodeId| {
+        let asked = answers.as_ref().map(|answers| answers.get(voter).copied().flatten());
+        // Without answers this replica does not lead, which the change will say.
+        voter != raft.node_id()
+            && asked.is_some_and(|asked| asked.is_none_or(|asked| since.elapsed() <= asked.elapsed()))
+    };
+    let silent: Vec<NodeId> = voters.iter().copied().filter(is_silent).collect();
     if silent.len() * 2 < voters.len() || voters.is_empty() {
         return Ok(());
     }

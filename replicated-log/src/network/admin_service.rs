@@ -127,7 +127,7 @@ impl Admin for AdminService {
 
     async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        self.reply(membership::remove(&self.0.raft, request.get_ref().node_id).await)
+        self.reply(membership::remove(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
     }
 
     async fn transfer_leadership(

@@ -6,12 +6,14 @@
 //! entries leave at once.
 //!
 //! Nothing is committed by these answers: they confirm entries of earlier terms only, which count once an entry of this term is
-//! really on a quorum (Raft §5.4.2). The lease is not used for reads.
+//! really on a quorum (Raft §5.4.2). The lease is not used for reads. But openraft takes them for signs of life, so whoever needs
+//! a real one asks for one after [`HeadStart::last_answer`].
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::raft::AppendEntriesRequest;
+use tokio::time::Instant;
 
 use crate::NodeId;
 use crate::type_config::{LogId, TypeConfig};
@@ -26,6 +28,8 @@ struct Grant {
     /// The voter's last entry, if this replica has the same one; until entries are sent to the voter.
     shared: Option<LogId>,
     is_heartbeat_answered: bool,
+    /// When a request was last answered in the voter's place.
+    answered_at: Option<Instant>,
 }
 
 impl HeadStart {
@@ -38,6 +42,7 @@ impl HeadStart {
             term,
             shared: shared.filter(|shared| shared.leader_id.term < term),
             is_heartbeat_answered: false,
+            answered_at: None,
         };
         self.grants().insert(voter, grant);
     }
@@ -47,8 +52,15 @@ impl HeadStart {
         let mut grants = self.grants();
         let grant = grants
             .get_mut(&voter)
-            .filter(|grant| grant.term == request.vote.leader_id.term);
-        grant.is_some_and(|grant| !std::mem::replace(&mut grant.is_heartbeat_answered, true))
+            .filter(|grant| grant.term == request.vote.leader_id.term && !grant.is_heartbeat_answered);
+        let Some(grant) = grant else { return false };
+        (grant.is_heartbeat_answered, grant.answered_at) = (true, Some(Instant::now()));
+        true
+    }
+
+    /// When a request was last answered here. Its voter may have been dead by then.
+    pub(crate) fn last_answer(&self) -> Option<Instant> {
+        self.grants().values().filter_map(|grant| grant.answered_at).max()
     }
 
     /// Whether [`HeadStart::matched`] may have an answer.
@@ -66,7 +78,7 @@ impl HeadStart {
             .filter(|_| grant.term == request.vote.leader_id.term)?;
         let sent = request.entries.iter().map(|entry| entry.log_id);
         let matched = sent.take_while(|sent| sent.index <= shared.index).last()?;
-        grant.shared = Some(shared);
+        (grant.shared, grant.answered_at) = (Some(shared), Some(Instant::now()));
         Some(matched)
     }
 }
@@ -86,6 +98,19 @@ mod tests {
             vote: vote(term, 2, true),
             ..fixture::append(entries.collect(), Some(previous))
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_in_place_of_a_voter_is_dated_when_it_is_given() {
+        let head_start = HeadStart::default();
+        head_start.granted(3, 2, Some(log_id(1, 10)));
+        assert_eq!(head_start.last_answer(), None);
+        tokio::time::advance(std::time::Duration::from_millis(100)).await;
+        assert!(head_start.answers_heartbeat(3, &request(2, 1..=1)));
+        assert_eq!(head_start.last_answer(), Some(Instant::now()));
+        tokio::time::advance(std::time::Duration::from_millis(100)).await;
+        assert!(head_start.matched(3, &request(2, 4..=6)).is_some());
+        assert_eq!(head_start.last_answer(), Some(Instant::now()));
     }
 
     #[test]

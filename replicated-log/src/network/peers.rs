@@ -132,7 +132,7 @@ impl Peers {
         &self.0.endings
     }
 
-    pub(super) fn head_start(&self) -> &HeadStart {
+    pub(crate) fn head_start(&self) -> &HeadStart {
         &self.0.head_start
     }
 
