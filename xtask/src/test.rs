@@ -23,7 +23,7 @@ const CLUSTER_FOLDER: &str = "tests";
 const AT_ONCE: usize = 3;
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
-/// The program whose tests wait for slow links and disks, and so run several at a time.
+/// The program whose tests wait for slow links and disks, and so run several at a time. Their masters keep two cores busy, so it runs alone.
 const MOSTLY_WAITING: &str = "availability";
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
 /// keep a leader, so they come when all others have begun.
@@ -176,7 +176,10 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
         .into_iter()
         .partition(|program| program.is_in(CLUSTER_FOLDER));
     // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
-    let mut of_clusters: Vec<Program> = of_clusters;
+    let of_clusters: Vec<Program> = of_clusters;
+    let (alone, mut of_clusters): (Vec<Program>, Vec<Program>) = of_clusters
+        .into_iter()
+        .partition(|program| program.is_named(MOSTLY_WAITING));
     of_clusters.sort_by_key(|program| {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
         (!program.is_named(LONGEST), heavy)
@@ -184,7 +187,9 @@ fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
     // The fuzzer first: it ends with one crate on one processor, and the clusters have a use for the other.
     let compilations = [fuzz::compilation()?, simulate::compilation()];
     let mut passed = while_compiling(&compilations, || {
-        Ok(without_clusters(others, tally)? & programs::run(of_clusters, &clusters, tally)?)
+        Ok(without_clusters(others, tally)?
+            & programs::run(of_clusters, &clusters, tally)?
+            & programs::run(alone, &clusters, tally)?)
     })?;
     for (held, broken) in [planted::by_unit_tests()?, simulate::bounded()?, fuzz::bounded()?] {
         tally.passed += held;
