@@ -11,6 +11,8 @@ use cluster_tests::http;
 
 /// Names the flags of Apache Mesos, also those that are not there.
 const COMPATIBILITY: &str = "docs/compatibility.md";
+/// Commands whose flags are not those of `mesoraft`.
+const OTHER_PROGRAMS: [&str; 2] = ["cargo xtask bench ", "mesos-agent "];
 /// The heading of a list of commands in a help.
 const COMMANDS: &str = "\nCommands:\n";
 
@@ -157,8 +159,8 @@ fn every_command_and_flag_exists() -> Result<()> {
     for (path, page) in pages()?.iter().filter(|(path, _)| *path != COMPATIBILITY) {
         for code in split_code(page).1 {
             let code = code.replace("\\\n", " ");
-            // The benchmarks are programs of their own.
-            for line in code.lines().filter(|line| !line.starts_with("cargo xtask bench ")) {
+            let is_ours = |line: &&str| !OTHER_PROGRAMS.iter().any(|program| line.starts_with(program));
+            for line in code.lines().filter(is_ours) {
                 let line = line.split(" #").next().unwrap_or_default();
                 let Some((_, typed)) = line.split_once("mesoraft ") else {
                     let ours = flags(line).filter(|flag| flag.contains('_'));
