@@ -51,8 +51,12 @@ fn says_why(scenario: &Scenario, limping: usize, cause: &str) -> Result<()> {
 fn a_leader_with_slow_links_hands_over() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     let limping = scenario.leader()?;
-    let link = Link::round_trip(millis(300));
-    scenario.testbed().set_links_of(Host::member(limping), link);
+    // In steps: one jump is a silence longer than the election timeout, and the others would elect a leader before it can hand over.
+    for round_trip in (50..=300).step_by(50) {
+        let link = Link::round_trip(millis(round_trip));
+        scenario.testbed().set_links_of(Host::member(limping), link);
+        scenario.load.leader(2, |_| true)?;
+    }
     is_replaced_for_good(&mut scenario, limping)?;
     says_why(&scenario, limping, "network")?;
     scenario.launch_after_killing_leader()?;
