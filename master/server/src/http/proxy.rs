@@ -61,6 +61,12 @@ pub(super) fn is_forwarded(request: &HttpRequest) -> bool {
     request.headers.contains(FORWARDED)
 }
 
+/// Whether a request has a header that no foreign page can add: that of programs, or that of a follower, which has checked the
+/// origin against the host that the browser named.
+pub(super) fn is_from_program(request: &HttpRequest) -> bool {
+    request.headers.contains(pages::path::REQUEST_HEADER) || is_forwarded(request)
+}
+
 /// The answer to a request that was handed to a master which does not lead.
 pub(super) fn misdirected() -> HttpResponse {
     HttpResponse::text(421, "This master does not lead")

@@ -157,11 +157,9 @@ impl Edge {
         if route == Route::Prometheus && !rest.is_empty() {
             return HttpResponse::status(404);
         }
-        // A follower has made this check, with the host that the browser named. No page can add its header, or that of programs.
         if let Some(rejection) =
             libprocess::reject_cross_origin(&request, matches!(route, Route::Logging | Route::Snapshot))
-            && !proxy::is_forwarded(&request)
-            && !request.headers.contains(pages::path::REQUEST_HEADER)
+            && !proxy::is_from_program(&request)
         {
             caller.audit.settle(Some(rejection.status));
             return rejection;

@@ -20,9 +20,7 @@ use crate::leadership::reply::Answer;
 
 /// Stricter than the check of all endpoints: a `POST` that does not say where it comes from is rejected, too.
 pub(super) fn check_origin(request: &HttpRequest) -> Result<(), HttpResponse> {
-    // No foreign page can add a header; a follower has made this check before it forwards.
-    let is_program = request.headers.contains(path::REQUEST_HEADER) || proxy::is_forwarded(request);
-    if is_program || Initiator::of(&request.headers) == Initiator::OwnPage {
+    if proxy::is_from_program(request) || Initiator::of(&request.headers) == Initiator::OwnPage {
         return Ok(());
     }
     Err(HttpResponse::text(
