@@ -1,6 +1,6 @@
 //! From whom the agent's port demands a proof, by the flags of Mesos agents.
 //!
-//! Whoever may use the operator API can run commands beside tasks. Executors and libprocess messages show tokens instead, which the
+//! A caller of the operator API can run commands beside tasks. Executors and libprocess messages show tokens instead, which the
 //! actor checks.
 
 use std::sync::Arc;

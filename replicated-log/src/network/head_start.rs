@@ -6,7 +6,7 @@
 //! entries leave at once.
 //!
 //! Nothing is committed by these answers: they confirm entries of earlier terms only, which count once an entry of this term is
-//! really on a quorum (Raft §5.4.2). The lease is not used for reads. But openraft takes them for signs of life, so whoever needs
+//! really on a quorum (Raft §5.4.2). The lease is not used for reads. But openraft takes them for signs of life, so a caller that needs
 //! a real one asks for one after [`HeadStart::last_answer`].
 
 use std::collections::BTreeMap;
