@@ -1,4 +1,4 @@
-//! Decoding of calls and messages within the limits of `docs/limits.md`.
+//! Decoding of calls and messages within the limits of `docs/reference/limits.md`.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-# Alerts for Prometheus; docs/monitoring.md says what to do about each.
+# Alerts for Prometheus; docs/operating/monitoring.md says what to do about each.
 # The masters are scraped as the job `mesoraft`, each of them.
 groups:
   - name: mesoraft

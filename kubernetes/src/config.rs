@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::MasterList;
 
-use crate::kubelet::KubeletTls;
+use crate::KubeletTls;
 
 /// Port of health and metrics, the one that kubelets have for reading only.
 const STATUS_PORT: u16 = 10255;

@@ -8,12 +8,12 @@
 //!
 //! | file or folder | job |
 //! | --- | --- |
-//! | `kubelets/`, `node/` | nodes that are kubelets: the framework, and its executor |
-//! | `framework/` | pods as task groups: the loop that joins them; the next four rows belong to it |
+//! | `kubelet_mode/` | nodes that are kubelets: the framework, and its executor |
+//! | `task_mode/framework/` | pods as task groups: the loop that joins them with the next four rows |
 //! | `pod/` | a pod as a task group, and tasks' states as the pod's status; pure |
 //! | `placement/` | which offer a pod goes to; pure |
 //! | `nodes.rs`, `agents.rs` | one Node for each agent |
-//! | `kubelet/` | logs, exec, attach and what pods use, for all agents |
+//! | `task_mode/kubelet_api/` | logs, exec, attach and what pods use, for all agents |
 //! | `election.rs` | one of several processes is the framework |
 //! | `cluster.rs`, `copies.rs` | everything that is written to the API server, and what is watched there |
 //! | `status_port.rs`, `metrics.rs` | health and metrics of the process itself |
@@ -28,17 +28,17 @@ mod conditions;
 mod config;
 mod copies;
 mod election;
-mod framework;
-mod kubelet;
-mod kubelets;
+mod identity;
+mod kubelet_mode;
 mod metrics;
 mod names;
-mod node;
 mod nodes;
 mod placement;
 mod pod;
 mod quantity;
+mod server_tls;
 mod status_port;
+mod task_mode;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -57,18 +57,19 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 pub use config::Config;
-pub use kubelet::KubeletTls;
-pub use kubelets::KubeletsConfig;
-pub use node::{NodePrograms, check_machine, run_node_executor};
+pub use kubelet_mode::framework::KubeletsConfig;
+pub use kubelet_mode::node::{NodePrograms, check_machine, run_node_executor};
+pub use task_mode::kubelet_api::KubeletTls;
 
 use agents::Agents;
 use cluster::Cluster;
 use copies::Copies;
 use election::Election;
-use framework::{Identity, Parts};
-use kubelet::{Kubelet, Running, Usage};
-use kubelets::{Extender, Kubelets};
+use identity::Identity;
+use kubelet_mode::framework::{Extender, Kubelets};
 use metrics::Metrics;
+use task_mode::framework::{self, Parts};
+use task_mode::kubelet_api::{self, Kubelet, Running, Usage};
 
 /// Why the framework ended. None of these heals by itself.
 #[derive(Debug, thiserror::Error)]
@@ -198,7 +199,7 @@ async fn wait_and_lead(
 ) -> Result<(), RunError> {
     match &kubelets {
         Some(kubelets) => kubelets.check().map_err(RunError::Settings)?,
-        None => kubelet::check(&config)?,
+        None => kubelet_api::check(&config)?,
     }
     // An eviction that a budget refuses is answered with 429, which the client would repeat until it times out.
     let cluster = connect(config.kubeconfig.as_deref(), kubelets.is_none()).await?;
@@ -302,7 +303,7 @@ async fn lead(
         seams: seams.clone(),
     };
     beside.spawn(kubelet.open(&config).await?);
-    beside.spawn(kubelet::be_found(
+    beside.spawn(kubelet_api::be_found(
         cluster.clone(),
         copies.services.clone(),
         config.clone(),

@@ -1,4 +1,4 @@
-//! Decoding of requests within the limits of `docs/limits.md`.
+//! Decoding of requests within the limits of `docs/reference/limits.md`.
 //!
 //! A body passes two checks. Before it is decoded, `memory` computes what its decoded form will take, which is
 //! reserved in a [`Lease`]. Afterwards `fields` checks the length of every text and list. The second check reads the

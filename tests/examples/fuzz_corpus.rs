@@ -1,4 +1,4 @@
-//! Writes `fuzz/corpus/` anew from the captured exchanges: one input for each kind of message or call, as unmodified agents and
+//! Writes `tests/fuzz/corpus/` anew from the captured exchanges: one input for each kind of message or call, as unmodified agents and
 //! frameworks sent it, with the ids that the fuzzed registry knows.
 //!
 //! `cargo run -p cluster-tests --example fuzz_corpus`
@@ -14,7 +14,7 @@ use cluster_tests::replay::schema;
 use serde_json::Value;
 
 const CAPTURES: [&str; 11] = ["01", "02", "04", "06", "07", "08", "12", "13", "15", "18", "21"];
-/// In the order of `fuzz/targets/src/agent.rs`.
+/// In the order of `tests/fuzz/targets/src/agent.rs`.
 const MESSAGES: [&str; 12] = [
     "RegisterSlaveMessage",
     "ReregisterSlaveMessage",
@@ -31,7 +31,7 @@ const MESSAGES: [&str; 12] = [
 ];
 
 fn main() -> Result<()> {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
     let mut written = BTreeSet::new();
     for number in CAPTURES {
         let story = capture::read(&[number], &BTreeSet::new())?;
@@ -103,7 +103,7 @@ fn detection_sessions() -> Result<BTreeMap<String, Vec<u8>>> {
 }
 
 /// The messages in which agents and drivers proved who they are, one input for each capture; the form is that of
-/// `fuzz/targets/src/authentication.rs`.
+/// `tests/fuzz/targets/src/authentication.rs`.
 fn authentications() -> Result<BTreeMap<String, Vec<u8>>> {
     const KINDS: [&str; 3] = [
         "AuthenticateMessage",

@@ -83,11 +83,11 @@ fn our_masters_say_what_the_captured_ones_said() -> Result<()> {
 fn every_known_difference_is_documented() -> Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |page: &str| std::fs::read_to_string(folder.join(page)).with_context(|| format!("no {page}"));
-    let (of_users, of_developers) = (read("../docs/compatibility.md")?, read("captures/README.md")?);
+    let (of_users, of_developers) = (read("../docs/reference/compatibility.md")?, read("captures/README.md")?);
     for reason in Known::read()?.reasons() {
         assert!(
             of_users.contains(reason) || of_developers.contains(reason),
-            "neither docs/compatibility.md nor tests/captures/README.md says: {reason}"
+            "neither docs/reference/compatibility.md nor tests/captures/README.md says: {reason}"
         );
     }
     Ok(())

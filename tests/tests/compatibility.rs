@@ -1,4 +1,4 @@
-//! `docs/compatibility.md` names everything there is in the protocol, and says of each whether it works: neither a call of the
+//! `docs/reference/compatibility.md` names everything there is in the protocol, and says of each whether it works: neither a call of the
 //! `.proto` files nor a line about something that does not exist gets away.
 
 #![allow(clippy::unwrap_used)]
@@ -15,7 +15,7 @@ use serde_json::Value;
 const VERDICTS: [&str; 5] = ["works", "differs", "not yet", "ignored", "refused"];
 
 fn page() -> Result<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compatibility.md");
     std::fs::read_to_string(&page).with_context(|| format!("no {}", page.display()))
 }
 

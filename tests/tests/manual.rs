@@ -10,7 +10,7 @@ use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::http;
 
 /// Names the flags of Apache Mesos, also those that are not there.
-const COMPATIBILITY: &str = "docs/compatibility.md";
+const COMPATIBILITY: &str = "docs/reference/compatibility.md";
 /// Commands whose flags are not those of `mesoraft`.
 const OTHER_PROGRAMS: [&str; 2] = ["cargo xtask bench ", "mesos-agent "];
 /// The heading of a list of commands in a help.
@@ -24,7 +24,15 @@ fn root() -> PathBuf {
 fn pages() -> Result<BTreeMap<String, String>> {
     let root = root();
     let mut pages = BTreeMap::new();
-    for folder in ["", "docs", "docs/kubernetes"] {
+    for folder in [
+        "",
+        "docs",
+        "docs/internals",
+        "docs/kubernetes",
+        "docs/operating",
+        "docs/reference",
+        "docs/security",
+    ] {
         for entry in fs::read_dir(root.join(folder))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if name.ends_with(".md") {
@@ -213,7 +221,7 @@ fn every_metric_exists() -> Result<()> {
         known.extend(answer.as_object().context("no object")?.keys().cloned());
     }
     let for_prometheus = http::get(master, "/metrics", PATIENCE)?.text();
-    let page = fs::read_to_string(root().join("docs/monitoring.md"))?;
+    let page = fs::read_to_string(root().join("docs/operating/monitoring.md"))?;
     let (_, code) = split_code(&page);
     let families = [
         "master/",
@@ -235,7 +243,7 @@ fn every_metric_exists() -> Result<()> {
         .collect();
     ensure!(
         missing.is_empty(),
-        "docs/monitoring.md names what is not there: {missing:?}"
+        "docs/operating/monitoring.md names what is not there: {missing:?}"
     );
 
     let alerts = fs::read_to_string(root().join("docs/monitoring/alerts.yaml"))?;
@@ -256,7 +264,7 @@ fn every_metric_exists() -> Result<()> {
 
 #[test]
 fn everything_that_the_threat_model_rules_out_has_a_test() -> Result<()> {
-    let page = fs::read_to_string(root().join("docs/threat-model.md"))?;
+    let page = fs::read_to_string(root().join("docs/security/threat-model.md"))?;
     let mut sources = Command::new("grep");
     sources.args([
         "-rhA1",

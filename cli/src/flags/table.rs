@@ -1,6 +1,6 @@
 //! Every flag of Mesos 1.11's master and agent, and what becomes of it here.
 //!
-//! The tables of `docs/compatibility.md` are written from this one; a test says when they differ.
+//! The tables of `docs/reference/compatibility.md` are written from this one; a test says when they differ.
 //!
 //! Which fate: a flag that keeps somebody out or holds somebody back, or without which work would go wrong unnoticed, stops the start as
 //! long as we do not do what it asks for. What is merely done in another way is taken, with a line in the log.

@@ -302,7 +302,7 @@ fn written(fate: Fate, flag: &Flag) -> String {
 /// To write the tables anew: `UPDATE_MANUAL=1 cargo test -p mesoraft the_manual_has_the_table`
 #[test]
 fn the_manual_has_the_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compatibility.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let mut new = page.clone();
     for (daemon, heading) in [
@@ -326,7 +326,7 @@ fn the_manual_has_the_table() {
     }
     assert!(
         new == page,
-        "docs/compatibility.md does not have the table of cli/src/flags/table.rs; UPDATE_MANUAL=1 writes it"
+        "docs/reference/compatibility.md does not have the table of cli/src/flags/table.rs; UPDATE_MANUAL=1 writes it"
     );
 }
 

@@ -25,7 +25,7 @@ use crate::subscribing::{End, GOOD_STREAM, heartbeat_timeout, retry, subscribe_a
 
 /// Path of the v1 operator API.
 const OPERATOR_PATH: &str = "/api/v1";
-/// Header fields of the stream, see `docs/events.md`.
+/// Header fields of the stream, see `docs/reference/events.md`.
 const RESUME_FROM: &str = "Mesoraft-Resume-From";
 const RESUMED: &str = "Mesoraft-Resumed";
 const CLUSTER: &str = "Mesoraft-Cluster";

@@ -1,6 +1,6 @@
 //! What cannot work on Mesos agents, in words for the pod's condition. A pod is refused for it, never run without.
 //!
-//! `docs/kubernetes.md` has the table of all fields.
+//! `docs/kubernetes/task-mode.md` has the table of all fields.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The limits of texts and lists: one default for each, and named exceptions. `docs/limits.md` has the same table.
+//! The limits of texts and lists: one default for each, and named exceptions. `docs/reference/limits.md` has the same table.
 //!
 //! A name in the exceptions matches the end of a field's full name, such as `mesos.v1.Label.value`.
 

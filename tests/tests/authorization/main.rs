@@ -98,7 +98,7 @@ fn try_row(stage: &mut Stage, row: &Row) -> Result<()> {
 
 /// Every action of the product has a row and is in the manual, and every call and page of the master that is not open has a row.
 fn check_nothing_is_missed(rows: &[Row]) -> Result<()> {
-    let source = include_str!("../../../authorization/src/action.rs");
+    let source = include_str!("../../../lib/authorization/src/action.rs");
     let (_, table) = source.split_once("\nactions! {").context("no table of actions")?;
     let actions: BTreeSet<_> = table.lines().filter_map(|line| line.split('"').nth(1)).collect();
     let covered: BTreeSet<_> = rows.iter().map(|row| row.entry).chain(NOTHING_TO_HIDE).collect();
@@ -108,10 +108,10 @@ fn check_nothing_is_missed(rows: &[Row]) -> Result<()> {
         &actions ^ &covered
     );
     for action in actions {
-        let manual = include_str!("../../../docs/authorization.md");
+        let manual = include_str!("../../../docs/security/authorization.md");
         ensure!(manual.contains(&format!("`{action}`")), "{action} is not in the manual");
     }
-    let paths = include_str!("../../../pages/src/path.rs").split('"');
+    let paths = include_str!("../../../master/ui/src/path.rs").split('"');
     for page in paths.filter(|it| it.starts_with("/ui/") && !it.contains(['.', '?']) && !OPEN_PAGES.contains(it)) {
         ensure!(
             rows.iter().any(|row| row.name.split([' ', '?']).nth(1) == Some(page)),

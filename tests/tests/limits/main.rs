@@ -1,5 +1,5 @@
 //! No request takes a master or an agent down: real processes with a cap on their memory get every field of every call
-//! and message at ten times its usual size, and past the limit that `docs/limits.md` states.
+//! and message at ten times its usual size, and past the limit that `docs/reference/limits.md` states.
 //!
 //! Nothing generated is ever launched: tasks go to agents that the test plays itself, and the real agent that gets
 //! generated launches is not registered. No generated text is an address.

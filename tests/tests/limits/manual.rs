@@ -1,9 +1,9 @@
-//! The limits as `docs/limits.md` states them, so that the processes are compared with the manual.
+//! The limits as `docs/reference/limits.md` states them, so that the processes are compared with the manual.
 
 use anyhow::{Context, Result};
 use prost_reflect::FieldDescriptor;
 
-const PAGE: &str = include_str!("../../../docs/limits.md");
+const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 
 /// Whether a line names the field in backticks.
 fn names(line: &str, field: &FieldDescriptor) -> bool {

@@ -1,4 +1,4 @@
-//! New authorities and certificates in a running cluster, as docs/tls.md describes it.
+//! New authorities and certificates in a running cluster, as docs/security/tls.md describes it.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
 //! `mesoraft import`: what a running master of another cluster knows, as a file that a new cluster begins with, and in what
-//! two of these differ: a master, a file, the new cluster. `docs/migrating-from-mesos.md` is the whole procedure.
+//! two of these differ: a master, a file, the new cluster. `docs/operating/migrating-from-mesos.md` is the whole procedure.
 
 mod inventory;
 

@@ -1,4 +1,4 @@
-//! `mesoraft snapshot`: the state of a whole cluster as a file, for the day on which its masters are lost. `docs/backup.md` is the
+//! `mesoraft snapshot`: the state of a whole cluster as a file, for the day on which its masters are lost. `docs/operating/backup.md` is the
 //! procedure.
 
 mod report;

@@ -204,7 +204,7 @@ fn on_tasks(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> {
     };
     selection.run(&stage.control_plane.kubeconfig(), results)?;
     let about = "`cargo xtask conformance --nodes=tasks` runs them. The others are left out, each group for its reason; what it means \
-                 for pods is in [kubernetes.md](../kubernetes.md#what-a-container-is).";
+                 for pods is in [kubernetes.md](task-mode.md#what-a-container-is).";
     let results = Results::read(results)?;
     println!("{results}");
     fs::write(page, results.page(about, LEFT_OUT))?;

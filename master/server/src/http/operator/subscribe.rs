@@ -5,7 +5,7 @@
 //! sends what follows. It is interrupted ([`stream_end`]) when the leadership is over or its reader has fallen so far
 //! behind that the events it would need are gone. It ends with its final chunk when too many newer streams were opened.
 //!
-//! Two header fields of the request are ours; whoever does not send them gets what Mesos sends. See `docs/events.md`.
+//! Two header fields of the request are ours; whoever does not send them gets what Mesos sends. See `docs/reference/events.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

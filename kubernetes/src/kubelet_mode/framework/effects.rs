@@ -1,0 +1,324 @@
+//! Carries out what the state has decided: calls to the master, writes to the API server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use client::{CallOutcome, Scheduler};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::core::Status;
+use proto::v1::scheduler::{Call, call};
+use proto::v1::{Filters, OfferId};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, Semaphore};
+
+use super::KubeletsConfig;
+use super::pod::PodName;
+use super::state::{Action, Input, LAST_QUESTION, NodeFacts, Removal, Standing};
+use crate::cluster::{Cluster, WriteError, limited};
+use crate::kubelet_mode::node::protocol::{Order, encode};
+use crate::metrics::Metrics;
+use crate::names::{AGENT, KUBELET_LABEL, TASK};
+use crate::pod::{node, uid};
+
+/// The condition of Nodes that this framework keeps.
+const CONDITION: &str = "MesosReady";
+/// On a Node: when kube-scheduler was last woken through it.
+const NUDGED: &str = "mesoraft/offered";
+/// For so long a declined offer is not made again, unless a new pod waits.
+const REFUSE_SECONDS: f64 = 2.0;
+/// Calls to the master at the same time; each takes a connection.
+const CALLS_MAX: usize = 64;
+
+pub(super) struct Effects {
+    config: KubeletsConfig,
+    roles: Vec<String>,
+    cluster: Cluster,
+    scheduler: Scheduler,
+    metrics: Metrics,
+    /// The number of the newest [`Action::Want`] that was sent: an older one must not overtake it.
+    wanted: Mutex<u64>,
+    calls: Semaphore,
+}
+
+/// Reads what [`Effects::publish`] writes.
+pub(super) fn node_facts(node: &Node) -> NodeFacts {
+    let Some(labels) = node
+        .metadata
+        .labels
+        .clone()
+        .filter(|labels| labels.contains_key(KUBELET_LABEL))
+    else {
+        return NodeFacts::Foreign;
+    };
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let standing = conditions
+        .find(|condition| condition.type_ == CONDITION)
+        .map(|condition| Standing {
+            reason: condition.reason.clone().unwrap_or_default(),
+            message: condition.message.clone().unwrap_or_default(),
+        });
+    let agent = node
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|annotations| annotations.get(AGENT));
+    NodeFacts::Ours {
+        agent: agent.cloned().unwrap_or_default(),
+        labels,
+        standing: standing.unwrap_or_default(),
+    }
+}
+
+impl Effects {
+    pub(super) fn new(
+        config: KubeletsConfig,
+        roles: Vec<String>,
+        cluster: Cluster,
+        scheduler: Scheduler,
+        metrics: Metrics,
+    ) -> Arc<Self> {
+        Arc::new(Effects {
+            config,
+            roles,
+            cluster,
+            scheduler,
+            metrics,
+            wanted: Mutex::new(0),
+            calls: Semaphore::new(CALLS_MAX),
+        })
+    }
+
+    /// `number` counts the actions. Returns what the state has to hear of it.
+    pub(super) async fn perform(self: Arc<Self>, number: u64, action: Action) -> Option<Input> {
+        let master = &self.scheduler;
+        let refuse = |seconds| {
+            Some(Filters {
+                refuse_seconds: Some(seconds),
+            })
+        };
+        match action {
+            Action::Launch(offers, tasks) => {
+                let count = tasks.len();
+                let is_sent = self
+                    .call("ACCEPT", master.launch(offers.clone(), tasks, refuse(0.0)))
+                    .await;
+                (0..count).for_each(|_| self.metrics.launched(if is_sent { "sent" } else { "unsure" }));
+                return (!is_sent).then_some(Input::CallFailed(offers));
+            }
+            Action::Decline(offers) => {
+                self.metrics.declined.inc_by(offers.len() as u64);
+                let is_sent = self
+                    .call("DECLINE", master.decline(offers.clone(), refuse(REFUSE_SECONDS)))
+                    .await;
+                return (!is_sent).then_some(Input::CallFailed(offers));
+            }
+            Action::Want(roles) => return (!self.want(number, &roles).await).then_some(Input::CallFailed(Vec::new())),
+            Action::Acknowledge(status) => _ = self.call("ACKNOWLEDGE", master.acknowledge(&status)).await,
+            Action::Reconcile(tasks) => _ = self.reconcile(tasks).await,
+            Action::ReconcileAll => {
+                if self.reconcile(Vec::new()).await {
+                    self.reconcile(vec![(LAST_QUESTION.to_owned(), LAST_QUESTION.to_owned())])
+                        .await;
+                }
+            }
+            Action::AcceptInverseOffer(id) => self.accept_inverse_offer(id).await,
+            Action::Tell { agent, executor, order } => self.tell(agent, executor, &order).await,
+            Action::Join { agent, executor } => match self.config.read_bootstrap() {
+                Ok(bootstrap) => self.tell(agent, executor, &Order::Join(bootstrap)).await,
+                Err(problem) => tracing::error!(agent_id = agent, "a node cannot join: {problem}"),
+            },
+            Action::Bind { pod, node, with, reply } => {
+                let bound = self.bind(&pod, &node, with).await;
+                // kube-scheduler sees the pod's node also if it has given up waiting.
+                reply
+                    .send(bound.map_err(|error| format!("the Binding was not written: {error}")))
+                    .ok();
+            }
+            Action::Verify { pod, task } => match limited(self.pods(&pod).get(&pod.name)).await {
+                Ok(stored) if uid(&stored) == pod.uid && node(&stored).is_some() => {}
+                Ok(_) | Err(WriteError::Gone) => return Some(Input::Unbound(task)),
+                Err(error) => tracing::info!(task_id = task, %error, "a task is kept until its pod can be read"),
+            },
+            Action::Remove { pod, how, why } => self.remove(pod, how, why).await,
+            Action::Publish {
+                node,
+                agent,
+                labels,
+                standing,
+            } => {
+                if let Err(error) = self.publish(&node, &agent, labels, &standing).await {
+                    tracing::warn!(node, %error, "a Node was not written");
+                }
+            }
+            Action::Nudge(node) => {
+                let patch = json!({"metadata": {"annotations": {NUDGED: Timestamp::now().to_string()}}});
+                if let Err(error) = self.patch_node(&node, &patch).await {
+                    tracing::warn!(node, %error, "kube-scheduler was not told of new offers");
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether the master has accepted the call.
+    async fn call(&self, name: &str, call: impl Future<Output = CallOutcome>) -> bool {
+        let _turn = self.calls.acquire().await;
+        let outcome = call.await;
+        match &outcome {
+            CallOutcome::Accepted => {}
+            CallOutcome::Refused { .. } => tracing::warn!(call = name, %outcome, "the master refuses a call"),
+            _ => tracing::debug!(call = name, %outcome, "a call may not have arrived"),
+        }
+        outcome.is_accepted()
+    }
+
+    async fn want(&self, number: u64, roles: &BTreeSet<String>) -> bool {
+        let mut newest = self.wanted.lock().await;
+        if *newest > number {
+            return true;
+        }
+        *newest = number;
+        // To the master an empty list means all roles.
+        let (wanted, others): (Vec<_>, Vec<_>) = self.roles.iter().cloned().partition(|role| roles.contains(role));
+        (others.is_empty() || self.call("SUPPRESS", self.scheduler.suppress(others)).await)
+            && (wanted.is_empty() || self.call("REVIVE", self.scheduler.revive(wanted)).await)
+    }
+
+    async fn reconcile(&self, tasks: Vec<(String, String)>) -> bool {
+        let tasks = tasks.into_iter().map(|(task, agent)| (task.into(), Some(agent.into())));
+        self.call("RECONCILE", self.scheduler.reconcile(tasks.collect())).await
+    }
+
+    async fn accept_inverse_offer(&self, id: OfferId) {
+        let call = Call {
+            r#type: Some(call::Type::AcceptInverseOffers.into()),
+            accept_inverse_offers: Some(call::AcceptInverseOffers {
+                inverse_offer_ids: vec![id],
+                filters: None,
+            }),
+            ..Call::default()
+        };
+        self.call("ACCEPT_INVERSE_OFFERS", self.scheduler.call(call)).await;
+    }
+
+    async fn tell(&self, agent: String, executor: String, order: &Order) {
+        self.call(
+            "MESSAGE",
+            self.scheduler.message(agent.into(), executor.into(), encode(order)),
+        )
+        .await;
+    }
+
+    fn pods(&self, pod: &PodName) -> Api<Pod> {
+        self.cluster.in_namespace(&pod.namespace)
+    }
+
+    async fn post(&self, pod: &PodName, subresource: &str, body: &Value) -> Result<(), WriteError> {
+        let (api, options) = (self.pods(pod), PostParams::default());
+        limited(api.create_subresource::<Value, Status>(subresource, &pod.name, &options, body))
+            .await
+            .map(drop)
+    }
+
+    /// The API server copies the annotations to the pod, in the same write that gives it its node.
+    async fn bind(&self, pod: &PodName, node: &str, with: Option<(String, String)>) -> Result<(), WriteError> {
+        let annotations = with.map(|(task, agent)| json!({TASK: task, AGENT: agent}));
+        let binding = json!({
+            "apiVersion": "v1",
+            "kind": "Binding",
+            "metadata": {"name": pod.name, "uid": pod.uid, "annotations": annotations},
+            "target": {"kind": "Node", "name": node},
+        });
+        self.post(pod, "binding", &binding).await
+    }
+
+    async fn remove(&self, pod: PodName, how: Removal, why: String) {
+        let removed = if how == Removal::Evict {
+            self.post(&pod, "eviction", &pod.eviction()).await
+        } else {
+            let options = pod.deletion((how == Removal::Purge).then_some(0));
+            limited(self.pods(&pod).delete(&pod.name, &options)).await.map(drop)
+        };
+        let (reason, note) = match removed {
+            Ok(()) => ("MesosEvicted", why),
+            Err(WriteError::Gone | WriteError::Outdated) => return,
+            Err(WriteError::Unavailable(error)) if error.contains("disruption budget") => (
+                "MesosEvictionWaits",
+                format!("{why}, but its PodDisruptionBudget allows no eviction yet"),
+            ),
+            Err(error) => ("MesosEvictionWaits", format!("{why}, but {error}")),
+        };
+        tracing::info!(namespace = pod.namespace, pod = pod.name, "{reason}: {note}");
+        let metadata = ObjectMeta {
+            name: Some(pod.name),
+            namespace: Some(pod.namespace),
+            uid: Some(pod.uid),
+            ..ObjectMeta::default()
+        };
+        self.cluster
+            .tell(
+                &Pod {
+                    metadata,
+                    ..Pod::default()
+                },
+                true,
+                reason,
+                note,
+            )
+            .await;
+    }
+
+    async fn patch_node(&self, node: &str, patch: &Value) -> Result<Node, WriteError> {
+        limited(Api::all(self.cluster.client()).patch(node, &PatchParams::default(), &Patch::Merge(patch))).await
+    }
+
+    /// The Node is made before its kubelet starts, so that a machine on which none can has a place to say why.
+    async fn publish(
+        &self,
+        node: &str,
+        agent: &str,
+        mut labels: BTreeMap<String, String>,
+        standing: &Standing,
+    ) -> Result<(), WriteError> {
+        let Standing { reason, message } = standing;
+        match standing.is_trouble() {
+            true => tracing::warn!(node, reason, "{message}"),
+            false => tracing::info!(node, reason, "{message}"),
+        }
+        let api: Api<Node> = Api::all(self.cluster.client());
+        labels.insert(KUBELET_LABEL.to_owned(), "true".to_owned());
+        let metadata = ObjectMeta {
+            name: Some(node.to_owned()),
+            labels: Some(labels),
+            annotations: Some([(AGENT.to_owned(), agent.to_owned())].into()),
+            ..ObjectMeta::default()
+        };
+        match self.patch_node(node, &json!({"metadata": metadata})).await {
+            Err(WriteError::Gone) => {
+                limited(api.create(
+                    &PostParams::default(),
+                    &Node {
+                        metadata,
+                        ..Node::default()
+                    },
+                ))
+                .await?
+            }
+            patched => patched?,
+        };
+        let (now, status) = (
+            Time(Timestamp::now()),
+            if standing.is_ready() { "True" } else { "False" },
+        );
+        let patch = json!({"status": {"conditions": [{
+            "type": CONDITION, "status": status, "reason": reason, "message": message,
+            "lastTransitionTime": now, "lastHeartbeatTime": now,
+        }]}});
+        limited(api.patch_status(node, &PatchParams::default(), &Patch::Strategic(&patch)))
+            .await
+            .map(drop)
+    }
+}

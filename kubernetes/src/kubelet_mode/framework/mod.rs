@@ -1,0 +1,240 @@
+//! The framework for nodes that are stock kubelets: kube-scheduler chooses, and Mesos is asked at every placement.
+//!
+//! ```text
+//! kube-scheduler ─ extender.rs ─┐                        ┌─► launch, decline, orders to executors (master)
+//! pods, Nodes ──── watches ─────┼─► state/ ─► effects.rs ┤
+//! offers, tasks ── master ──────┘                        └─► Binding, eviction, Node (API server)
+//! ```
+//!
+//! Must never bind a pod before its task runs, or release the task of a pod that may still run.
+
+mod config;
+mod effects;
+mod extender;
+pub(crate) mod pod;
+mod state;
+mod tasks;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use client::{Notice, Scheduler, SchedulerConfig};
+use futures_util::StreamExt;
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use kube::runtime::reflector::Store;
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, ResourceExt};
+use recurring::Recurring;
+use seams::Seams;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+pub use self::config::KubeletsConfig;
+use self::effects::{Effects, node_facts};
+pub(crate) use self::extender::Extender;
+use self::pod::Facts;
+use self::state::{Input, State};
+use crate::cluster::Cluster;
+use crate::copies::watched;
+use crate::identity::Identity;
+use crate::metrics::Metrics;
+use crate::names::ROLE;
+use crate::{Config, RunError, framework_info, nodes};
+
+/// How often the state looks at what waits for its time.
+const TICK: Duration = Duration::from_millis(50);
+/// How often it is shown Nodes and namespaces.
+const CLUSTER_INTERVAL: Duration = Duration::from_millis(250);
+const INPUTS_MAX: usize = 1024;
+
+/// What a process has whether it leads or not.
+pub(crate) struct Kubelets {
+    config: KubeletsConfig,
+    extender: Arc<Extender>,
+    cluster: Cluster,
+    nodes: Store<Node>,
+    namespaces: Store<Namespace>,
+}
+
+impl Kubelets {
+    /// Begins to watch; the copies are complete when this returns.
+    pub(crate) async fn watch(
+        config: KubeletsConfig,
+        extender: Arc<Extender>,
+        cluster: Cluster,
+        beside: &mut JoinSet<()>,
+    ) -> Result<Self, RunError> {
+        let nodes = watched(&cluster, watcher::Config::default(), beside);
+        let namespaces = watched(&cluster, watcher::Config::default(), beside);
+        tokio::try_join!(nodes.wait_until_ready(), namespaces.wait_until_ready()).map_err(|_| RunError::Watch)?;
+        Ok(Kubelets {
+            config,
+            extender,
+            cluster,
+            nodes,
+            namespaces,
+        })
+    }
+
+    /// Is the framework, until the master ends it. Dropping the future ends all that it does.
+    pub(crate) async fn lead(
+        &self,
+        config: &Config,
+        mut identity: Identity,
+        seams: Seams,
+        metrics: &Metrics,
+    ) -> Result<(), RunError> {
+        let (sender, mut receiver) = mpsc::channel(INPUTS_MAX);
+        let mut beside = JoinSet::new();
+        beside.spawn(follow_pods(
+            self.cluster.clone(),
+            self.config.container_megabytes,
+            sender.clone(),
+        ));
+        beside.spawn(follow_agents(
+            config.clone(),
+            seams.clone(),
+            self.nodes.clone(),
+            sender.clone(),
+        ));
+        self.extender.lead(sender);
+        let mut state = State::new(
+            self.config.clone(),
+            config.roles.clone(),
+            seams.random_u64(),
+            Instant::now(),
+        );
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The master is not heard before all pods are known: their tasks would be released.
+        let (mut knows_pods, mut knows_agents) = (false, false);
+        let subscription =
+            SchedulerConfig::new(config.masters.clone(), framework_info(config, identity.framework_id()));
+        let (scheduler, mut notices) = Scheduler::start(subscription, seams)?;
+        let effects = Effects::new(
+            self.config.clone(),
+            config.roles.clone(),
+            self.cluster.clone(),
+            scheduler,
+            metrics.clone(),
+        );
+        let (mut under_way, mut number, mut shown_at) = (JoinSet::new(), 0, None::<Instant>);
+        loop {
+            let mut inputs = Vec::new();
+            tokio::select! {
+                _ = receiver.recv_many(&mut inputs, INPUTS_MAX) => {}
+                notice = notices.next(), if knows_pods && knows_agents => inputs.push(heard(notice, &mut identity, metrics).await?),
+                Some(done) = under_way.join_next() => match done.expect("actions neither panic nor are cancelled") {
+                    Some(input) => inputs.push(input),
+                    None => continue,
+                },
+                _ = beside.join_next() => return Err(RunError::Watch),
+                _ = ticks.tick() => {}
+            }
+            knows_pods |= inputs.iter().any(|input| matches!(input, Input::Pods(_)));
+            knows_agents |= inputs.iter().any(|input| matches!(input, Input::Agents(_)));
+            // A pod may follow its namespace within a moment, and must not get the default role for that.
+            let is_outdated =
+                |input: &Input| matches!(input, Input::Filter(filter) if !state.knows_namespace(&filter.pod));
+            if shown_at.is_none_or(|at| at.elapsed() >= CLUSTER_INTERVAL) || inputs.iter().any(is_outdated) {
+                shown_at = Some(Instant::now());
+                inputs.insert(0, self.cluster_facts());
+                state
+                    .counts()
+                    .into_iter()
+                    .for_each(|(name, count)| metrics.set_pods(name, count));
+            }
+            for action in state.step(inputs, Instant::now(), SystemTime::now()) {
+                number += 1;
+                under_way.spawn(Arc::clone(&effects).perform(number, action));
+            }
+        }
+    }
+
+    fn cluster_facts(&self) -> Input {
+        let nodes = self
+            .nodes
+            .state()
+            .into_iter()
+            .map(|node| (node.name_any(), node_facts(&node)));
+        let roles = self
+            .namespaces
+            .state()
+            .into_iter()
+            .map(|it| (it.name_any(), it.annotations().get(ROLE).cloned()));
+        Input::Cluster(nodes.collect(), roles.collect())
+    }
+}
+
+async fn heard(notice: Option<Notice>, identity: &mut Identity, metrics: &Metrics) -> Result<Input, RunError> {
+    match notice.ok_or_else(|| identity.ended("the subscription ended".to_owned()))? {
+        Notice::Subscribed {
+            framework_id, master, ..
+        } => {
+            identity.keep(&framework_id).await?;
+            tracing::info!(%framework_id, master, "subscribed");
+            metrics.subscribed.set(1);
+            metrics.subscriptions.inc();
+            Ok(Input::Subscribed)
+        }
+        Notice::Disconnected { master, reason } => {
+            tracing::info!(master, reason, "the master is gone; pods run on");
+            metrics.subscribed.set(0);
+            Ok(Input::Disconnected)
+        }
+        Notice::Event(event) => {
+            metrics
+                .offers
+                .inc_by(event.offers.as_ref().map_or(0, |it| it.offers.len() as u64));
+            metrics.updates.inc_by(u64::from(event.update.is_some()));
+            Ok(Input::Mesos(event))
+        }
+        Notice::Ended { reason } => Err(identity.ended(reason)),
+    }
+}
+
+/// Begins with each leadership, so that it has every pod that a former leader has launched a task for.
+async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::Sender<Input>) {
+    let mut events = watcher(Api::<Pod>::all(cluster.client()), watcher::Config::default())
+        .default_backoff()
+        .boxed();
+    let facts = |pod: Pod| Facts::of(&pod, container_megabytes);
+    let (mut listed, mut trouble) = (BTreeMap::new(), Recurring::default());
+    while let Some(event) = events.next().await {
+        let mut input = None;
+        match event {
+            Ok(watcher::Event::Init) => listed.clear(),
+            Ok(watcher::Event::InitApply(pod)) => drop(listed.insert(pod.uid().unwrap_or_default(), facts(pod))),
+            Ok(watcher::Event::InitDone) => input = Some(Input::Pods(std::mem::take(&mut listed))),
+            Ok(watcher::Event::Apply(pod)) => input = Some(Input::Pod(Box::new(facts(pod)))),
+            Ok(watcher::Event::Delete(pod)) => input = pod.uid().map(Input::PodGone),
+            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot watch pods; trying on"),
+            Err(error) => tracing::debug!(%error, "the watch of pods starts again"),
+        }
+        if let Some(input) = input
+            && inputs.send(input).await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+async fn follow_agents(config: Config, seams: Seams, stored: Store<Node>, inputs: mpsc::Sender<Input>) {
+    let operator = nodes::operator(&config, seams);
+    let (mut given_up, mut trouble) = (BTreeSet::new(), Recurring::default());
+    loop {
+        match nodes::list_agents(&operator).await.map(Arc::new) {
+            Ok(agents) => {
+                if inputs.send(Input::Agents(Arc::clone(&agents))).await.is_err() {
+                    return;
+                }
+                nodes::give_up_dead(&stored, &agents, &operator, &mut given_up).await;
+            }
+            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot list the agents; trying on"),
+            Err(error) => tracing::debug!(%error, "the agents are not known anew"),
+        }
+        sleep(config.agents_interval).await;
+    }
+}

@@ -1,0 +1,454 @@
+//! Everything the leading process knows and decides. No I/O and no clock: [`Input`]s come in, [`Action`]s go out.
+//!
+//! Nothing here has to survive. A successor learns tasks by reconciliation, pods and nodes from the API server, and the rest from
+//! the executors. An action that fails is not reported: its reason is still there, and it is decided again.
+//!
+//! | file | decides |
+//! | --- | --- |
+//! | `offers.rs` | which offers are wanted, held, used and declined |
+//! | `placement.rs` | the answers to kube-scheduler |
+//! | `pods.rs` | what follows when pods and tasks differ |
+//! | `nodes.rs` | joining and leaving, and what a Node says |
+
+mod nodes;
+mod offers;
+mod placement;
+mod pods;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use proto::v1::scheduler::Event;
+use proto::v1::{InverseOffer, OfferId, TaskInfo, TaskState, TaskStatus};
+use tokio::time::Instant;
+
+pub(super) use self::nodes::{NodeFacts, Standing};
+pub(super) use self::placement::{Bind, BindReply, Filter};
+use super::KubeletsConfig;
+use super::pod::{Facts, PodName};
+use super::tasks::{Purpose, Size};
+use crate::agents::Agents;
+use crate::kubelet_mode::node::protocol::{Order, Report};
+
+/// How often all pods, tasks and nodes are compared.
+const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause before something is done again that has shown no effect.
+const RETRY: Duration = Duration::from_secs(3);
+/// A task that never existed, on an agent that never did. It is asked for behind all others, so its answer says that they are known.
+pub(super) const LAST_QUESTION: &str = "end-of-reconciliation";
+
+pub(super) enum Input {
+    Subscribed,
+    Disconnected,
+    Mesos(Box<Event>),
+    Agents(Arc<Agents>),
+    /// All pods, by uid.
+    Pods(BTreeMap<String, Facts>),
+    Pod(Box<Facts>),
+    PodGone(String),
+    /// All Nodes by name, and all namespaces with the roles they name.
+    Cluster(BTreeMap<String, NodeFacts>, BTreeMap<String, Option<String>>),
+    Filter(Box<Filter>),
+    Bind(Bind),
+    /// The answer to [`Action::Verify`]: the pod of this task has no node.
+    Unbound(String),
+    /// The master may not have heard which offers are wanted, or that some were given back.
+    CallFailed(Vec<OfferId>),
+}
+
+pub(super) enum Action {
+    Launch(Vec<OfferId>, Vec<TaskInfo>),
+    Decline(Vec<OfferId>),
+    /// Revives these roles and suppresses the others.
+    Want(BTreeSet<String>),
+    Acknowledge(Box<TaskStatus>),
+    /// Ids of tasks and their agents.
+    Reconcile(Vec<(String, String)>),
+    /// All tasks, then [`LAST_QUESTION`].
+    ReconcileAll,
+    AcceptInverseOffer(OfferId),
+    Tell {
+        agent: String,
+        executor: String,
+        order: Order,
+    },
+    /// Sends [`Order::Join`] with the newest token.
+    Join {
+        agent: String,
+        executor: String,
+    },
+    /// `with` are task and agent; a node that is not on Mesos has neither.
+    Bind {
+        pod: PodName,
+        node: String,
+        with: Option<(String, String)>,
+        reply: BindReply,
+    },
+    /// Reads the pod from the API server itself, since the watch may be behind.
+    Verify {
+        pod: PodName,
+        task: String,
+    },
+    Remove {
+        pod: PodName,
+        how: Removal,
+        why: String,
+    },
+    Publish {
+        node: String,
+        agent: String,
+        labels: BTreeMap<String, String>,
+        standing: Standing,
+    },
+    /// Changes this Node, which makes kube-scheduler try waiting pods again.
+    Nudge(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// As its PodDisruptionBudget allows.
+    Evict,
+    /// With its grace period; the kubelet confirms.
+    Delete,
+    /// At once: nothing of it runs.
+    Purge,
+}
+
+struct Task {
+    agent: String,
+    size: Size,
+    state: TaskState,
+    /// When it was launched, first heard of, last used for a Binding, killed, or given up.
+    used_at: Instant,
+    /// The current master has named its state.
+    is_confirmed: bool,
+    /// Its executor is told to end it, so no pod may be bound with it.
+    is_released: bool,
+    /// Another process has launched it, and may have released it.
+    is_inherited: bool,
+}
+
+impl Task {
+    fn new(agent: &str, size: Size, now: Instant) -> Self {
+        Task {
+            agent: agent.to_owned(),
+            size,
+            state: TaskState::TaskStaging,
+            used_at: now,
+            is_confirmed: false,
+            is_released: false,
+            is_inherited: false,
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_dead() || self.state == TaskState::TaskUnknown
+    }
+
+    /// Nothing of it runs, for certain or by an operator's word.
+    fn is_dead(&self) -> bool {
+        self.state.is_terminal() || self.state == TaskState::TaskGoneByOperator
+    }
+
+    /// Whether a pod may be bound with it, once it runs.
+    fn is_usable(&self) -> bool {
+        !self.is_released && !self.is_inherited && matches!(self.state, TaskState::TaskStaging | TaskState::TaskRunning)
+    }
+}
+
+/// The executor of an agent.
+struct Node {
+    /// Of executor and task.
+    id: String,
+    task: Task,
+    report: Option<Report>,
+}
+
+/// What may not be done again yet, by a word for it and its object.
+#[derive(Default)]
+struct Pauses(BTreeMap<(&'static str, String), Instant>);
+
+impl Pauses {
+    fn has(&self, what: &'static str, object: &str) -> bool {
+        self.0.contains_key(&(what, object.to_owned()))
+    }
+
+    /// Whether it may be done now; if so, it may not be again before `next`.
+    fn allow(&mut self, what: &'static str, object: &str, next: Instant) -> bool {
+        !self.has(what, object) && self.0.insert((what, object.to_owned()), next).is_none()
+    }
+}
+
+pub(super) struct State {
+    config: KubeletsConfig,
+    /// The first is that of nodes, and of namespaces that name none.
+    roles: Vec<String>,
+    now: Instant,
+    wall: SystemTime,
+    nonce: u64,
+    is_subscribed: bool,
+    is_reconciled: bool,
+    agents: Arc<Agents>,
+    /// Ids of agents by the names of their nodes.
+    agent_ids: BTreeMap<String, String>,
+    stored_nodes: BTreeMap<String, NodeFacts>,
+    namespace_roles: BTreeMap<String, Option<String>>,
+    /// By uid.
+    pods: BTreeMap<String, Facts>,
+    /// By the pod's uid, then by id.
+    tasks: BTreeMap<String, BTreeMap<String, Task>>,
+    /// By agent, as are the next two.
+    nodes: BTreeMap<String, Node>,
+    /// Why the last executor ended.
+    endings: BTreeMap<String, String>,
+    inverse_offers: BTreeMap<String, InverseOffer>,
+    /// Agents that should be nodes and are not.
+    vacant: BTreeSet<String>,
+    /// Pods on a node whose tasks do not cover them, by uid, and since when.
+    uncovered: BTreeMap<String, Instant>,
+    offers: offers::Offers,
+    placements: placement::Placements,
+    pauses: Pauses,
+    audited_at: Option<Instant>,
+    actions: Vec<Action>,
+}
+
+impl State {
+    /// `nonce` is random: task ids count on from it.
+    pub(super) fn new(config: KubeletsConfig, roles: Vec<String>, nonce: u64, now: Instant) -> Self {
+        State {
+            config,
+            roles,
+            now,
+            wall: SystemTime::UNIX_EPOCH,
+            nonce,
+            is_subscribed: false,
+            is_reconciled: false,
+            agents: Arc::default(),
+            agent_ids: BTreeMap::new(),
+            stored_nodes: BTreeMap::new(),
+            namespace_roles: BTreeMap::new(),
+            pods: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            endings: BTreeMap::new(),
+            inverse_offers: BTreeMap::new(),
+            vacant: BTreeSet::new(),
+            uncovered: BTreeMap::new(),
+            offers: offers::Offers::default(),
+            placements: placement::Placements::default(),
+            pauses: Pauses::default(),
+            audited_at: None,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Takes in what has happened, and says what to do. Pods, Nodes and agents have to be known before [`Input::Subscribed`].
+    pub(super) fn step(&mut self, inputs: Vec<Input>, now: Instant, wall: SystemTime) -> Vec<Action> {
+        (self.now, self.wall) = (now, wall);
+        for input in inputs {
+            self.take(input);
+        }
+        if self.is_subscribed && self.audited_at.is_none_or(|at| now >= at + AUDIT_INTERVAL) {
+            self.audited_at = Some(now);
+            self.pauses.0.retain(|_, until| *until > now);
+            self.ask();
+            if self.is_reconciled {
+                let occupancy = self.audit_pods();
+                self.audit_tasks();
+                self.audit_nodes(&occupancy);
+                self.nudge();
+                self.decline();
+            }
+        }
+        if self.is_reconciled {
+            self.launch_nodes();
+            self.launch_pods();
+            self.want();
+        }
+        self.answer_binds();
+        self.answer_filters();
+        std::mem::take(&mut self.actions)
+    }
+
+    /// How many pods wait for offers, for their task, and have one.
+    pub(super) fn counts(&self) -> [(&'static str, usize); 3] {
+        let with = |state| {
+            self.tasks
+                .values()
+                .filter(|tasks| tasks.values().any(|task| task.state == state))
+                .count()
+        };
+        [
+            (
+                "waiting",
+                self.placements
+                    .waiting
+                    .values()
+                    .filter(|waiting| waiting.is_refused)
+                    .count(),
+            ),
+            ("launching", with(TaskState::TaskStaging)),
+            ("running", with(TaskState::TaskRunning)),
+        ]
+    }
+
+    fn take(&mut self, input: Input) {
+        match input {
+            Input::Subscribed => self.connection(true),
+            Input::Disconnected => self.connection(false),
+            Input::Mesos(event) => self.event(*event),
+            Input::Agents(agents) => {
+                // A machine that has come back under a new id is listed twice for a while; the active one comes last and wins.
+                let ordered = agents.iter().chain(agents.iter().filter(|agent| agent.is_active));
+                self.agent_ids = ordered
+                    .map(|agent| (agent.host.node.clone(), agent.id.clone()))
+                    .collect();
+                self.endings.retain(|agent, _| agents.get(agent).is_some());
+                self.agents = agents;
+            }
+            Input::Pods(pods) => self.pods = pods,
+            Input::Pod(pod) => drop(self.pods.insert(pod.id.uid.clone(), *pod)),
+            Input::PodGone(uid) => {
+                self.pods.remove(&uid);
+                self.placements.waiting.remove(&uid);
+            }
+            Input::Cluster(nodes, roles) => (self.stored_nodes, self.namespace_roles) = (nodes, roles),
+            Input::Filter(filter) => self.filter(*filter),
+            Input::Bind(bind) => self.placements.binds.push((bind, self.now)),
+            Input::Unbound(task) => self.unbound(&task),
+            Input::CallFailed(offers) => self.offers.call_failed(offers),
+        }
+    }
+
+    fn connection(&mut self, is_subscribed: bool) {
+        (self.is_subscribed, self.is_reconciled, self.audited_at) = (is_subscribed, false, None);
+        self.offers = offers::Offers::default();
+        self.pauses = Pauses::default();
+        self.inverse_offers.clear();
+        // Nobody is evicted for time in which no offer could come.
+        self.uncovered.clear();
+        let of_pods = self.tasks.values_mut().flat_map(BTreeMap::values_mut);
+        for task in of_pods.chain(self.nodes.values_mut().map(|node| &mut node.task)) {
+            task.is_confirmed = false;
+        }
+    }
+
+    fn event(&mut self, event: Event) {
+        for offer in event.offers.into_iter().flat_map(|offers| offers.offers) {
+            self.offers.add(offer, self.now);
+        }
+        for offer in event
+            .inverse_offers
+            .into_iter()
+            .flat_map(|offers| offers.inverse_offers)
+        {
+            self.inverse_offers
+                .extend(offer.agent_id.clone().map(|agent| (agent.value, offer)));
+        }
+        if let Some(rescind) = event.rescind {
+            self.offers.rescind(&rescind.offer_id);
+        } else if let Some(rescind) = event.rescind_inverse_offer {
+            self.inverse_offers
+                .retain(|_, offer| offer.id != rescind.inverse_offer_id);
+        } else if let Some(message) = event.message {
+            match serde_json::from_slice(&message.data) {
+                Ok(report) if self.is_reconciled => {
+                    self.reported(message.agent_id.value, message.executor_id.value, report)
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(agent_id = message.agent_id.value, %error, "a node's report is not understood")
+                }
+            }
+        } else if let Some(update) = event.update {
+            self.update(&update.status);
+            if update.status.uuid.is_some() {
+                self.actions.push(Action::Acknowledge(Box::new(update.status)));
+            }
+        }
+    }
+
+    fn update(&mut self, status: &TaskStatus) {
+        let (id, now) = (&status.task_id.value, self.now);
+        let agent = status.agent_id.as_ref().map_or("", |agent| &agent.value);
+        match Purpose::parse(id) {
+            Some(Purpose::Node) => self.node_updated(agent, status),
+            Some(Purpose::Pod { uid, size }) => {
+                let tasks = self.tasks.entry(uid.clone()).or_default();
+                let task = tasks.entry(id.clone()).or_insert_with(|| Task {
+                    is_inherited: true,
+                    ..Task::new(agent, size, now)
+                });
+                let was_staging = task.state == TaskState::TaskStaging;
+                let is_taken = matches!(status.state(), TaskState::TaskKilling | TaskState::TaskGoneByOperator);
+                if is_taken && task.state != status.state() {
+                    task.used_at = now;
+                }
+                if !task.is_dead() {
+                    (task.state, task.is_confirmed) = (status.state(), true);
+                }
+                if was_staging && task.is_over() {
+                    self.launch_failed(&uid, status);
+                }
+            }
+            None if id == LAST_QUESTION && !self.is_reconciled => {
+                (self.is_reconciled, self.audited_at) = (true, None);
+                self.placements.owes_nudge = true;
+            }
+            None => {}
+        }
+    }
+
+    /// Asks for tasks that the master has said nothing about, or that may have got lost on their way.
+    fn ask(&mut self) {
+        let next = self.now + RETRY;
+        if !self.is_reconciled {
+            if self.pauses.allow("reconcile all", "", next) {
+                self.actions.push(Action::ReconcileAll);
+            }
+            return;
+        }
+        let tasks = self
+            .tasks
+            .values()
+            .flatten()
+            .chain(self.nodes.values().map(|node| (&node.id, &node.task)));
+        let open = tasks.filter(|(_, task)| {
+            let is_open =
+                !task.is_confirmed || matches!(task.state, TaskState::TaskStaging | TaskState::TaskUnreachable);
+            is_open && !task.is_over() && self.now >= task.used_at + RETRY
+        });
+        let open: Vec<_> = open.map(|(id, task)| (id.clone(), task.agent.clone())).collect();
+        if !open.is_empty() && self.pauses.allow("reconcile", "", next) {
+            self.actions.push(Action::Reconcile(open));
+        }
+    }
+
+    fn new_id(&mut self, purpose: &Purpose) -> String {
+        self.nonce = self.nonce.wrapping_add(1);
+        purpose.id(self.nonce)
+    }
+
+    fn default_role(&self) -> &str {
+        self.roles.first().map_or("*", String::as_str)
+    }
+
+    pub(super) fn knows_namespace(&self, pod: &Facts) -> bool {
+        self.namespace_roles.contains_key(&pod.id.namespace)
+    }
+
+    fn role_of(&self, pod: &Facts) -> &str {
+        self.namespace_roles
+            .get(&pod.id.namespace)
+            .and_then(Option::as_deref)
+            .unwrap_or(self.default_role())
+    }
+
+    fn tasks_of(&self, uid: &str) -> impl Iterator<Item = (&String, &Task)> + use<'_> {
+        self.tasks.get(uid).into_iter().flatten()
+    }
+}

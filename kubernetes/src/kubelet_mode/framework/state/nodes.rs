@@ -1,0 +1,370 @@
+//! Which agents become nodes, how they join and leave, and what their Nodes say.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use proto::v1::{TaskState, TaskStatus, Unavailability};
+
+use super::pods::Occupancy;
+use super::{Action, Node, RETRY, State, Task};
+use crate::agents::Agent;
+use crate::kubelet_mode::framework::pod::Facts;
+use crate::kubelet_mode::framework::tasks::{self, Destination, Purpose, Size};
+use crate::kubelet_mode::node::protocol::{Assignment, NODE_MEGABYTES, NODE_MILLICORES, NodeSettings, Order, Report};
+use crate::pod::demand::Wish;
+
+/// Shortest time between two executors of one agent.
+const RELAUNCH: Duration = Duration::from_secs(10);
+/// How often the same warning is logged.
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
+const NODE_SIZE: Size = Size {
+    millicores: NODE_MILLICORES,
+    megabytes: NODE_MEGABYTES,
+};
+const READY: &str = "Ready";
+const NO_NETWORK: &str = "NoPodNetwork";
+const UNFIT: &str = "MachineUnfit";
+
+/// A Node of the API server.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum NodeFacts {
+    /// Somebody else runs its kubelet.
+    Foreign,
+    Ours {
+        agent: String,
+        labels: BTreeMap<String, String>,
+        standing: Standing,
+    },
+}
+
+/// Whether a node takes pods: its condition `MesosReady`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Standing {
+    pub(crate) reason: String,
+    pub(crate) message: String,
+}
+
+impl Standing {
+    fn new(reason: &str, message: impl Into<String>) -> Self {
+        Standing {
+            reason: reason.to_owned(),
+            message: message.into(),
+        }
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.reason == READY
+    }
+
+    /// Whether somebody has to mend the machine.
+    pub(crate) fn is_trouble(&self) -> bool {
+        self.reason == UNFIT || self.reason == NO_NETWORK
+    }
+
+    /// Whether it takes any pod.
+    pub(super) fn is_usable(&self) -> bool {
+        self.is_ready() || self.reason == NO_NETWORK
+    }
+
+    pub(super) fn admits(&self, pod: &Facts) -> bool {
+        self.is_ready() || (self.is_usable() && pod.has_host_network)
+    }
+}
+
+impl State {
+    pub(super) fn node_updated(&mut self, agent: &str, status: &TaskStatus) {
+        let id = &status.task_id.value;
+        let task = Task {
+            state: status.state(),
+            is_confirmed: true,
+            ..Task::new(agent, NODE_SIZE, self.now)
+        };
+        match self.nodes.get_mut(agent).filter(|node| node.id == *id) {
+            Some(node) if task.is_over() => {
+                let mut why = format!(
+                    "the node's executor has ended ({} {})",
+                    task.state.as_str_name(),
+                    status.message()
+                );
+                if node.task.state == TaskState::TaskStaging && task.state == TaskState::TaskFailed {
+                    why = format!(
+                        "{why}: is '{}' installed on the machine? See --executor",
+                        self.config.executor
+                    );
+                }
+                tracing::warn!(agent_id = agent, "{why}");
+                self.endings.insert(agent.to_owned(), why);
+                self.nodes.remove(agent);
+            }
+            Some(node) => (node.task.state, node.task.is_confirmed) = (task.state, true),
+            None if task.is_over() => {}
+            None => drop(self.nodes.entry(agent.to_owned()).or_insert(Node {
+                id: id.clone(),
+                task,
+                report: None,
+            })),
+        }
+    }
+
+    /// Executors report by themselves, so this also finds those whose tasks the master has not named: one on an agent that was away
+    /// during reconciliation, and a second one that was launched there for that reason.
+    pub(super) fn reported(&mut self, agent: String, executor: String, report: Report) {
+        match self.nodes.get_mut(&agent) {
+            Some(node) if node.id == executor => node.report = Some(report),
+            Some(_) if !report.is_started => self.actions.push(Action::Tell {
+                agent,
+                executor,
+                order: Order::Stop,
+            }),
+            _ => {
+                let task = Task::new(&agent, NODE_SIZE, self.now);
+                self.nodes.insert(
+                    agent,
+                    Node {
+                        id: executor,
+                        task,
+                        report: Some(report),
+                    },
+                );
+                self.actions.push(Action::ReconcileAll);
+            }
+        }
+    }
+
+    pub(super) fn tell(&mut self, agent: &str, order: Order) {
+        if let Some(node) = self.nodes.get(agent) {
+            self.actions.push(Action::Tell {
+                agent: agent.to_owned(),
+                executor: node.id.clone(),
+                order,
+            });
+        }
+    }
+
+    /// Whether a downtime lasts, or is so near that pods have to leave.
+    fn is_imminent(&self, downtime: &Unavailability) -> bool {
+        let nanos = |count: i64| Duration::from_nanos(count.max(0).cast_unsigned());
+        let start = SystemTime::UNIX_EPOCH + nanos(downtime.start.nanoseconds);
+        let is_past = downtime
+            .duration
+            .is_some_and(|length| start + nanos(length.nanoseconds) < self.wall);
+        start <= self.wall + self.config.drain_timeout && !is_past
+    }
+
+    fn is_due_for_maintenance(&self, agent: &str) -> bool {
+        self.inverse_offers
+            .get(agent)
+            .is_some_and(|offer| self.is_imminent(&offer.unavailability))
+    }
+
+    pub(super) fn is_leaving(&self, agent: &str) -> bool {
+        let is_ending = |node: &Node| node.task.state == TaskState::TaskKilling || node.task.is_released;
+        self.nodes.get(agent).is_some_and(is_ending) || self.is_due_for_maintenance(agent)
+    }
+
+    fn is_chosen(&self, agent: &Agent) -> bool {
+        self.config
+            .attributes
+            .iter()
+            .all(|(name, value)| agent.labels.get(name) == Some(value))
+    }
+
+    pub(super) fn standing(&self, name: &str) -> Standing {
+        let Some(agent) = self.agent_ids.get(name).and_then(|id| self.agents.get(id)) else {
+            return Standing::new("AgentGone", "the Mesos agent is unreachable or gone");
+        };
+        if agent.is_draining || self.is_leaving(&agent.id) {
+            return Standing::new("Draining", "the Mesos agent is drained, or due for maintenance");
+        }
+        let Some(report) = self.nodes.get(&agent.id).and_then(|node| node.report.as_ref()) else {
+            let message = match self.endings.get(&agent.id) {
+                _ if !self.is_chosen(agent) => "the Mesos agent lacks the framework's --attributes".to_owned(),
+                Some(why) => why.clone(),
+                None if self.nodes.contains_key(&agent.id) => "the node's executor has not reported yet".to_owned(),
+                None => format!(
+                    "waiting for Mesos to offer {} cpus and {NODE_MEGABYTES} mem for the kubelet to the role '{}'",
+                    NODE_SIZE.demand().cpus,
+                    self.default_role()
+                ),
+            };
+            return Standing::new("NoExecutor", message);
+        };
+        match &report.network_problem {
+            _ if !report.problems.is_empty() => Standing::new(UNFIT, report.problems.join("; ")),
+            _ if !report.has_joined => Standing::new(
+                "Joining",
+                "the kubelet is starting, or waits for its certificate (kubectl get csr)",
+            ),
+            Some(problem) => Standing::new(NO_NETWORK, problem),
+            None => Standing::new(READY, "the node takes pods as Mesos offers resources"),
+        }
+    }
+
+    pub(super) fn audit_nodes(&mut self, occupancy: &Occupancy) {
+        let (agents, before) = (Arc::clone(&self.agents), std::mem::take(&mut self.vacant));
+        let ours = self
+            .stored_nodes
+            .iter()
+            .filter(|(_, facts)| **facts != NodeFacts::Foreign);
+        let mut names: BTreeSet<String> = ours.map(|(name, _)| name.clone()).collect();
+        for agent in agents.iter() {
+            let (id, name) = (&agent.id, &agent.host.node);
+            if self.nodes.contains_key(id) {
+                self.guide(agent, occupancy);
+            } else if !self.is_chosen(agent) {
+                continue;
+            } else if self.stored_nodes.get(name) == Some(&NodeFacts::Foreign) || self.agent_ids.get(name) != Some(id) {
+                if self.pauses.allow("warn", id, self.now + WARN_INTERVAL) {
+                    tracing::warn!(
+                        agent_id = id,
+                        node = name,
+                        "another kubelet or agent has this name, so the agent becomes no node"
+                    );
+                }
+                continue;
+            } else if self.is_due_for_maintenance(id) {
+                self.actions.extend(
+                    self.inverse_offers
+                        .remove(id)
+                        .map(|offer| Action::AcceptInverseOffer(offer.id)),
+                );
+            } else if agent.is_active && !self.pauses.has("executor", id) {
+                self.vacant.insert(id.clone());
+            }
+            names.insert(name.clone());
+        }
+        if !self.vacant.is_subset(&before) {
+            self.offers.clear_filters();
+        }
+        for name in names {
+            self.publish(name);
+        }
+    }
+
+    /// Tells an executor what to do next.
+    fn guide(&mut self, agent: &Agent, occupancy: &Occupancy) {
+        let (id, next) = (&agent.id, self.now + RETRY);
+        let is_emptied = self.is_leaving(id) && !occupancy.inhabited.contains(id);
+        let is_published = matches!(self.stored_nodes.get(&agent.host.node), Some(NodeFacts::Ours { .. }));
+        let Some(node) = self.nodes.get_mut(id) else { return };
+        match &node.report {
+            _ if is_emptied => {
+                node.task.is_released = true;
+                if self.pauses.allow("stop", &node.id, next) {
+                    self.tell(id, Order::Stop);
+                }
+            }
+            None if node.task.state != TaskState::TaskStaging && self.pauses.allow("report", &node.id, next) => {
+                self.tell(id, Order::Report)
+            }
+            None => {}
+            Some(report) => {
+                self.endings.remove(id);
+                let may_start = report.is_started || (is_published && !occupancy.used.contains(id));
+                if !report.has_joined && may_start && self.pauses.allow("join", &node.id, next) {
+                    self.actions.push(Action::Join {
+                        agent: id.clone(),
+                        executor: node.id.clone(),
+                    });
+                }
+            }
+        }
+    }
+
+    fn publish(&mut self, name: String) {
+        let standing = self.standing(&name);
+        let listed = self.agent_ids.get(&name).and_then(|id| self.agents.get(id));
+        let node = listed.and_then(|agent| self.nodes.get(&agent.id));
+        let (agent, labels) = match (self.stored_nodes.get(&name), listed) {
+            // After a takeover, what is stored stands until the executor has answered.
+            (Some(NodeFacts::Ours { .. }), _) if node.is_some_and(|node| node.report.is_none()) => return,
+            (
+                Some(NodeFacts::Ours {
+                    agent,
+                    labels,
+                    standing: stored,
+                }),
+                listed,
+            ) => {
+                let has_labels =
+                    |listed: &Agent| listed.labels.iter().all(|(key, value)| labels.get(key) == Some(value));
+                if *stored == standing && listed.is_none_or(|listed| listed.id == *agent && has_labels(listed)) {
+                    return;
+                }
+                listed.map_or((agent.clone(), BTreeMap::new()), |listed| {
+                    (listed.id.clone(), listed.labels.clone())
+                })
+            }
+            (_, Some(listed)) => (listed.id.clone(), listed.labels.clone()),
+            (_, None) => return,
+        };
+        if self
+            .pauses
+            .allow("publish", &format!("{name} {}", standing.reason), self.now + RETRY)
+        {
+            self.actions.push(Action::Publish {
+                node: name,
+                agent,
+                labels,
+                standing,
+            });
+        }
+    }
+
+    pub(super) fn launch_nodes(&mut self) {
+        let agents = Arc::clone(&self.agents);
+        for agent in self.vacant.clone().iter().filter_map(|id| agents.get(id)) {
+            let place = (agent.id.clone(), self.default_role().to_owned());
+            let Some(room) = self.offers.rooms.get(&place).filter(|room| !room.offers.is_empty()) else {
+                continue;
+            };
+            let mut downtimes = room.offers.iter().filter_map(|offer| offer.unavailability.as_ref());
+            let wish = Wish {
+                amounts: NODE_SIZE.demand(),
+                ..Wish::default()
+            };
+            if downtimes.any(|downtime| self.is_imminent(downtime)) {
+                self.endings
+                    .insert(agent.id.clone(), "the machine is due for maintenance".to_owned());
+            } else if !self.nodes.contains_key(&agent.id)
+                && let Some(resources) = self.offers.take(&place, &wish)
+            {
+                let (id, settings) = (self.new_id(&Purpose::Node), self.settings(agent));
+                let destination = Destination {
+                    agent: &agent.id,
+                    executor: &id,
+                    command: &settings.command.clone(),
+                    drain_timeout: self.config.drain_timeout,
+                };
+                let task = destination.task(
+                    &id,
+                    format!("node {}", settings.name),
+                    resources,
+                    &Assignment::Node(Box::new(settings)),
+                );
+                self.accept(&place, vec![task]);
+                let task = Task::new(&agent.id, NODE_SIZE, self.now);
+                self.nodes.insert(agent.id.clone(), Node { id, task, report: None });
+            }
+            self.vacant.remove(&agent.id);
+            self.pauses.allow("executor", &agent.id, self.now + RELAUNCH);
+        }
+    }
+
+    fn settings(&self, agent: &Agent) -> NodeSettings {
+        let (config, size) = (&self.config, Size::of(&agent.total));
+        NodeSettings {
+            name: agent.host.node.clone(),
+            ip: agent.host.ip.clone(),
+            command: tasks::command(&config.executor),
+            programs: config.programs.clone(),
+            cluster_dns: config.cluster_dns.clone(),
+            kubelet_config: config.kubelet_config.clone(),
+            kube_proxy_flags: config.kube_proxy_flags.clone(),
+            agent_millicores: size.millicores,
+            agent_megabytes: size.megabytes,
+            drain_seconds: config.drain_timeout.as_secs(),
+        }
+    }
+}

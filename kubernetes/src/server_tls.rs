@@ -1,0 +1,156 @@
+//! The port: TCP, TLS, and whose certificates count.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use tokio_rustls::rustls::server::{NoClientAuth, WebPkiClientVerifier, danger::ClientCertVerifier};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto};
+use tokio_rustls::server::TlsStream;
+
+use crate::KubeletTls;
+
+/// A caller that has not proved itself by then is let go.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections that wait to be served.
+const WAITING_MAX: usize = 64;
+/// Pause when no connection can be accepted, for want of descriptors.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// Connections whose callers have proved who they are.
+pub(crate) struct Listener {
+    address: SocketAddr,
+    proved: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
+}
+
+impl axum::serve::Listener for Listener {
+    type Io = TlsStream<TcpStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
+        match self.proved.recv().await {
+            Some(connection) => connection,
+            // Only while the process ends.
+            None => std::future::pending().await,
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.address)
+    }
+}
+
+/// Listens.
+///
+/// Errors: a sentence.
+pub(crate) async fn listen(address: SocketAddr, tls: &KubeletTls) -> Result<Listener, String> {
+    accept(address, settings(address, tls)?.0).await
+}
+
+/// Listens for anybody, with a certificate that is made up and returned.
+///
+/// Errors: a sentence.
+pub(crate) async fn listen_self_signed(address: SocketAddr) -> Result<(Listener, CertificateDer<'static>), String> {
+    let (settings, certificate) = settings(address, &KubeletTls::default())?;
+    Ok((accept(address, settings).await?, certificate))
+}
+
+async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener, String> {
+    let acceptor = TlsAcceptor::from(Arc::new(settings));
+    let listener = TcpListener::bind(address).await.map_err(|error| error.to_string())?;
+    let address = listener.local_addr().map_err(|error| error.to_string())?;
+    let (sender, proved) = mpsc::channel(WAITING_MAX);
+    tokio::spawn(async move {
+        loop {
+            let (stream, caller) = tokio::select! {
+                () = sender.closed() => return,
+                accepted = listener.accept() => match accepted {
+                    Ok(accepted) => accepted,
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept a connection");
+                        sleep(ACCEPT_RETRY).await;
+                        continue;
+                    }
+                },
+            };
+            let (acceptor, sender) = (acceptor.clone(), sender.clone());
+            tokio::spawn(async move {
+                match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                    // Not received only while the process ends.
+                    Ok(Ok(stream)) => drop(sender.send((stream, caller)).await),
+                    Ok(Err(error)) => tracing::info!(%caller, %error, "a caller did not prove who it is"),
+                    Err(_) => tracing::info!(%caller, "a caller fell silent"),
+                }
+            });
+        }
+    });
+    Ok(Listener { address, proved })
+}
+
+/// Whether everything that the port needs can be read.
+///
+/// Errors: a sentence.
+pub(crate) fn check(address: SocketAddr, tls: &KubeletTls) -> Result<(), String> {
+    settings(address, tls).map(drop)
+}
+
+fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<(ServerConfig, CertificateDer<'static>), String> {
+    // The same as for the API server; the one with post-quantum algorithms needs a C compiler and cmake.
+    #[allow(deprecated)]
+    let provider = Arc::new(crypto::ring::default_provider());
+    let callers: Arc<dyn ClientCertVerifier> = match &tls.client_ca {
+        None => Arc::new(NoClientAuth),
+        Some(path) => {
+            let mut roots = RootCertStore::empty();
+            for certificate in certificates(path)? {
+                roots.add(certificate).map_err(|error| unreadable(path, &error))?;
+            }
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+            verifier.build().map_err(|error| unreadable(path, &error))?
+        }
+    };
+    let (chain, key) = match &tls.identity {
+        Some((chain, key)) => {
+            let read = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, &error))?;
+            (certificates(chain)?, read)
+        }
+        None => {
+            let made =
+                rcgen::generate_simple_self_signed([address.ip().to_string()]).map_err(|error| error.to_string())?;
+            let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+            (vec![made.cert.der().clone()], key.into())
+        }
+    };
+    let own = chain[0].clone();
+    let mut settings = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_client_cert_verifier(callers)
+        .with_single_cert(chain, key)
+        .map_err(|error| error.to_string())?;
+    // exec turns the connection into another one, which HTTP/2 cannot.
+    settings.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok((settings, own))
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let read = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, &error))?;
+    let read: Result<Vec<_>, _> = read.collect();
+    let read = read.map_err(|error| unreadable(path, &error))?;
+    match read.is_empty() {
+        true => Err(format!("{} holds no certificate", path.display())),
+        false => Ok(read),
+    }
+}
+
+fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> String {
+    format!("cannot use {}: {error}", path.display())
+}

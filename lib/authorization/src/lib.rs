@@ -1,0 +1,28 @@
+//! What a principal may do: the access control lists of Apache Mesos (`--acls`), for masters and agents.
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `action.rs` | everything that can be allowed, and its entry in the file |
+//! | `acls.rs` | rules, and how they decide |
+//! | `parse.rs` | the JSON format |
+//! | `rights.rs` | the rules as they apply to one caller; start here |
+//! | `objects.rs` | which users and roles a task, an operation or an agent is judged by |
+//!
+//! Must never do I/O. Who the caller is has been settled before, with the `credentials` crate.
+//!
+//! Source: Mesos `docs/security/authorization.md` and the behaviour of its local authorizer.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod acls;
+mod action;
+mod objects;
+mod parse;
+mod rights;
+#[cfg(test)]
+mod tests;
+
+pub use acls::Acls;
+pub use action::Action;
+pub use objects::{Demand, executor_user, launch_users, operation_demands, process_user};
+pub use parse::{ACLS_BYTES_MAX, ParseError};
+pub use rights::Rights;
