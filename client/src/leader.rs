@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use libprocess::{Request, Response};
 use recurring::{Recurring, WORTH_SAYING};
-use seams::Seams;
+use seams::{PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, interval_at, sleep, timeout};
 use tracing::{info, warn};
@@ -323,7 +323,7 @@ impl LeaderFinder {
 async fn next_named(named: &mut Option<watch::Receiver<Option<String>>>) -> String {
     if let Some(named) = named {
         while named.changed().await.is_ok() {
-            if let Some(master) = named.borrow_and_update().clone() {
+            if let Some(master) = named.peek_and_update().clone() {
                 return master;
             }
         }

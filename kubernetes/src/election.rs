@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use recurring::Recurring;
+use seams::Peek;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -62,7 +63,7 @@ impl Election {
             .as_ref()
             .and_then(|annotations| annotations.get(CONTACT));
         let other = contact.filter(|_| contact != self.contact.as_ref());
-        if self.holder.borrow().as_ref() != other {
+        if self.holder.peek().as_ref() != other {
             self.holder.send_replace(other.cloned());
         }
     }

@@ -19,7 +19,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::reflector::Store;
 use proto::v1::quota::QuotaStatus;
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -136,7 +136,7 @@ impl Nodes {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let names = alive.borrow().clone();
+            let names = alive.peek().clone();
             self.renew(&names).await;
         }
     }
@@ -168,7 +168,7 @@ impl Nodes {
             };
             self.write(is_connected, &mut written).await;
             if is_connected {
-                let agents = Arc::clone(&self.agents.borrow());
+                let agents = Arc::clone(&self.agents.peek());
                 give_up_dead(&self.stored, &agents, &operator, &mut given_up).await;
             }
         }
@@ -183,7 +183,7 @@ impl Nodes {
 
     /// Writes every node that differs from what was written last, or that somebody removed.
     async fn write(&self, is_connected: bool, written: &mut BTreeMap<String, Written>) {
-        let agents = Arc::clone(&self.agents.borrow());
+        let agents = Arc::clone(&self.agents.peek());
         let stored: BTreeMap<String, Arc<Node>> = self
             .stored
             .state()

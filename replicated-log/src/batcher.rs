@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use seams::Peek;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -98,7 +99,7 @@ impl Proposer {
                 Err(full)
             }
             Err(mpsc::error::TrySendError::Closed(proposal)) => {
-                (proposal.reply)(Err(stopped(&self.status.borrow())));
+                (proposal.reply)(Err(stopped(&self.status.peek())));
                 Ok(())
             }
         }
@@ -195,7 +196,7 @@ impl Batcher {
             }
         }
         self.queue.close();
-        let error = stopped(&self.committer.status.borrow());
+        let error = stopped(&self.committer.status.peek());
         while let Some(proposal) = self.taken.pop_front().or_else(|| self.queue.try_recv().ok()) {
             (proposal.reply)(Err(error.clone()));
         }
@@ -275,7 +276,7 @@ impl Committer {
     async fn offer(&self, group: &CommandGroup) -> Result<bool, ProposeError> {
         {
             // The core's lease would last for seconds more, and leave the outcome unknown.
-            let status = self.status.borrow();
+            let status = self.status.peek();
             if status.is_leader() && !self.peers.links().has_quorum(&status) {
                 return Ok(false);
             }
@@ -304,7 +305,7 @@ impl Committer {
     /// Who leads, if it is another: what the core says, or else what it said last.
     fn leader_hint(&self, leader: Option<NodeId>) -> Option<NodeId> {
         leader
-            .or(self.status.borrow().leader)
+            .or(self.status.peek().leader)
             .filter(|leader| leader != self.raft.node_id())
     }
 

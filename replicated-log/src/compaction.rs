@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use seams::Peek;
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -27,7 +28,7 @@ pub(crate) async fn run(config: Config, raft: Raft, store: LogStore, status: wat
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (snapshot, applied) = {
-            let status = status.borrow();
+            let status = status.peek();
             (
                 status.snapshot.map(|position| position.index),
                 status.applied.map(|position| position.index),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::{oneshot, watch};
 
 use self::replica::Replica;
@@ -95,7 +95,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// understood it. For tests.
     #[cfg(debug_assertions)]
     pub async fn rehearse(&self, since_version: u32) -> Result<(), String> {
-        let now = self.0.status.borrow().clone();
+        let now = self.0.status.peek().clone();
         crate::versions::rehearse(&self.0.peers, &now, since_version).await
     }
 
@@ -152,7 +152,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
 
     async fn hand_over(&self) {
         let node_id = self.0.config.node_id;
-        let before = self.0.status.borrow().clone();
+        let before = self.0.status.peek().clone();
         if !before.is_leader() || before.voters.len() < 2 {
             return;
         }

@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::LogState;
 use openraft::storage::RaftLogStorage;
 use planted::{Bug, is_planted};
+use seams::Peek;
 use tokio::time::Instant;
 
 pub(crate) use self::identity::{ClusterId, ClusterRecord, NodeRecord};
@@ -227,7 +228,7 @@ impl LogStore {
 
     /// The cluster this replica belongs to, if it knows one.
     pub(crate) fn cluster(&self) -> Option<ClusterRecord> {
-        self.0.cluster.borrow().clone()
+        self.0.cluster.peek().clone()
     }
 
     /// The cluster this replica belongs to, now and when it is founded or joined.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use seams::Peek;
 use tokio::sync::watch;
 
 use crate::NodeId;
@@ -112,7 +113,7 @@ impl Versions {
     }
 
     pub(crate) fn reached(&self) -> u32 {
-        *self.0.reached.borrow()
+        *self.0.reached.peek()
     }
 
     /// Refuses a replica that would stop at what is in the log already, or that lacks a setting of a member.
@@ -121,7 +122,7 @@ impl Versions {
         let Some(settings) = &support.settings else {
             return Ok(());
         };
-        let survey = self.0.survey.borrow();
+        let survey = self.0.survey.peek();
         let mut members = survey.settings();
         // Whoever has just won has heard of nobody else.
         members.extend(self.0.own.settings.as_deref().map(|own| (self.0.node_id, own)));
@@ -175,7 +176,7 @@ pub(crate) async fn raise_format(versions: Versions, since: u32, store: LogStore
 /// Forgets what the members have answered in a term that is over.
 fn forget_former(peers: &Peers, now: &Status) {
     let survey = &peers.versions().0.survey;
-    let asked_in = survey.borrow().term;
+    let asked_in = survey.peek().term;
     if !now.is_leader() || now.term != asked_in {
         survey.send_replace(Survey::default());
         peers.notices().settle(Matter::Settings);
@@ -184,7 +185,7 @@ fn forget_former(peers: &Peers, now: &Status) {
 
 /// Tells the operator of members that differ, for as long as they do.
 fn compare_settings(peers: &Peers) {
-    let differences = settings::differ(&peers.versions().0.survey.borrow().settings());
+    let differences = settings::differ(&peers.versions().0.survey.peek().settings());
     match differences {
         None => peers.notices().settle(Matter::Settings),
         Some(differences) => {
@@ -197,7 +198,7 @@ fn compare_settings(peers: &Peers) {
 /// Runs on every replica; asks while it leads. Ends with the replica.
 pub(crate) async fn ask_members(peers: Peers, mut status: watch::Receiver<Status>) {
     loop {
-        forget_former(&peers, &status.borrow());
+        forget_former(&peers, &status.peek());
         let Ok(now) = status.wait_for(Status::is_leader).await.map(|status| status.clone()) else {
             return;
         };

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use seams::Peek;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::sightings::{Finding, Sighting};
@@ -47,7 +48,7 @@ pub(crate) async fn run(context: Context) {
         sleep(PAUSE_MIN).await;
         // Either a member says that it has moved, or it is time to ask again.
         drop(timeout(pause - PAUSE_MIN, search.context.peers.book().news()).await);
-        let status = search.context.status.borrow().clone();
+        let status = search.context.status.peek().clone();
         if search.is_due(&status) {
             search.round(&status).await;
             pause = (pause * 2).min(PAUSE_MAX);

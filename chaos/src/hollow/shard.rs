@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use libprocess::{Exited, HttpRequest, HttpResponse, Links, Message, Service, Upid};
 use proto::v1::AgentInfo;
-use seams::Seams;
+use seams::{PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
@@ -247,7 +247,7 @@ impl Shard {
                     if changed.is_err() {
                         return None;
                     }
-                    let pid = leader.borrow_and_update().clone();
+                    let pid = leader.peek_and_update().clone();
                     self.follow(pid);
                 }
                 Some(exited) = exited.recv() => self.exited(exited),

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use seams::Peek;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -274,7 +275,7 @@ async fn phases(
     };
     begin_phase(arena, Phase::End);
     load.end().await?;
-    if *stop.borrow() {
+    if *stop.peek() {
         not_valid.push("interrupted".to_owned());
     }
     Ok((tally, not_valid))

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use seams::Peek;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -84,7 +85,7 @@ impl Nemesis {
         let gap = Duration::from_secs_f64(60.0 / self.arena.config.faults_per_minute);
         let mut stop = stop.clone();
         let (ending, hold_no_more) = watch::channel(false);
-        while !*stop.borrow() && !self.kinds.is_empty() {
+        while !*stop.peek() && !self.kinds.is_empty() {
             let has_killed = lock(&self.tally).leader_kills >= self.arena.config.leader_kills;
             let deadline = begin + if has_killed { duration } else { duration * PATIENCE };
             if Instant::now() >= deadline {

@@ -12,6 +12,7 @@ use proto::v1::{
     AgentId, ExecutorId, ExecutorInfo, Filters, FrameworkInfo, KillPolicy, OfferId, TaskGroupInfo, TaskId, TaskInfo,
     TaskStatus, offer::Operation, offer::operation,
 };
+use seams::Peek;
 
 use super::{FrameworkUpdate, Scheduler};
 use crate::outcome::CallOutcome;
@@ -196,7 +197,7 @@ impl Scheduler {
     /// Changes what the framework is without subscribing anew. Once accepted, later subscriptions say the same; an update
     /// of unknown outcome is to be repeated, for the next subscription undoes it.
     pub async fn update_framework(&self, mut update: FrameworkUpdate) -> CallOutcome {
-        let before = self.session.borrow().clone();
+        let before = self.session.peek().clone();
         let announced = self.announced.get().framework;
         // It cannot change, and may have come from the credential.
         update.framework.principal = update.framework.principal.or(announced.principal);
@@ -216,7 +217,7 @@ impl Scheduler {
             .await;
         if outcome.is_accepted() {
             self.announced.replace(update);
-            let after = self.session.borrow().clone();
+            let after = self.session.peek().clone();
             if let (Some(before), Some(after)) = (before, after)
                 && !Arc::ptr_eq(&before, &after)
             {

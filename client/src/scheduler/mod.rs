@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use proto::v1::scheduler::{Call, Event, call};
 use proto::v1::{FrameworkId, FrameworkInfo, MasterInfo};
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -209,15 +209,12 @@ impl Scheduler {
 
     /// The master this scheduler is subscribed at just now, `host:port`.
     pub fn master(&self) -> Option<String> {
-        self.session.borrow().as_ref().map(|session| session.master.clone())
+        self.session.peek().as_ref().map(|session| session.master.clone())
     }
 
     /// The framework's id while subscribed.
     pub fn framework_id(&self) -> Option<FrameworkId> {
-        self.session
-            .borrow()
-            .as_ref()
-            .map(|session| session.framework_id.clone())
+        self.session.peek().as_ref().map(|session| session.framework_id.clone())
     }
 
     /// Waits until subscribed; `false` if that will never be again.
@@ -266,7 +263,7 @@ impl Scheduler {
             CallOutcome::Refused { text, .. } if text == NOT_SUBSCRIBED => {}
             // Another stream is this scheduler's own, or belongs to another that has taken its place.
             CallOutcome::Refused { text, .. } if text.contains(OTHER_STREAM) => {
-                let current = self.session.borrow();
+                let current = self.session.peek();
                 return !current.as_ref().is_some_and(|current| Arc::ptr_eq(current, session));
             }
             _ => return false,

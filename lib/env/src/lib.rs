@@ -5,8 +5,10 @@
 //! process, under a simulator that implements these traits on simulated time and a simulated network.
 //! Monotonic time needs no trait: it is `tokio::time`, which a simulator pauses and advances.
 //! This crate must never grow logic; file access has its own seam, the log store of `replicated-log`.
+//! [`Peek`] is here because every crate that uses tokio already depends on this one.
 
 mod blocking;
+mod peek;
 mod real;
 
 use std::fmt::Debug;
@@ -18,6 +20,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::Blocking;
+pub use peek::{Peek, PeekAndUpdate, Peeked};
 pub use real::{OsEntropy, SystemClock, TokioNetwork};
 
 /// A connected byte stream, TCP in production.

@@ -15,7 +15,7 @@ use master_core::registry::LeaderRecord;
 use master_core::{Command, CommandKind, Encoded, Outcome, Timestamp};
 use proto::v1::MasterInfo;
 use replicated_log::{ProposeError, ReplicatedLog, Role, Status};
-use seams::Seams;
+use seams::{Peek, PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -179,7 +179,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     let mut survey = context.log.survey();
     let mut state = State::Following;
     let mut retired = Retired::default();
-    let first = status.borrow_and_update().clone();
+    let first = status.peek_and_update().clone();
     raft_changed(&context, &mut state, &mut retired, &first);
     let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
     let mut completions = Vec::with_capacity(INPUTS_PER_TURN);
@@ -208,11 +208,11 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 if changed.is_err() {
                     return;
                 }
-                let now = status.borrow_and_update().clone();
+                let now = status.peek_and_update().clone();
                 raft_changed(&context, &mut state, &mut retired, &now);
             }
             Ok(()) = inbox.announced.changed() => leader::publish(&context, state.takes_calls()),
-            Ok(()) = survey.changed() => raising::consider(&context, &survey.borrow_and_update()),
+            Ok(()) = survey.changed() => raising::consider(&context, &survey.peek_and_update()),
             1.. = inbox.completions.recv_many(&mut completions, INPUTS_PER_TURN) => {
                 for completion in completions.drain(..) {
                     completed(&context, &mut state, &mut retired, completion);
@@ -231,7 +231,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 }
                 if matches!(state, State::Refused { again } if again <= now) {
                     state = State::Following;
-                    let now = status.borrow().clone();
+                    let now = status.peek().clone();
                     raft_changed(&context, &mut state, &mut retired, &now);
                 }
             }
@@ -333,7 +333,7 @@ async fn dispel_doubt(
                 if changed.is_err() {
                     return false;
                 }
-                let now = status.borrow_and_update().clone();
+                let now = status.peek_and_update().clone();
                 raft_changed(context, state, retired, &now);
             }
             () = reached(retired.deadline()) => retired.give_up(),

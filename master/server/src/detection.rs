@@ -18,7 +18,7 @@ use detection::{Announcement, Limits, Serving, Statistics, Tree, ZnodePath};
 use libprocess::Upid;
 use master_core::registry::LeaderRecord;
 use proto::v1::MasterInfo;
-use seams::Seams;
+use seams::{PeekAndUpdate, Seams};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -140,13 +140,13 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
             }
             () = reached(good_until) => good_until = None,
             Ok(()) = last_leader.changed() => {
-                tree = last_leader.borrow_and_update().as_ref().and_then(|record| tree_of(&directory, record));
+                tree = last_leader.peek_and_update().as_ref().and_then(|record| tree_of(&directory, record));
                 // The one under way may wait for the leader before.
                 proof = prove(&context, Duration::ZERO);
             }
             Ok(()) = leader.changed() => {}
         }
-        let leads = leader.borrow_and_update().is_here();
+        let leads = leader.peek_and_update().is_here();
         let next = Serving {
             tree: tree
                 .clone()

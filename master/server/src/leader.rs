@@ -1,6 +1,7 @@
 //! Who leads, as the edges of this replica may say it.
 
 use master_core::registry::LeaderRecord;
+use seams::Peek;
 use tokio::sync::watch;
 
 use crate::actor::Context;
@@ -67,7 +68,7 @@ pub(crate) fn publish(context: &Context, leading: Option<u64>) {
 }
 
 fn elsewhere(context: &Context, record: &LeaderRecord) -> LeaderView {
-    let status = context.log.status().borrow().clone();
+    let status = context.log.status().peek().clone();
     if status.leader != Some(record.node_id) || status.term != record.term || record.node_id == context.config.node_id {
         return LeaderView::Unknown;
     }

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
 use replicated_log::{Counters, LogPosition, ReplicatedLog, Status, Timers};
-use seams::Seams;
+use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -314,7 +314,7 @@ impl Master {
     /// over.
     async fn hand_over(&self) -> bool {
         let node_id = self.context.config.node_id;
-        let status = self.context.log.status().borrow().clone();
+        let status = self.context.log.status().peek().clone();
         if !status.is_leader() || status.voters.len() < 2 {
             return false;
         }

@@ -9,6 +9,7 @@ use master_core::command::RaiseVersion;
 use master_core::version::ClusterVersion;
 use master_core::{Command, CommandKind, Registry, Timestamp};
 use replicated_log::Survey;
+use seams::{Peek, PeekAndUpdate};
 
 use crate::actor::Context;
 use crate::state_machine::log_entry;
@@ -16,7 +17,7 @@ use crate::version::VERSION;
 
 /// Looks at what the members have answered last.
 pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
-    let status = context.log.status().borrow().clone();
+    let status = context.log.status().peek().clone();
     if !status.is_leader() || status.term != survey.term {
         return;
     }
@@ -54,7 +55,7 @@ fn rehearse(registry: &Registry, term: u64) -> Option<CommandKind> {
 /// Sends a message that only members with the feature understand, until all of them have answered or this replica leads no more.
 #[cfg(debug_assertions)]
 async fn send_rehearsal(context: Arc<Context>) {
-    while context.log.status().borrow().is_leader() {
+    while context.log.status().peek().is_leader() {
         match context.log.rehearse(master_core::version::REHEARSAL.since).await {
             Ok(()) => return tracing::info!("every member has understood the new message"),
             Err(error) => tracing::warn!(error, "a member has not answered the new message"),
@@ -81,11 +82,11 @@ fn propose(context: &Arc<Context>, kind: CommandKind) {
 pub(crate) async fn raised(context: &Context, term: u64, needed: u32) {
     let (mut survey, mut status) = (context.log.survey(), context.log.status());
     loop {
-        if status.borrow_and_update().term != term {
+        if status.peek_and_update().term != term {
             return;
         }
         let version = context.published.load().registry.version();
-        let asked = survey.borrow_and_update().clone();
+        let asked = survey.peek_and_update().clone();
         let wanted = asked.supported_by_all().unwrap_or(0).max(needed);
         if asked.term == term && version >= wanted {
             return;

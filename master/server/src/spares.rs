@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use libprocess::Spares;
 use master_core::Registry;
+use seams::PeekAndUpdate;
 use tokio::time::timeout;
 
 use crate::actor::Context;
@@ -25,7 +26,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
     let mut spares = Spares::new(&context.seams, 1);
     let mut leader = context.leader.subscribe();
     loop {
-        let view = leader.borrow_and_update().clone();
+        let view = leader.peek_and_update().clone();
         match view {
             LeaderView::Here { .. } => spares.keep(BTreeSet::new()),
             LeaderView::Unknown => {}

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use seams::Peek;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -108,7 +109,7 @@ pub(super) fn in_background(context: &Context, running: &TaskTracker, stop: &Can
     let context = context.clone();
     running.spawn(stop.clone().run_until_cancelled_owned(async move {
         let node_id = context.config.node_id;
-        while !context.status.borrow().voters.contains_key(&node_id) {
+        while !context.status.peek().voters.contains_key(&node_id) {
             if let Err(error) = step(&context).await {
                 tracing::info!(node_id, %error, "joining goes on");
             }
@@ -139,7 +140,7 @@ async fn identify_any(context: &Context, contacts: &[String]) -> Result<Option<p
 /// Asks for what is next.
 async fn step(context: &Context) -> Result<(), PeerError> {
     let config = &context.config;
-    let status = context.status.borrow().clone();
+    let status = context.status.peek().clone();
     // Once the leader is known by its messages, the members first contacted may go.
     let leader = status.leader.and_then(|leader| context.peers.address_of(leader));
     let contacts = leader.as_ref().map_or(config.join.as_slice(), std::slice::from_ref);

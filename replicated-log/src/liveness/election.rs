@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::raft::VoteRequest;
+use seams::Peek;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -161,7 +162,7 @@ impl Elector {
 
     fn time_until_due(&self) -> Duration {
         {
-            let status = self.status.borrow();
+            let status = self.status.peek();
             if status.is_leader() || !status.voters.contains_key(&status.node_id) {
                 return Duration::MAX;
             }
@@ -169,13 +170,13 @@ impl Elector {
         let silence = self.peers.contact().assess(conditions(&self.peers));
         let backoff = match self.peers.contact().attempts() {
             0 => Duration::ZERO,
-            _ => self.not_before.borrow().saturating_duration_since(Instant::now()),
+            _ => self.not_before.peek().saturating_duration_since(Instant::now()),
         };
         silence.timeout.saturating_sub(silence.elapsed).max(backoff)
     }
 
     fn report(&self) -> Report {
-        Report::own(&self.peers, &self.status.borrow())
+        Report::own(&self.peers, &self.status.peek())
     }
 
     /// Whether this replica has no working leader. Then openraft's lease on the last one must not keep it from voting.
@@ -186,7 +187,7 @@ impl Elector {
     /// Asks the other voters, except one that is known to be gone.
     pub(super) async fn poll(&self, except: Option<NodeId>) -> Vec<Answer> {
         let (began, own_vote) = (Instant::now(), self.peers.store().vote());
-        let voters = self.status.borrow().voters.clone();
+        let voters = self.status.peek().voters.clone();
         let others = voters
             .iter()
             .filter(|(voter, _)| **voter != self.peers.node_id() && Some(**voter) != except);
@@ -211,7 +212,7 @@ impl Elector {
             return false;
         }
         answers.push(Answer::new(node_id, store.last_log_id(), &self.report()));
-        let voters = self.status.borrow().voters.len();
+        let voters = self.status.peek().voters.len();
         let Some(nominee) = nominee(&answers, term_of(vote), voters, is_dead) else {
             return false;
         };

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use seams::PeekAndUpdate;
 use tokio::sync::watch;
 
 /// As many as a master remembers leaderships.
@@ -66,7 +67,7 @@ impl Endings {
         }
         let mut endings = self.watch();
         while endings.changed().await.is_ok() {
-            let lines = endings.borrow_and_update().clone().into_iter();
+            let lines = endings.peek_and_update().clone().into_iter();
             let text: String = lines.map(|(term, reason)| format!("{term} {reason}\n")).collect();
             let target = path.clone();
             let written = tokio::task::spawn_blocking(move || replace(&target, &text)).await;
@@ -85,6 +86,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use seams::Peek;
+
     use super::*;
 
     #[test]
@@ -99,7 +102,7 @@ mod tests {
         endings.record(1, "too old");
         assert!(!known.has_changed().unwrap(), "members would tell each other for ever");
         assert_eq!(
-            known.borrow().first_key_value(),
+            known.peek().first_key_value(),
             Some((&2, &"its disk was slow".to_owned()))
         );
     }

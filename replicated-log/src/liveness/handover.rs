@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use seams::Peek;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::contact::election_time;
@@ -165,7 +166,7 @@ pub(crate) async fn run(context: Context) {
     let mut slow_since: Option<(u64, Instant)> = None;
     while status.wait_for(Status::is_leader).await.is_ok() {
         sleep(CHECK_INTERVAL).await;
-        let now = status.borrow().clone();
+        let now = status.peek().clone();
         let verdict = Voters::survey(peers, &now).judge(now.node_id, timers.heartbeat * 2 / 3);
         // A snapshot may fill the uplink, and the next leader would have to send it again.
         let is_excused = |verdict: &Verdict| !verdict.is_disk && peers.is_sending_snapshot();
@@ -204,7 +205,7 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
     }
     resign(peers, term);
     sleep(SETTLING_TIME).await;
-    let now = context.status.borrow().clone();
+    let now = context.status.peek().clone();
     let commit_time = now
         .leader
         .and_then(|leader| Voters::survey(peers, &now).commit_time(leader));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::time::Duration;
 
+use seams::PeekAndUpdate;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -43,7 +44,7 @@ pub(crate) async fn run(peers: Peers, mut status: watch::Receiver<Status>) {
     let mut probers: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
     loop {
         {
-            let status = status.borrow_and_update();
+            let status = status.peek_and_update();
             let named = status.vote.committed.then_some(status.vote.node_id);
             leader.send_if_modified(|leader| std::mem::replace(leader, named) != named);
             // A leader that removes itself is no member any more, and still leads until that is committed.
@@ -148,7 +149,7 @@ impl Prober {
     }
 
     fn interval(&mut self) -> Duration {
-        if *self.leader.borrow_and_update() == Some(self.member) {
+        if *self.leader.peek_and_update() == Some(self.member) {
             self.peers.contact().timers().heartbeat
         } else {
             self.peers.links().slow_interval()

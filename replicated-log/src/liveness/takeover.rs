@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use seams::BoxStream;
+use seams::{BoxStream, PeekAndUpdate};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -38,7 +38,7 @@ pub(crate) async fn run(elector: Elector, peers: Peers, mut status: watch::Recei
     let mut watched: BTreeMap<(NodeId, String), AbortHandle> = BTreeMap::new();
     loop {
         let wanted: Vec<(NodeId, String)> = {
-            let status = status.borrow_and_update();
+            let status = status.peek_and_update();
             let others = status.voters.iter().filter(|(id, _)| **id != peers.node_id());
             others.map(|(id, address)| (*id, address.clone())).collect()
         };

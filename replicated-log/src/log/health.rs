@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::NodeId;
@@ -47,7 +48,7 @@ pub(crate) fn heard_leader(peers: &Peers, status: &Status) -> Option<NodeId> {
 impl<S: StateMachine> ReplicatedLog<S> {
     /// How this replica sees its disk and the other members.
     pub fn health(&self) -> Health {
-        let (peers, status) = (&self.0.peers, self.0.status.borrow());
+        let (peers, status) = (&self.0.peers, self.0.status.peek());
         let report = Report::own(peers, &status);
         Health::new(report, peers.links().unreachable(), heard_leader(peers, &status))
     }
@@ -55,7 +56,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// The same of this replica and of all members that answer within `timeout`. Releases up to 0.2.0 measure nothing and are left
     /// out.
     pub async fn health_of_members(&self, timeout: Duration) -> BTreeMap<NodeId, Health> {
-        let (peers, status) = (&self.0.peers, self.0.status.borrow().clone());
+        let (peers, status) = (&self.0.peers, self.0.status.peek().clone());
         let others = status.members().filter(|(member, _)| *member != status.node_id);
         let questions = others.map(|(member, address)| async move {
             let reply = peers.identify_member(member, address, timeout).await.ok()?;
@@ -82,6 +83,6 @@ impl<S: StateMachine> ReplicatedLog<S> {
 
     /// Why the latest leaderships ended, by term, as far as a member has seen it.
     pub fn leadership_endings(&self) -> BTreeMap<u64, String> {
-        self.0.peers.endings().watch().borrow().clone()
+        self.0.peers.endings().watch().peek().clone()
     }
 }

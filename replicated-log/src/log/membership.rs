@@ -8,6 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{ChangeMembers, Instant as _, Precondition};
+use seams::Peek;
 use tokio::time::Instant;
 
 use super::{Raft, ReplicatedLog};
@@ -57,7 +58,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
                 leader: self
                     .0
                     .status
-                    .borrow()
+                    .peek()
                     .leader
                     .filter(|leader| *leader != self.0.config.node_id),
             }),
@@ -72,7 +73,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     ///
     /// [`ProposeError::NotLeader`]: crate::ProposeError::NotLeader
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
-        let status = self.0.status.borrow().clone();
+        let status = self.0.status.peek().clone();
         transfer_leadership(&self.0.raft, &self.0.pause, &self.0.peers, &status, to).await
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use planted::{Bug, is_planted};
+use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::LogPosition;
@@ -20,7 +21,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Cancel safety: nothing is left behind.
     pub async fn read_barrier(&self) -> Result<LogPosition, ReadError> {
         if is_planted(Bug::StaleRead) {
-            return Ok(self.status().borrow().applied.unwrap_or_default());
+            return Ok(self.status().peek().applied.unwrap_or_default());
         }
         let limit = self.0.config.read_timeout;
         let unavailable = |what: &str| ReadError::Unavailable {

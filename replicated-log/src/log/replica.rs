@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -164,7 +164,7 @@ impl Replica {
     async fn campaign_if_alone(&self) {
         let node_id = self.config.node_id;
         let is_alone = {
-            let status = self.status.borrow();
+            let status = self.status.peek();
             status.role == Role::Follower && status.voters.keys().eq([&node_id])
         };
         if is_alone && let Err(error) = self.raft.trigger().elect(false).await {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::NodeId;
@@ -30,7 +31,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Asks all members at once; returns this replica and those that answer within `timeout`.
     pub async fn roll_call(&self, timeout: Duration) -> BTreeMap<NodeId, Presence> {
         let (peers, config) = (&self.0.peers, &self.0.config);
-        let status = self.0.status.borrow().clone();
+        let status = self.0.status.peek().clone();
         let mut asked = Vec::new();
         for (node_id, address) in status.members() {
             // The leader need not wait for those that do not answer its heartbeats.

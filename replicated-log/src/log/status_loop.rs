@@ -8,6 +8,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
+use seams::{Peek, PeekAndUpdate};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +49,7 @@ pub(super) fn status_loop(
     let mut metrics = raft.metrics();
     let mut health = store.health();
     let mut cluster = store.watch_cluster();
-    let first = status_of(&metrics.borrow_watched(), &store, &health.borrow());
+    let first = status_of(&metrics.borrow_watched(), &store, &health.peek());
     let sender = Arc::new(watch::channel(first).0);
     let published = Arc::clone(&sender);
     let node_id = config.node_id;
@@ -84,7 +85,7 @@ pub(super) fn status_loop(
             let (mut status, course) = {
                 let metrics = metrics.borrow_watched();
                 (
-                    status_of(&metrics, &store, &health.borrow_and_update()),
+                    status_of(&metrics, &store, &health.peek_and_update()),
                     Course::of(&metrics),
                 )
             };
@@ -116,7 +117,7 @@ pub(super) fn status_loop(
             if due != look.deadline() {
                 look.as_mut().reset(due);
             }
-            if sender.borrow().fatal.is_some() {
+            if sender.peek().fatal.is_some() {
                 // The others shall see broken connections now and not wait for their timers.
                 stop.cancel();
                 return;

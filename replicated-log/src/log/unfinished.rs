@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use seams::Peek;
 use tokio::sync::watch;
 
 use super::Raft;
@@ -22,7 +23,7 @@ pub(super) async fn finish_changes(raft: Raft, mut status: watch::Receiver<Statu
     let is_left = |status: &Status| status.is_leader() && status.is_joint;
     while status.wait_for(is_left).await.is_ok() {
         tokio::time::sleep(GRACE).await;
-        let now = status.borrow().clone();
+        let now = status.peek().clone();
         if !is_left(&now) {
             continue;
         }

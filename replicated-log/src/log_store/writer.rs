@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use planted::{Bug, is_planted};
+use seams::Peek;
 use tokio::sync::{mpsc, oneshot, watch};
 
 #[cfg(test)]
@@ -224,7 +225,7 @@ impl<D: Disk> WriterLoop<D> {
                 done.complete(result.as_ref().copied().map_err(String::as_str));
             }
         }
-        if matches!(&*self.health.borrow(), StorageHealth::Failed(_)) {
+        if matches!(&*self.health.peek(), StorageHealth::Failed(_)) {
             self.disk.abandon();
         }
     }
@@ -251,7 +252,7 @@ impl<D: Disk> WriterLoop<D> {
     }
 
     async fn write(&mut self, changes: &[Change]) -> Result<(), String> {
-        if let StorageHealth::Failed(reason) = &*self.health.borrow() {
+        if let StorageHealth::Failed(reason) = &*self.health.peek() {
             return Err(reason.clone());
         }
         self.write_durably(changes).await.map_err(|error| {
@@ -294,6 +295,7 @@ impl<D: Disk> WriterLoop<D> {
 
 #[cfg(test)]
 mod tests {
+    use seams::PeekAndUpdate;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -353,7 +355,7 @@ mod tests {
         assert_eq!(disk.writes.load(Ordering::SeqCst), 0);
         disk.full.store(false, Ordering::SeqCst);
         write.await.unwrap();
-        assert_eq!(*health.borrow_and_update(), StorageHealth::Working);
+        assert_eq!(*health.peek_and_update(), StorageHealth::Working);
     }
 
     #[tokio::test]
@@ -371,7 +373,7 @@ mod tests {
         disk.broken.store(false, Ordering::SeqCst);
         assert!(purge(&writer).await.is_err());
         assert_eq!(disk.writes.load(Ordering::SeqCst), 1);
-        assert!(matches!(&*writer.health().borrow(), StorageHealth::Failed(_)));
+        assert!(matches!(&*writer.health().peek(), StorageHealth::Failed(_)));
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use seams::Peek;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -67,7 +68,7 @@ fn support(survey: &Survey, term: u64) -> BTreeMap<NodeId, proto::Support> {
 impl Admin for AdminService {
     async fn status(&self, request: Request<proto::StatusRequest>) -> Result<Response<proto::StatusReply>, Status> {
         self.check(request.metadata())?;
-        let status = self.0.status.borrow().clone();
+        let status = self.0.status.peek().clone();
         let others = status.members().filter(|(member, _)| *member != status.node_id);
         let answers = others.map(|(member, _)| (member, !status.silent.contains(&member)));
         Ok(Response::new(proto::StatusReply {
@@ -100,7 +101,7 @@ impl Admin for AdminService {
             disk_full: status.disk_full,
             fatal: status.fatal,
             version: self.0.peers.versions().reached(),
-            support: support(&self.0.peers.versions().survey().borrow(), status.term),
+            support: support(&self.0.peers.versions().survey().peek(), status.term),
         }))
     }
 
@@ -135,7 +136,7 @@ impl Admin for AdminService {
         request: Request<proto::TransferLeadershipRequest>,
     ) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        let status = self.0.status.borrow().clone();
+        let status = self.0.status.peek().clone();
         self.reply(
             membership::transfer_leadership(
                 &self.0.raft,

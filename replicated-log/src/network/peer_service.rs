@@ -6,6 +6,7 @@ use std::pin::Pin;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteResponse};
 use planted::{Bug, Release, is_planted, pretended_release};
+use seams::{Peek, PeekAndUpdate};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::proto::peer_server::Peer;
@@ -86,7 +87,7 @@ impl Peer for PeerService {
         if cluster_id.is_some() && request.cluster_id == cluster_id {
             peers.told_address(request.node_id, &request.address);
         }
-        let status = status.borrow().clone();
+        let status = status.peek().clone();
         Ok(Response::new(proto::IdentifyReply {
             report: knows_probes().then(|| Report::own(peers, &status).into()),
             unreachable: peers.links().unreachable(),
@@ -129,12 +130,12 @@ impl Peer for PeerService {
         endings.mark_changed();
         let replies = requests.map(move |request| {
             let proto::ProbeRequest {} = request?;
-            let status = status.borrow();
+            let status = status.peek();
             let mut report = Report::own(&peers, &status);
             // A replica that was removed while it was down has to miss its leader, or it never finds that out.
             report.leads &= caller.is_some_and(|caller| status.address_of(caller).is_some());
             let report = Some(report.into());
-            let endings = endings.borrow_and_update();
+            let endings = endings.peek_and_update();
             let endings = if endings.has_changed() {
                 endings.clone()
             } else {
@@ -276,7 +277,7 @@ impl Peer for PeerService {
             peers.contact().heard();
             let mut parsed = message.and_then(wire::parse_append_request);
             if is_planted(Bug::SkipTermCheck) {
-                parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.borrow().vote));
+                parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.peek().vote));
             }
             let parsed = parsed.inspect_err(|status| {
                 tracing::info!(node_id, reason = status.message(), "a stream of entries ended");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use recurring::RecurringBy;
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -376,7 +376,7 @@ impl Peers {
 
     /// Where the membership has a member.
     fn listed(&self, node_id: NodeId) -> Option<String> {
-        self.0.status.get()?.borrow().address_of(node_id).map(str::to_owned)
+        self.0.status.get()?.peek().address_of(node_id).map(str::to_owned)
     }
 
     /// Where to reach a member now.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replicated_log::{Event, MemoryStore, NodeId, ProposeError, Timers};
+use seams::Peek;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::gated::{Gated, Way};
@@ -66,7 +67,7 @@ impl Stage {
         let acknowledged = async {
             loop {
                 for replica in self.cluster.running() {
-                    let status = replica.log().status().borrow().clone();
+                    let status = replica.log().status().peek().clone();
                     let is_wanted = status.is_leader() && Some(status.node_id) != avoided;
                     if is_wanted && replica.log().propose(command("write")).await.is_ok() {
                         return status.node_id;
@@ -83,7 +84,7 @@ impl Stage {
     /// Writes for a while, and fails if that sees an election.
     async fn stays_with(&self, leader: NodeId, time: Duration) {
         let log = self.cluster.replica(leader).log();
-        let (term, end) = (log.status().borrow().term, Instant::now() + time);
+        let (term, end) = (log.status().peek().term, Instant::now() + time);
         while Instant::now() < end {
             assert_eq!(log.propose(command("steady")).await.unwrap().position.term, term);
             sleep(millis(200)).await;
@@ -105,7 +106,7 @@ async fn a_killed_leader_is_replaced_within_five_round_trips_and_syncs() {
         assert!(took <= bound, "{count} members, {round_trip} ms, {sync} ms: {took:?}");
         let log = stage.cluster.replica(next).log();
         assert_eq!(log.leadership_endings(), [(1, "its process ended".to_owned())].into());
-        assert_eq!(log.status().borrow().term, 2);
+        assert_eq!(log.status().peek().term, 2);
     }
 }
 

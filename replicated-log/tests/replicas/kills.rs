@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::support::{Cluster, Recorder, command, configs};
 use replicated_log::{LogPosition, ReplicatedLog};
+use seams::Peek;
 
 /// The handles of the running replicas.
 type Handles = Arc<Mutex<HashMap<u64, ReplicatedLog<Recorder>>>>;
@@ -37,7 +38,7 @@ async fn write(writer: u64, handles: Handles, stop: Arc<AtomicBool>, acknowledge
     while !stop.load(Ordering::SeqCst) {
         let leader = {
             let handles = handles.lock().unwrap();
-            handles.values().find(|log| log.status().borrow().is_leader()).cloned()
+            handles.values().find(|log| log.status().peek().is_leader()).cloned()
         };
         let Some(leader) = leader else {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -151,7 +152,7 @@ async fn await_progress(cluster: &Cluster, acknowledged: &AtomicU64, count: u64)
         }
     };
     if tokio::time::timeout(crate::support::PATIENCE, reached).await.is_err() {
-        let running = cluster.running().map(|replica| replica.log().status().borrow().clone());
+        let running = cluster.running().map(|replica| replica.log().status().peek().clone());
         panic!(
             "{} commands acknowledged, waited in vain for {goal}; {:#?}",
             acknowledged.load(Ordering::SeqCst),

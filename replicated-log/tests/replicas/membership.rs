@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::{Cluster, Replica, configs, free_address, wait_for};
 use replicated_log::{Config, MembershipError, MemoryStore, ProposeError, ReplicatedLog, Role, Support, Timers};
-use seams::Seams;
+use seams::{Peek, Seams};
 
 /// A replica that joins `cluster` through replica 1; the other one that it was told does not answer.
 fn newcomer(cluster: &Cluster, node_id: u64) -> Replica {
@@ -164,7 +164,7 @@ async fn a_leader_and_another_replica_are_removed_at_once() {
                 Err(error) => assert!(matches!(error, MembershipError::NotLeader { .. }), "{error}"),
             }
         }
-        assert_eq!(log.status().borrow().fatal, None);
+        assert_eq!(log.status().peek().fatal, None);
         wait_for(cluster.replica(others[3]).log(), "the others go on", |status| {
             let leads = status.leader.is_some_and(|now| now != leader);
             leads && status.voters.len() == left && !status.is_joint

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::support::{Cluster, Replica, command, configs, wait_for};
 use futures_util::future::BoxFuture;
 use replicated_log::ProposeError;
-use seams::{BoxStream, Listener, Network, Seams, TokioNetwork};
+use seams::{BoxStream, Listener, Network, Peek, Seams, TokioNetwork};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A network that can be cut. While it is, nothing gets through and nobody is told; connections from before stay
@@ -165,7 +165,7 @@ async fn a_silent_leader_is_replaced_and_acknowledges_nothing() {
     let (cluster, networks) = three().await;
     cluster.propose("before").await;
     let old = cluster.leader().await;
-    let term = cluster.replica(old).log().status().borrow().term;
+    let term = cluster.replica(old).log().status().peek().term;
     networks[old as usize - 1].toggle();
     let lost = cluster.replica(old).log().propose(command("lost")).await.unwrap_err();
     assert!(
@@ -207,7 +207,7 @@ async fn a_silent_follower_comes_back_without_a_new_term() {
     cluster.propose("before").await;
     let leader = cluster.leader().await;
     let follower = others(leader)[0];
-    let term = cluster.replica(leader).log().status().borrow().term;
+    let term = cluster.replica(leader).log().status().peek().term;
     networks[follower as usize - 1].toggle();
     // A read that waits in vain lasts for several campaigns, each of which would raise the term without pre-vote.
     cluster.replica(follower).log().read_barrier().await.unwrap_err();
@@ -222,5 +222,5 @@ async fn a_silent_follower_comes_back_without_a_new_term() {
     networks[follower as usize - 1].toggle();
     assert_eq!(cluster.settled().await.len(), 51);
     assert_eq!(cluster.leader().await, leader);
-    assert_eq!(cluster.replica(leader).log().status().borrow().term, term);
+    assert_eq!(cluster.replica(leader).log().status().peek().term, term);
 }

@@ -3,10 +3,11 @@
 use crate::support::gated::Gated;
 use crate::support::{Cluster, Recorder, Replica, configs, free_address, wait_for};
 use replicated_log::{MemoryStore, ReplicatedLog, StartError};
+use seams::Peek;
 
 async fn refusal(replica: &Replica) -> StartError {
     match ReplicatedLog::start(replica.config.clone(), replica.seams.clone(), Recorder::default()).await {
-        Ok(log) => panic!("it started: {:#?}", log.status().borrow().clone()),
+        Ok(log) => panic!("it started: {:#?}", log.status().peek().clone()),
         Err(error) => error,
     }
 }
@@ -110,7 +111,7 @@ async fn a_member_whose_directory_is_empty_does_not_vote_while_nobody_answers() 
         .await
         .unwrap_err();
     assert!(refused.is_certainly_not_proposed(), "{refused}");
-    assert!(!cluster.replica(3).log().status().borrow().is_leader());
+    assert!(!cluster.replica(3).log().status().peek().is_leader());
 }
 
 /// Three founders, of which the first two have been replaced by members 4 and 5. The processes of the former ones are

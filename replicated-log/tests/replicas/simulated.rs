@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::support::{Recorder, command};
 use replicated_log::{Config, MemoryStore, ReplicatedLog};
+use seams::Peek;
 
 const PORT: u16 = 5150;
 /// Commands acknowledged in one run.
@@ -36,7 +37,7 @@ async fn write(handles: Handles, count: usize, events: Events) -> Vec<String> {
             .lock()
             .unwrap()
             .values()
-            .find(|log| log.status().borrow().is_leader())
+            .find(|log| log.status().peek().is_leader())
             .cloned();
         let Some(leader) = leader else {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -2,6 +2,7 @@
 
 use crate::support::{Replica, command, configs, wait_for};
 use replicated_log::{LogPosition, ProposeError};
+use seams::Peek;
 
 async fn one(directory: Option<&std::path::Path>) -> Replica {
     let mut replica = Replica::new(configs(1, directory).remove(0));
@@ -125,7 +126,7 @@ async fn after_a_shutdown_nothing_is_accepted() {
     replica.log().shutdown(true).await;
     let refused = replica.log().propose(command("late")).await.unwrap_err();
     assert!(refused.is_certainly_not_proposed(), "{refused}");
-    assert!(!replica.log().status().borrow().running);
+    assert!(!replica.log().status().peek().running);
 }
 
 /// Callers spawn these; a future that is not `Send` would only be noticed by them.
@@ -159,7 +160,7 @@ async fn the_log_is_kept_small_in_bytes_too() {
     for _ in 0..20 {
         log.propose(vec![b'x'; 100_000].into()).await.unwrap();
     }
-    let last = log.status().borrow().last_log.unwrap();
+    let last = log.status().peek().last_log.unwrap();
     wait_for(log, "it has purged all but the youngest", |status| {
         status.snapshot.is_some_and(|snapshot| snapshot.index + 10 > last)
             && status.purged.is_some_and(|purged| purged.index + 10 > last)

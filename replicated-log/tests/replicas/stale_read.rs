@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::support::gated::{Gated, Way};
 use crate::support::{Cluster, command, configs, wait_for};
 use replicated_log::{ReadError, Timers};
+use seams::Peek;
 
 /// Time for everything to happen that can happen at once; costs nothing with a paused clock.
 const MOMENT: Duration = Duration::from_millis(2);
@@ -36,7 +37,7 @@ async fn late_replies_confirm_no_leader_that_was_replaced() {
     for other in &others {
         network.hold(Way::Replies(*other, old), true);
     }
-    let entry = log.status().borrow().last_log.unwrap() + 1;
+    let entry = log.status().peek().last_log.unwrap() + 1;
     log.propose_with(command("late"), |_| {}).unwrap();
     for other in &others {
         wait_for(cluster.replica(*other).log(), "it has the entry", |status| {
@@ -57,7 +58,7 @@ async fn late_replies_confirm_no_leader_that_was_replaced() {
     let read = tokio::spawn(async move { log.read_barrier().await });
     tokio::time::sleep(MOMENT).await;
     assert!(
-        cluster.replica(old).log().status().borrow().is_leader(),
+        cluster.replica(old).log().status().peek().is_leader(),
         "it believes that it leads"
     );
     // The first reply commits the entry. That is told to the other follower, by a request without entries, which is lost.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::support::{Cluster, Replica, command, configs, read, wait_for};
 use replicated_log::{ProposeError, ReadError};
+use seams::Peek;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_leader_acknowledges_is_applied_everywhere() {
@@ -31,14 +32,14 @@ async fn replicas_started_in_any_order_found_one_cluster() {
             assert!(
                 cluster
                     .running()
-                    .all(|replica| replica.log().status().borrow().cluster_id.is_none())
+                    .all(|replica| replica.log().status().peek().cluster_id.is_none())
             );
             cluster.replica_mut(node_id).start().await;
         }
         cluster.propose("first").await;
         let mut ids: Vec<_> = cluster
             .running()
-            .map(|replica| replica.log().status().borrow().cluster_id.clone().unwrap())
+            .map(|replica| replica.log().status().peek().cluster_id.clone().unwrap())
             .collect();
         ids.dedup();
         assert_eq!(ids.len(), 1);
@@ -112,7 +113,7 @@ async fn all_replicas_killed_at_once_come_back_with_everything() {
         cluster.propose(&number.to_string()).await;
     }
     let before = cluster.settled().await;
-    let id = cluster.replica(1).log().status().borrow().cluster_id.clone();
+    let id = cluster.replica(1).log().status().peek().cluster_id.clone();
     for node_id in 1..=3 {
         cluster.replica_mut(node_id).kill().await;
     }
@@ -124,7 +125,7 @@ async fn all_replicas_killed_at_once_come_back_with_everything() {
     cluster.replica_mut(1).start().await;
     cluster.propose("after").await;
     assert_eq!(cluster.settled().await.len(), before.len() + 1);
-    assert_eq!(cluster.replica(2).log().status().borrow().cluster_id, id);
+    assert_eq!(cluster.replica(2).log().status().peek().cluster_id, id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,11 +168,11 @@ async fn a_planned_stop_hands_the_leadership_over_first() {
     for round in 0..3 {
         cluster.propose(&round.to_string()).await;
         let leader = cluster.leader().await;
-        let term = cluster.replica(leader).log().status().borrow().term;
+        let term = cluster.replica(leader).log().status().peek().term;
         let log = cluster.replica_mut(leader).log.take().unwrap();
         log.shutdown(true).await;
         // It had seen its successor before it stopped.
-        assert_ne!(log.status().borrow().leader, Some(leader));
+        assert_ne!(log.status().peek().leader, Some(leader));
         let next = cluster.leader().await;
         assert_ne!(next, leader);
         wait_for(cluster.replica(next).log(), "the term is newer", |status| {

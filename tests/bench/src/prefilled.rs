@@ -12,7 +12,7 @@ use cluster_tests::cluster::Cluster;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use master_core::{Command, Registry};
 use replicated_log::{Config, LogPosition, ReplicatedLog, StateMachine, Status, Timers};
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::time::timeout;
 
 /// Longest wait for the founding, a snapshot or the last of the commands.
@@ -104,14 +104,14 @@ async fn fill_running(replicas: &[ReplicatedLog<Filled>], tail: Vec<Command>) ->
         replica.snapshot().await?;
         reach(replica, "write its snapshot", |status| status.snapshot.is_some()).await?;
     }
-    let leads = |replica: &&ReplicatedLog<Filled>| replica.status().borrow().is_leader();
+    let leads = |replica: &&ReplicatedLog<Filled>| replica.status().peek().is_leader();
     let leader = replicas.iter().find(leads).context("no replica leads")?;
     stream::iter(tail)
         .map(|command| leader.propose(master_server::log_entry(&command)))
         .buffered(UNDER_WAY)
         .try_for_each(|_| async { Ok(()) })
         .await?;
-    let last = leader.status().borrow().last_log;
+    let last = leader.status().peek().last_log;
     for replica in replicas {
         reach(replica, "apply every command", |status| {
             status.applied.map(|applied| applied.index) >= last

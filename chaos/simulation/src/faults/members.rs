@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use replicated_log::{Admin, AdminError};
+use seams::Peek;
 
 use crate::network::HostId;
 use crate::run::Run;
@@ -54,7 +55,7 @@ impl Run<'_> {
             .collect();
         members.iter().all(|host| {
             let machine = self.cluster.machines[*host].lock();
-            let status = machine.master.as_ref().map(|master| master.status().borrow().clone());
+            let status = machine.master.as_ref().map(|master| master.status().peek().clone());
             status
                 .is_some_and(|status| !status.is_joint && status.voters.into_keys().collect::<BTreeSet<u64>>() == nodes)
         })
@@ -69,7 +70,7 @@ impl Run<'_> {
             || machine.disk_fault == "disk-error";
         let votes = machine.master.as_ref().is_some_and(|master| {
             let status = master.status();
-            let status = status.borrow();
+            let status = status.peek();
             !status.is_joint && status.voters.contains_key(&machine.node)
         });
         !is_pending && (votes || !machine.is_member)
@@ -128,7 +129,7 @@ impl Run<'_> {
             .collect();
         others.iter().any(|other| {
             let machine = self.cluster.machines[*other].lock();
-            let status = machine.master.as_ref().map(|master| master.status().borrow().clone());
+            let status = machine.master.as_ref().map(|master| master.status().peek().clone());
             let votes = status.is_some_and(|status| status.voters.contains_key(&machine.node));
             let has_another = machine.config.join.iter().any(|contact| addresses.contains(contact));
             machine.is_joining() && !votes && !has_another
@@ -210,7 +211,7 @@ impl Run<'_> {
         let takes_part = machine
             .master
             .as_ref()
-            .is_some_and(|master| master.status().borrow().cluster_id.is_some());
+            .is_some_and(|master| master.status().peek().cluster_id.is_some());
         if machine.disk_fault == "wiped" && takes_part && !machine.is_joining() {
             let what = format!("node {old} lost its directory and takes part under its old id");
             self.oracle.violated("lost-directory-is-refused", what);

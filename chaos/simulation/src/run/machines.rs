@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use chaos::history::{Record, ReplicaSample};
 use replicated_log::Role;
+use seams::Peek;
 
 use super::Run;
 use crate::cluster::{Ended, Machine, millis};
@@ -42,7 +43,7 @@ impl Run<'_> {
         let leads = |host: &HostId| {
             let machine = self.cluster.machines[*host].lock();
             let status = machine.master.as_ref()?.status();
-            let status = status.borrow();
+            let status = status.peek();
             status.is_leader().then_some((status.term, *host))
         };
         (0..self.cluster.machines.len())
@@ -275,7 +276,7 @@ impl Run<'_> {
             let machine = shared.lock();
             let Some(master) = &machine.master else { continue };
             let status = master.status();
-            let status = status.borrow();
+            let status = status.peek();
             let (index, hash) = master.state_hash();
             let role = match status.role {
                 Role::Leader => "leader",
@@ -328,7 +329,7 @@ impl Run<'_> {
         let mut states = hosts.iter().map(|host| {
             let machine = self.cluster.machines[*host].lock();
             machine.master.as_ref().map(Arc::clone).map(|master| {
-                let applied = master.status().borrow().applied;
+                let applied = master.status().peek().applied;
                 (applied, master.state_hash())
             })
         });

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Result;
 use chaos::check::Finding;
 use chaos::history::{Coverage, History, Phase, Record};
+use seams::Peek;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
@@ -127,7 +128,7 @@ impl Run<'_> {
             let state = match &machine.master {
                 None => format!("{:?}", machine.ended),
                 Some(master) => {
-                    let status = master.status().borrow().clone();
+                    let status = master.status().peek().clone();
                     format!(
                         "{:?} in term {} of leader {:?}, last {:?}, committed {:?}, applied {:?}, hash {:?}, running {}, voters {:?}, learners {:?}",
                         status.role,

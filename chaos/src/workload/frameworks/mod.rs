@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use client::{Encoding, Operator};
 use proto::v1::FrameworkId;
+use seams::PeekAndUpdate;
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -103,7 +104,7 @@ impl Lane {
                 biased;
                 () = self.world.stop.cancelled() => break,
                 Ok(()) = kills.changed() => {
-                    if *kills.borrow_and_update() % self.options.clients as u64 == self.number {
+                    if *kills.peek_and_update() % self.options.clients as u64 == self.number {
                         self.scribe.count("scheduler-killed");
                         self.instance.die();
                     }

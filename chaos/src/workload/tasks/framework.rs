@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Encoding, Notice, Notices, Operator, Scheduler, SchedulerConfig};
 use proto::v1::scheduler::Event;
 use proto::v1::{FrameworkId, FrameworkInfo, Offer, TaskState, TaskStatus};
+use seams::PeekAndUpdate;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -262,7 +263,7 @@ impl Framework {
                     return Life::Over;
                 }
                 Ok(()) = kills.changed() => {
-                    if *kills.borrow_and_update() % self.options.clients as u64 == self.number {
+                    if *kills.peek_and_update() % self.options.clients as u64 == self.number {
                         give_up(subscribing, "the scheduler was killed");
                         return Life::Killed;
                     }

@@ -11,7 +11,7 @@ use chaos::history::Progress;
 use chaos::run::{Config, Deck, NetworkKind, UsageError};
 use chaos::workload::Workload;
 use client::{Encoding, MasterList, Operator};
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::watch;
 
 use super::Failure;
@@ -239,7 +239,7 @@ async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failur
             outcome = &mut running => return outcome.map_err(Failure::Harness),
             signal = signals.next() => {
                 complain(&format!("{signal}: everything is healed and ended; once more ends it at once"));
-                if *stop.borrow() {
+                if *stop.peek() {
                     // Processes and mounts end with this one.
                     return Err(Failure::Harness(anyhow::anyhow!("interrupted twice")));
                 }

@@ -13,6 +13,7 @@ use anyhow::Context;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use seams::Peek;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -130,7 +131,7 @@ impl Supervisor {
 impl Keeper {
     async fn run(mut self) {
         let mut pause = RESTART_PAUSE_MIN;
-        while !*self.stop.borrow() {
+        while !*self.stop.peek() {
             let started = Instant::now();
             match self.spawn() {
                 Ok(child) => {

@@ -16,6 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use seams::{Peek, PeekAndUpdate};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -127,7 +128,7 @@ impl Extender {
 
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Input) -> Result<T, String> {
         const NOT_LEADING: &str = "the Mesos framework is changing its leader, or has not reached a master yet";
-        let (inputs, (reply, answer)) = (self.inputs.borrow().clone(), oneshot::channel());
+        let (inputs, (reply, answer)) = (self.inputs.peek().clone(), oneshot::channel());
         inputs.send(question(reply)).await.map_err(|_| NOT_LEADING)?;
         Ok(answer.await.map_err(|_| NOT_LEADING)?)
     }
@@ -179,7 +180,7 @@ impl Extender {
 
     async fn forward(&self, verb: &str, body: Bytes) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
         let mut leader = self.leader.clone();
-        let text = leader.borrow_and_update().clone().ok_or("none leads at the moment")?;
+        let text = leader.peek_and_update().clone().ok_or("none leads at the moment")?;
         let client = match &mut *self.client.lock().await {
             Some((made_of, client)) if *made_of == text => client.clone(),
             outdated => {
@@ -210,7 +211,7 @@ fn respond(answer: Result<Value, String>) -> Json<Value> {
 }
 
 async fn from_scheduler(State(extender): State<Arc<Extender>>, Path(verb): Path<String>, body: Bytes) -> Json<Value> {
-    if extender.leader.borrow().is_none() {
+    if extender.leader.peek().is_none() {
         return respond(extender.answer(&verb, &body).await);
     }
     let answer = extender.forward(&verb, body).await;

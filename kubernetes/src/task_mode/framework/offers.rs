@@ -8,6 +8,7 @@ use client::CallOutcome;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::runtime::reflector::ObjectRef;
 use proto::v1::{Filters, Offer, OfferId};
+use seams::Peek;
 use tokio::time::{Instant, sleep};
 
 use super::launch::{Batch, Order};
@@ -79,7 +80,7 @@ impl Framework {
         self.metrics.offers.inc_by(offers.len() as u64);
         self.offers.held.extend(offers);
         let agents: BTreeSet<&String> = self.offers.held.iter().map(|offer| &offer.agent_id.value).collect();
-        let active = self.agents.borrow().iter().filter(|agent| agent.is_active).count();
+        let active = self.agents.peek().iter().filter(|agent| agent.is_active).count();
         if agents.len() >= active {
             self.place_all();
         } else if !self.offers.is_collecting {
@@ -124,7 +125,7 @@ impl Framework {
     pub(super) fn place_all(&mut self) {
         self.offers.is_collecting = false;
         let offers = std::mem::take(&mut self.offers.held);
-        let agents = Arc::clone(&self.agents.borrow());
+        let agents = Arc::clone(&self.agents.peek());
         let (known, unknown): (Vec<Offer>, Vec<Offer>) = offers
             .into_iter()
             .partition(|offer| agents.get(&offer.agent_id.value).is_some());
@@ -347,7 +348,7 @@ impl Framework {
             return;
         }
         let (nodes, placed) = (self.nodes_by_name(), self.placed());
-        let agents = Arc::clone(&self.agents.borrow());
+        let agents = Arc::clone(&self.agents.peek());
         let free = agents.free();
         let around = Surroundings {
             nodes: &nodes,

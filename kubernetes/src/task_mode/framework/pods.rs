@@ -7,6 +7,7 @@ use client::Scheduler;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::watcher;
+use seams::Peek;
 use tokio::time::Instant;
 
 use super::entry::Entry;
@@ -71,7 +72,7 @@ impl Framework {
             return true;
         }
         match node(&entry.pod) {
-            Some(name) => self.agents.borrow().of_node(name).is_some(),
+            Some(name) => self.agents.peek().of_node(name).is_some(),
             None => {
                 let scheduler = entry.pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref());
                 scheduler.unwrap_or("default-scheduler") == self.config.scheduler_name
@@ -171,12 +172,7 @@ impl Framework {
             entry.look_in(pause);
             return;
         }
-        let is_emptied = |name: &str| {
-            self.agents
-                .borrow()
-                .of_node(name)
-                .is_some_and(|agent| agent.is_draining)
-        };
+        let is_emptied = |name: &str| self.agents.peek().of_node(name).is_some_and(|agent| agent.is_draining);
         if node(&entry.pod).is_some_and(is_emptied) {
             // Pods stay on their node for life, and this one takes no more: whoever made the pod makes another one elsewhere.
             entry.rejected = Some((
@@ -244,7 +240,7 @@ impl Framework {
     }
 
     pub(super) fn host_of(&self, entry: &Entry) -> Host {
-        let agents = self.agents.borrow();
+        let agents = self.agents.peek();
         let by_id = entry.intent.as_ref().and_then(|intent| agents.get(&intent.agent_id));
         by_id.map(|agent| agent.host.clone()).unwrap_or_default()
     }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use client::OperatorError;
 use futures_util::stream::unfold;
 use k8s_openapi::jiff::{self, SignedDuration, Timestamp};
+use seams::Peek;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -71,7 +72,7 @@ pub(super) async fn logs(
         let text = "agents keep no times with what containers write: leave out --timestamps and --since";
         return Err(Refusal(StatusCode::BAD_REQUEST, text.to_owned()));
     }
-    let framework_id = kubelet.framework_id.borrow().clone();
+    let framework_id = kubelet.framework_id.peek().clone();
     let framework_id = framework_id.map(|id| id.value).unwrap_or_default();
     let names: &[&str] = match options.stream.as_deref() {
         Some("Stdout") => &["stdout"],
@@ -99,7 +100,7 @@ pub(super) async fn logs(
 
 /// Follows standard output and standard error, each from now on, to the end of the container.
 pub(super) async fn from_now(kubelet: &Kubelet, found: &Found) -> Result<[mpsc::Receiver<Piece>; 2], Refusal> {
-    let framework_id = kubelet.framework_id.borrow().clone();
+    let framework_id = kubelet.framework_id.peek().clone();
     let framework_id = framework_id.map(|id| id.value).unwrap_or_default();
     let follow = async |name: &str| {
         let path = path(&framework_id, &found.task, name);

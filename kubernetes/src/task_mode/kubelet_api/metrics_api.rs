@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::runtime::reflector::{ObjectRef, Store};
+use seams::Peek;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
@@ -187,7 +188,7 @@ impl Kubelet {
 
     /// Metrics and what they come from, by the names of the nodes.
     async fn node_metrics(&self) -> BTreeMap<String, (Value, Measured)> {
-        let agents = self.agents.borrow().clone();
+        let agents = self.agents.peek().clone();
         let measured = self.measured(agents.iter().map(|agent| agent.id.clone())).await;
         let metrics = measured.into_iter().filter_map(|(id, measured)| {
             let name = agents.get(&id)?.host.node.clone();

@@ -20,7 +20,7 @@ use client::{AgentClient, Encoding, MasterList};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::{ContainerId, FrameworkId};
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::watch;
 
 use crate::agents::Agents;
@@ -176,7 +176,7 @@ impl Kubelet {
 
     /// A client of an agent, if the master has it.
     fn agent(&self, id: &str) -> Option<AgentClient> {
-        let address = self.agents.borrow().get(id)?.address.clone();
+        let address = self.agents.peek().get(id)?.address.clone();
         let agent = AgentClient::new(address, Encoding::Protobuf, &self.seams);
         Some(agent.with_credential(self.masters.credential()))
     }

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use seams::BoxStream;
+use seams::{BoxStream, Peek, PeekAndUpdate};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -215,12 +215,12 @@ impl Connection {
 
     /// What is served now.
     fn tree(&mut self) -> Option<Arc<Tree>> {
-        self.serving.borrow_and_update().tree.clone()
+        self.serving.peek_and_update().tree.clone()
     }
 
     fn figures(&self) -> Figures {
         let statistics = &self.shared.statistics;
-        let serving = self.serving.borrow();
+        let serving = self.serving.peek();
         Figures {
             tree: serving.tree.as_ref().map(|tree| (tree.zxid(), tree.node_count())),
             leads: serving.leads,

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::{join, join_all};
 use libprocess::{ClientError, HttpClient, Request};
 use replicated_log::{Health, Presence, Status};
-use seams::Network;
+use seams::{Network, Peek};
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
@@ -64,7 +64,7 @@ impl Monitor {
 async fn keep_checking(context: &Context) {
     loop {
         let ((), responses) = join(check_handshakes(context), Responses::collect(context)).await;
-        let status = context.log.status().borrow().clone();
+        let status = context.log.status().peek().clone();
         let assessment = assess(responses.leader(), &responses.members(&status));
         context.health.assessment.store(Arc::new(assessment));
         sleep(INTERVAL).await;
@@ -78,7 +78,7 @@ async fn check_handshakes(context: &Context) {
     let Some(network) = (encryption.raft_network.as_deref()).filter(|_| encryption.raft != Protection::Plain) else {
         return;
     };
-    let (status, limit) = (context.log.status().borrow().clone(), response_timeout(context));
+    let (status, limit) = (context.log.status().peek().clone(), response_timeout(context));
     let others = status.members().filter(|(node_id, _)| *node_id != status.node_id);
     let attempts = others.map(|(node_id, address)| async move {
         let error = timeout(limit, handshake(network, address)).await.ok()?.err()?;

@@ -9,6 +9,7 @@ use libprocess::{HttpRequest, HttpResponse};
 use metrics::{Sample, host, prometheus};
 use proto::v1::Metric;
 use replicated_log::Status;
+use seams::Peek;
 
 use super::answer::{encode, json, parameters};
 use super::duration;
@@ -70,7 +71,7 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     all.extend(host::samples());
     all.extend(metrics::tls::samples(&*context.seams.network));
     let uptime = context.seams.clock.now_micros().saturating_sub(context.started_at);
-    let gauges = process_gauges(context.metrics.is_elected(), uptime, &context.log.status().borrow());
+    let gauges = process_gauges(context.metrics.is_elected(), uptime, &context.log.status().peek());
     all.extend(gauges.into_iter().map(gauge));
     all.extend(crate::health::samples::collect(context));
     let versions = [

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
 use master_core::registry::Restoration;
 use replicated_log::{LogPosition, Role, Status, Support, Survey};
+use seams::Peek;
 use serde::Serialize;
 
 use super::answer::{json, parameters};
@@ -215,8 +216,8 @@ pub(super) async fn status(context: &Context, client: &HttpClient, request: &Htt
         }
     };
     let published = context.published.load();
-    let status = context.log.status().borrow().clone();
-    let survey = context.log.survey().borrow().clone();
+    let status = context.log.status().peek().clone();
+    let survey = context.log.survey().peek().clone();
     let own = context.config.support();
     let versions = versions_json(published.registry.version(), &own, &survey, &status);
     let applied = (published.applied.index, published.registry.state_hash());

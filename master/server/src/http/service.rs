@@ -7,6 +7,7 @@ use credentials::sessions;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Message, Routes, Service, Token};
 use replicated_log::ReadError;
+use seams::Peek;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -356,7 +357,7 @@ pub(super) async fn current_state(context: &Context) -> Result<SoftState, Answer
 pub(super) async fn confirm_lead(context: &Context) -> Result<(), Answer> {
     if let Err(error) = context.log.read_barrier().await {
         tracing::info!(%error, "a read could not be confirmed");
-        let leads = context.leader.borrow().is_here();
+        let leads = context.leader.peek().is_here();
         return Err(match error {
             ReadError::Unavailable { .. } | ReadError::Fatal { .. } if leads => HttpResponse::text(
                 503,
@@ -386,7 +387,7 @@ impl Service for Edge {
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if !self.context.leader.borrow().is_here() {
+            if !self.context.leader.peek().is_here() {
                 self.context.metrics.dropped_message();
                 return;
             }

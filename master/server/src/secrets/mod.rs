@@ -13,7 +13,7 @@ use master_core::version::ENCRYPTED_SECRETS;
 use master_core::{CommandKind, Encoded, Registry};
 use prost::Message;
 use replicated_log::Survey;
-use seams::Seams;
+use seams::{Peek, Seams};
 
 use self::fields::HasSecrets;
 pub use self::keys::SecretsKeys;
@@ -28,7 +28,7 @@ pub(crate) fn encrypt(context: &Context, registry: &Registry, command: &mut Comm
     if keys.is_empty() || !has_tasks || !registry.has(ENCRYPTED_SECRETS) {
         return;
     }
-    let key = common_key(keys, &context.log.survey().borrow());
+    let key = common_key(keys, &context.log.survey().peek());
     if let Some(key) = key {
         encrypt_command(key, &context.seams, command);
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use seams::Peek;
 
 use super::super::{LogStore, NodeRecord, OpenError, Recovered, StorageHealth};
 use super::MemoryStore;
@@ -185,7 +186,7 @@ async fn a_full_disk_acknowledges_nothing_until_there_is_space() {
     assert_eq!(disk.unsynced(), 0);
     disk.set_full(false);
     acknowledged.await.unwrap().unwrap();
-    assert_eq!(*health.borrow(), StorageHealth::Working);
+    assert_eq!(*health.peek(), StorageHealth::Working);
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +201,7 @@ async fn after_an_input_output_error_nothing_is_acknowledged_any_more() {
         append_and_wait(&mut store, 0..3).await;
         fail(&disk);
         assert!(append(&mut store, 3..4).await.await.unwrap().is_err());
-        assert!(matches!(&*store.health().borrow(), StorageHealth::Failed(_)));
+        assert!(matches!(&*store.health().peek(), StorageHealth::Failed(_)));
         // The disk would work again, but what it has forgotten nobody knows.
         let operations = disk.operations();
         assert!(append(&mut store, 4..5).await.await.unwrap().is_err());

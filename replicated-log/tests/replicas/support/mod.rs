@@ -19,7 +19,7 @@ use bytes::Bytes;
 use replicated_log::{
     Config, LogPosition, MemoryStore, NodeId, ReadError, ReplicatedLog, StateMachine, Status, Timers,
 };
-use seams::Seams;
+use seams::{Peek, Seams};
 
 /// How long a test waits for what must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -120,7 +120,7 @@ pub(crate) async fn wait_for(
     }
     panic!(
         "waited in vain until {what}; the status is {:#?}",
-        log.status().borrow().clone()
+        log.status().peek().clone()
     );
 }
 
@@ -270,7 +270,7 @@ impl Cluster {
             loop {
                 let views: Vec<Status> = self
                     .running()
-                    .map(|replica| replica.log().status().borrow().clone())
+                    .map(|replica| replica.log().status().peek().clone())
                     .collect();
                 if let Some(leader) = views.first().and_then(|view| view.leader)
                     && views.iter().all(|view| view.leader == Some(leader))
@@ -286,7 +286,7 @@ impl Cluster {
             Err(_) => panic!(
                 "no leader; {:#?}",
                 self.running()
-                    .map(|replica| replica.log().status().borrow().clone())
+                    .map(|replica| replica.log().status().peek().clone())
                     .collect::<Vec<_>>()
             ),
         }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Message, Server, Service};
 use replicated_log::{Config, LogPosition, ProposeError, ReplicatedLog, StateMachine, Timers};
+use seams::Peek;
 use tls::pki::Authority;
 use tokio::time::sleep;
 
@@ -164,7 +165,7 @@ impl Port {
                 Err(error) => HttpResponse::text(503, error.to_string()),
             },
             "/status" => {
-                let status = self.log.status().borrow().clone();
+                let status = self.log.status().peek().clone();
                 HttpResponse::text(200, format!("{:?} term {}", status.role, status.term))
             }
             "/load" => match serde_json::from_slice::<InsideLoad>(&request.body) {

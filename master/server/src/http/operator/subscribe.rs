@@ -16,6 +16,7 @@ use proto::ext::event_position::EventPosition;
 use proto::recordio;
 use proto::v1::master::Event;
 use proto::v1::master::event::{Subscribed, Type};
+use seams::Peek;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -82,7 +83,7 @@ pub(super) async fn subscribe(
     // Positions are those of a log: a new cluster that was given the state of another one has the ids of that, and other positions.
     // Readers who came with an earlier version know the cluster by the beginning of those ids.
     let former_name = start.state.registry.cluster().id.clone().unwrap_or_default();
-    let cluster_id = context.log.status().borrow().cluster_id.clone();
+    let cluster_id = context.log.status().peek().cluster_id.clone();
     let cluster_id = cluster_id.unwrap_or_else(|| former_name.to_string());
     let resumed = resume_from
         .filter(|from| from.is_of(&[&*cluster_id, &*former_name]))

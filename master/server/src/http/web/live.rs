@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::HttpResponse;
 use pages::{html, path};
+use seams::PeekAndUpdate;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -68,7 +69,7 @@ async fn send_leader(web: &Web, events: &mpsc::Sender<Bytes>) {
     let mut leader = web.context.last_leader.subscribe();
     loop {
         let node_id = leader
-            .borrow_and_update()
+            .peek_and_update()
             .as_ref()
             .map(|leader| leader.node_id.to_string());
         let event = format!("event: leader\ndata: {}\n\n", node_id.unwrap_or_default());

@@ -10,6 +10,7 @@ use pages::path;
 use pages::view::{Leader, Master, MasterHealth, MasterRole, Masters, MastersWithHealth, Problem, Quorum, Severity};
 use proto::v1::MasterInfo;
 use replicated_log::{Presence, Status};
+use seams::Peek;
 use tokio::time::Instant;
 
 use super::query::Query;
@@ -74,7 +75,7 @@ impl Roll {
         let members: Vec<u64> = context
             .log
             .status()
-            .borrow()
+            .peek()
             .members()
             .map(|(node_id, _)| node_id)
             .collect();
@@ -102,16 +103,16 @@ pub(super) fn masters(web: &Web) -> Masters {
 
 pub(super) fn with_health(web: &Web) -> MastersWithHealth {
     let context = &web.context;
-    let status = context.log.status().borrow().clone();
+    let status = context.log.status().peek().clone();
     // A master that has died before anybody asked it is known if it has ever led.
     let published = context.published.load();
     let announced = published.registry.cluster().masters.iter();
     let mut addresses: BTreeMap<_, _> = announced.map(|(node_id, info)| (*node_id, address(info))).collect();
     addresses.extend(locked(&web.roll.addresses).clone());
-    let is_named = *context.leader.borrow() != LeaderView::Unknown;
+    let is_named = *context.leader.peek() != LeaderView::Unknown;
     let leader = context
         .last_leader
-        .borrow()
+        .peek()
         .as_ref()
         .filter(|_| is_named)
         .map(|record| Leader {

@@ -2,6 +2,7 @@
 
 use libprocess::Upid;
 use proto::internal::{FrameworkRegisteredMessage, RegisterFrameworkMessage};
+use seams::Peek;
 
 use super::framework::{error, heard, info, registered, subscribe};
 use super::peer::{Peer, master};
@@ -10,7 +11,7 @@ use crate::leader::LeaderView;
 
 /// The pid of the leadership `later` terms after the present one; what the detection port names is that with 0.
 fn leadership(master: &Master, later: u64) -> Upid {
-    let LeaderView::Here { term } = *master.context().leader.borrow() else {
+    let LeaderView::Here { term } = *master.context().leader.peek() else {
         panic!("it does not lead");
     };
     Upid::new(format!("master({})", term + later), master.context().pid.address)
