@@ -12,6 +12,8 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng as _};
 use seams::Entropy;
 
 thread_local! {
@@ -25,10 +27,7 @@ pub(crate) fn seed(bits: u64) {
 
 /// The step of the SplitMix64 generator: each bit of the input changes half of the output.
 fn next(seed: u64) -> u64 {
-    let mixed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
+    SplitMix64::seed_from_u64(seed).next_u64()
 }
 
 fn os_seed() -> u64 {

@@ -1,22 +1,25 @@
 //! Random numbers that follow from the seed alone: one stream for each purpose, so that leaving one thing out of a run
 //! changes nothing of what is drawn for another.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 /// A stream of random numbers: SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
     /// The stream of one purpose of a seed.
     pub(crate) fn of(seed: u64, purpose: &str) -> Self {
-        Random(xxhash_rust::xxh3::xxh3_64_with_seed(purpose.as_bytes(), seed))
+        Random(SplitMix64::seed_from_u64(xxhash_rust::xxh3::xxh3_64_with_seed(
+            purpose.as_bytes(),
+            seed,
+        )))
     }
 
     /// The next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// A number from `least` to `most`, both included.

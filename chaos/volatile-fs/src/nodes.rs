@@ -175,7 +175,7 @@ impl Nodes {
     }
 
     pub(crate) fn cut_power(&mut self, torn: Option<u64>) {
-        let mut chance = torn.map(Chance);
+        let mut chance = torn.map(Chance::new);
         // In order, so that the same number tears the same.
         let mut numbers: Vec<u64> = self.nodes.keys().copied().collect();
         numbers.sort_unstable();

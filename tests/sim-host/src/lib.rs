@@ -7,6 +7,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -18,7 +20,7 @@ pub fn seams(seed: u64) -> Seams {
     Seams {
         network: Arc::new(SimulatedNetwork),
         clock: Arc::new(SimulatedClock),
-        entropy: Arc::new(SeededEntropy(Mutex::new(seed))),
+        entropy: Arc::new(SeededEntropy(Mutex::new(SplitMix64::seed_from_u64(seed)))),
         blocking: Blocking::Inline,
     }
 }
@@ -78,18 +80,13 @@ impl Clock for SimulatedClock {
 
 /// splitmix64 (Steele, Lea, Flood 2014): good enough for ids and jitter, and the same for the same seed.
 #[derive(Debug)]
-struct SeededEntropy(Mutex<u64>);
+struct SeededEntropy(Mutex<SplitMix64>);
 
 impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for chunk in bytes.chunks_mut(8) {
-            *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut mixed = *state;
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            mixed ^= mixed >> 31;
-            chunk.copy_from_slice(&mixed.to_le_bytes()[..chunk.len()]);
+            chunk.copy_from_slice(&state.next_u64().to_le_bytes()[..chunk.len()]);
         }
     }
 }

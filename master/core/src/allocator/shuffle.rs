@@ -1,26 +1,21 @@
 //! The random order of agents, from a seed that the caller passes in.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 /// splitmix64: small, fast and good enough for an order that is not contractual. Reference: Steele, Lea, Flood 2014.
-pub(super) struct SplitMix(u64);
+pub(super) struct SplitMix(SplitMix64);
 
 impl SplitMix {
     pub(super) fn new(seed: u64) -> Self {
-        SplitMix(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        SplitMix(SplitMix64::seed_from_u64(seed))
     }
 
     /// Shuffles in place (Fisher and Yates).
     pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             // The high half of the product is below `last + 1`.
-            let other = ((u128::from(self.next()) * (last as u128 + 1)) >> 64) as usize;
+            let other = ((u128::from(self.0.next_u64()) * (last as u128 + 1)) >> 64) as usize;
             items.swap(last, other);
         }
     }

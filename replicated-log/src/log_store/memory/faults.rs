@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use super::super::codec::encode_value;
 use super::super::keys;
@@ -64,19 +66,22 @@ impl Faults {
 }
 
 /// SplitMix64 (Steele, Lea, Flood 2014): the same numbers for the same seed.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Random(u64);
+#[derive(Clone, Debug)]
+pub(super) struct Random(SplitMix64);
+
+impl Default for Random {
+    fn default() -> Self {
+        Random::new(0)
+    }
+}
 
 impl Random {
     pub(super) fn new(seed: u64) -> Self {
-        Random(seed)
+        Random(SplitMix64::seed_from_u64(seed))
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `limit`; 0 when that is 0.
@@ -181,7 +186,7 @@ impl MemoryStore {
             mount: contents.mount + 1,
             operations: contents.operations,
             torn_tails: contents.torn_tails,
-            random: contents.random,
+            random: contents.random.clone(),
             faults: Faults {
                 latency: contents.faults.latency.clone(),
                 stall: contents.faults.stall,
