@@ -185,8 +185,8 @@ impl Config {
         {
             return refuse(format!(
                 "--authentication_timeout_min={}: expected more than 0 and at most --authentication_timeout_max={}",
-                duration_text(self.authentication_timeout_min),
-                duration_text(self.authentication_timeout_max)
+                proto::duration::format(self.authentication_timeout_min),
+                proto::duration::format(self.authentication_timeout_max)
             ));
         }
         if self.http_credentials.is_none() && (self.authenticate_http_readonly || self.authenticate_http_readwrite) {
@@ -205,17 +205,6 @@ impl Config {
         crate::resources::parse_attributes(&self.attributes)
             .map_err(|text| ConfigError(format!("--attributes: {text}")))?;
         Ok(())
-    }
-}
-
-/// A duration as Mesos prints and parses it; whole seconds or minutes where that is exact.
-pub(crate) fn duration_text(duration: Duration) -> String {
-    let millis = duration.as_millis();
-    match millis {
-        0 => "0ns".into(),
-        _ if millis.is_multiple_of(60_000) => format!("{}mins", millis / 60_000),
-        _ if millis.is_multiple_of(1_000) => format!("{}secs", millis / 1_000),
-        _ => format!("{millis}ms"),
     }
 }
 
@@ -276,12 +265,5 @@ mod tests {
             },
             "--attributes",
         );
-    }
-
-    #[test]
-    fn durations_are_printed_as_mesos_reads_them() {
-        assert_eq!(duration_text(Duration::from_secs(5)), "5secs");
-        assert_eq!(duration_text(Duration::from_secs(900)), "15mins");
-        assert_eq!(duration_text(Duration::from_millis(1500)), "1500ms");
     }
 }

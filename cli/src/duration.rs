@@ -4,16 +4,18 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Units from the longest to the shortest, with their lengths in nanoseconds and the other names that people give them.
-const UNITS: [(&str, f64, &[&str]); 8] = [
-    ("weeks", 604_800e9, &["w", "week"]),
-    ("days", 86_400e9, &["d", "day"]),
-    ("hrs", 3_600e9, &["h", "hr", "hour", "hours"]),
-    ("mins", 60e9, &["m", "min", "minute", "minutes"]),
-    ("secs", 1e9, &["s", "sec", "second", "seconds"]),
-    ("ms", 1e6, &["msec", "msecs", "millisecond", "milliseconds"]),
-    ("us", 1e3, &["µs", "usec", "usecs", "microsecond", "microseconds"]),
-    ("ns", 1.0, &["nanosecond", "nanoseconds"]),
+use proto::duration::{self, ParseError};
+
+/// The units of Mesos, with the other names that people give them.
+const ALIASES: [(&str, &[&str]); 8] = [
+    ("weeks", &["w", "week"]),
+    ("days", &["d", "day"]),
+    ("hrs", &["h", "hr", "hour", "hours"]),
+    ("mins", &["m", "min", "minute", "minutes"]),
+    ("secs", &["s", "sec", "second", "seconds"]),
+    ("ms", &["msec", "msecs", "millisecond", "milliseconds"]),
+    ("us", &["µs", "usec", "usecs", "microsecond", "microseconds"]),
+    ("ns", &["nanosecond", "nanoseconds"]),
 ];
 
 /// A duration on the command line.
@@ -38,24 +40,23 @@ impl FromStr for MesosDuration {
 
     fn from_str(text: &str) -> Result<Self, DurationError> {
         let text = text.trim();
-        let mut nanoseconds = 0.0;
+        let mut sum = Duration::ZERO;
         let mut rest = text;
         loop {
             let (part, behind) = read_part(text, rest)?;
-            nanoseconds += part;
+            sum = sum
+                .checked_add(part)
+                .ok_or_else(|| DurationError::TooLong(text.to_owned()))?;
             rest = behind;
             if rest.is_empty() {
-                break;
+                return Ok(MesosDuration(sum));
             }
         }
-        Duration::try_from_secs_f64(nanoseconds / 1e9)
-            .map(MesosDuration)
-            .map_err(|_| DurationError::TooLong(text.to_owned()))
     }
 }
 
-/// Reads the first number and its unit of `rest`, a part of `text`, into nanoseconds; and what stands behind them.
-fn read_part<'a>(text: &str, rest: &'a str) -> Result<(f64, &'a str), DurationError> {
+/// Reads the first number and its unit of `rest`, a part of `text`; and what stands behind them.
+fn read_part<'a>(text: &str, rest: &'a str) -> Result<(Duration, &'a str), DurationError> {
     let unit_at = rest.find(char::is_alphabetic).unwrap_or(rest.len());
     let (number, rest) = rest.split_at(unit_at);
     let number = number.trim();
@@ -64,37 +65,23 @@ fn read_part<'a>(text: &str, rest: &'a str) -> Result<(f64, &'a str), DurationEr
     if unit.is_empty() {
         return Err(DurationError::NoUnit(text.to_owned()));
     }
-    let known = UNITS
-        .iter()
-        .find(|(name, _, others)| *name == unit || others.contains(&unit));
-    let Some((_, length, _)) = known else {
-        return Err(DurationError::UnknownUnit {
-            text: text.to_owned(),
-            unit: unit.to_owned(),
-        });
-    };
-    match number.parse::<f64>() {
-        Ok(value) if value.is_finite() && value >= 0.0 => Ok((value * length, rest.trim_start())),
-        _ => Err(DurationError::BadNumber {
-            text: text.to_owned(),
-            number: number.to_owned(),
-        }),
+    let alias = ALIASES.iter().find(|(_, others)| others.contains(&unit));
+    let text = text.to_owned();
+    match duration::from_parts(number, alias.map_or(unit, |(name, _)| name)) {
+        Ok(part) => Ok((part, rest.trim_start())),
+        Err(ParseError::Unit(unit)) => Err(DurationError::UnknownUnit { text, unit }),
+        Err(ParseError::Number(number)) => Err(DurationError::BadNumber { text, number }),
+        Err(_) => Err(DurationError::TooLong(text)),
     }
 }
 
 impl fmt::Display for MesosDuration {
     /// The longest unit that gives a whole number.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanoseconds = self.0.as_nanos();
-        for (name, length, _) in UNITS {
-            // Lengths of units are whole numbers far below 2^53.
-            #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-            let length = length as u128;
-            if nanoseconds >= length && nanoseconds.is_multiple_of(length) {
-                return write!(f, "{}{name}", nanoseconds / length);
-            }
+        match self.0 {
+            Duration::ZERO => f.write_str("0secs"),
+            time => f.write_str(&duration::format(time)),
         }
-        write!(f, "0secs")
     }
 }
 

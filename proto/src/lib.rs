@@ -7,11 +7,13 @@
 //! * [`json`]: Mesos's own JSON mapping, both directions, with its error texts.
 //! * [`limits`]: decoding of requests within the limits of fields and memory.
 //! * [`recordio`]: the framing of event streams.
+//! * [`duration`]: durations in flags, query strings and environment variables.
 //! * [`ext`]: small conveniences on the generated types.
 //!
 //! No logic of a master or an agent belongs here, and nothing in this crate does I/O.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod duration;
 pub mod ext;
 pub mod json;
 pub mod limits;

@@ -135,15 +135,12 @@ impl Book {
             set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token.expose());
         }
         set("MESOS_LOCAL", String::new());
-        set(
-            "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
-            crate::config::duration_text(grace),
-        );
+        set("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", proto::duration::format(grace));
         if known.info.checkpoint.unwrap_or(false) {
             set("MESOS_CHECKPOINT", "1".into());
             set(
                 "MESOS_RECOVERY_TIMEOUT",
-                crate::config::duration_text(self.config.recovery_timeout),
+                proto::duration::format(self.config.recovery_timeout),
             );
             set("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".into());
         }

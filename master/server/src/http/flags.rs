@@ -1,7 +1,8 @@
 //! The settings of this master as text, under Mesos's flag names where Mesos has the flag.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+
+use proto::duration::format as duration;
 
 use crate::config::Config;
 
@@ -118,45 +119,9 @@ fn optional_flags(config: &Config) -> impl Iterator<Item = (&'static str, String
     optional.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }
 
-/// A duration in Mesos's notation: the largest unit that leaves no rest, `15secs`, `10mins`, `100ms`.
-fn duration(duration: Duration) -> String {
-    const UNITS: [(u128, &str); 7] = [
-        (604_800_000_000_000, "weeks"),
-        (86_400_000_000_000, "days"),
-        (3_600_000_000_000, "hrs"),
-        (60_000_000_000, "mins"),
-        (1_000_000_000, "secs"),
-        (1_000_000, "ms"),
-        (1_000, "us"),
-    ];
-    let nanoseconds = duration.as_nanos();
-    let fitting = UNITS
-        .iter()
-        .find(|(unit, _)| nanoseconds >= *unit && nanoseconds.is_multiple_of(*unit));
-    match fitting {
-        Some((unit, name)) => format!("{}{name}", nanoseconds / unit),
-        None => format!("{nanoseconds}ns"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_are_written_in_the_largest_whole_unit() {
-        for (time, text) in [
-            (Duration::from_secs(15), "15secs"),
-            (Duration::from_secs(60), "1mins"),
-            (Duration::from_secs(600), "10mins"),
-            (Duration::from_secs(90), "90secs"),
-            (Duration::from_secs(14 * 86_400), "2weeks"),
-            (Duration::from_millis(1_500), "1500ms"),
-            (Duration::ZERO, "0ns"),
-        ] {
-            assert_eq!(duration(time), text);
-        }
-    }
 
     #[test]
     fn unset_flags_are_left_out() {

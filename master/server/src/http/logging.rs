@@ -59,7 +59,7 @@ fn wanted(parameters: &Parameters) -> Result<Option<(u32, Duration)>, String> {
         .parse()
         .map_err(|_| format!("Failed to convert '{level}' to number.\n"))?;
     let level = u32::try_from(level).map_err(|_| format!("Invalid level '{level}'.\n"))?;
-    let duration = super::duration::parse(duration).map_err(|problem| format!("{problem}.\n"))?;
+    let duration = proto::duration::parse(duration).map_err(|problem| format!("{problem}.\n"))?;
     Ok(Some((level, duration)))
 }
 

@@ -12,7 +12,6 @@ use replicated_log::Status;
 use seams::Peek;
 
 use super::answer::{encode, json, parameters};
-use super::duration;
 use super::gauges::{self, Gauges};
 use crate::actor::{self, Context};
 
@@ -151,7 +150,7 @@ pub(super) async fn snapshot(context: &Context, request: &HttpRequest) -> HttpRe
 
 /// The text for a timeout that is none. All values are at hand, so a valid one makes no difference.
 fn invalid_timeout(timeout: &str) -> Option<String> {
-    let problem = duration::parse(timeout).err()?;
+    let problem = proto::duration::parse(timeout).err()?;
     Some(format!("Invalid timeout '{timeout}': {problem}.\n"))
 }
 

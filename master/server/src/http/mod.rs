@@ -4,7 +4,6 @@
 
 mod answer;
 mod caller;
-mod duration;
 mod endpoint_format;
 pub(crate) mod event_streams;
 mod files;
