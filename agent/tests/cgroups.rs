@@ -1,7 +1,6 @@
 //! A supervisor on a real cgroup v2 hierarchy. Limits are not tested here: hosts differ in the controllers they offer.
 #![allow(missing_docs, clippy::unwrap_used)]
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -97,19 +96,9 @@ fn a_supervisor_whose_agent_ends_before_it_has_released_it_starts_nothing() {
 }
 
 #[test]
+#[ignore = "needs root and cgroups"]
 fn a_task_lives_in_a_group_of_its_own_which_dies_with_everything_in_it() {
-    let group = match Group::new("life") {
-        Ok(group) => group,
-        Err(reason) => {
-            // Past the capture of the test program, so that it is seen.
-            writeln!(
-                std::io::stderr(),
-                "NOT TESTED, control groups cannot be used here: {reason}"
-            )
-            .unwrap();
-            return;
-        }
-    };
+    let group = Group::new("life").unwrap();
     let directory = tempfile::tempdir().unwrap();
     // The second process leaves session, process group and parent.
     let text = "cat /proc/self/cgroup > group; (setsid sleep 1000 & echo $! > pid); \

@@ -268,6 +268,7 @@ fn memory_group(pid: u32) -> Option<(PathBuf, &'static str)> {
 }
 
 #[tokio::test]
+#[ignore = "needs root and cgroups"]
 async fn the_limit_of_a_custom_executor_grows_with_its_tasks_and_groups_below_it_end_with_it() {
     let work_dir = tempfile::tempdir().unwrap();
     let mut master = Master::start().await;
@@ -282,9 +283,7 @@ async fn the_limit_of_a_custom_executor_grows_with_its_tasks_and_groups_below_it
     let processes = || support::process_ids(&work_dir.path().join("meta/frameworks"));
     support::wait_until(|| !processes().is_empty()).await;
     let executor = processes()[0];
-    let Some((group, limit)) = memory_group(executor.cast_unsigned()) else {
-        return eprintln!("NOT TESTED: control groups cannot be used here");
-    };
+    let (group, limit) = memory_group(executor.cast_unsigned()).expect("the executor has a memory cgroup");
     let megabytes = || {
         std::fs::read_to_string(group.join(limit))
             .unwrap()

@@ -7,14 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, Uid};
+use nix::unistd::Pid;
 use proto::v1::TaskState;
 use support::{AgentProcess, Master, shell};
-
-/// Past the capture of the test program, so that it is seen.
-fn not_tested(reason: &str) {
-    eprintln!("NOT TESTED: {reason}");
-}
 
 /// The control group of a service, in every hierarchy by which systemd may know its processes.
 struct Service(Vec<PathBuf>);
@@ -66,11 +61,10 @@ impl Drop for Service {
 }
 
 #[tokio::test]
+#[ignore = "needs root and cgroups"]
 async fn tasks_go_on_when_everything_in_the_control_group_of_the_service_is_ended() {
     let service = Service::new();
-    if service.0.is_empty() {
-        return not_tested("control groups cannot be used here");
-    }
+    assert!(!service.0.is_empty(), "no cgroup can be created");
     let work_dir = tempfile::tempdir().unwrap();
     let mut master = Master::start().await;
     let mut agent = AgentProcess::start_after(&service.entrance(), work_dir.path(), master.address);
@@ -94,10 +88,8 @@ async fn tasks_go_on_when_everything_in_the_control_group_of_the_service_is_ende
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn other_users_can_run_tasks_however_strict_the_umask_of_the_agent_is() {
-    if !Uid::effective().is_root() {
-        return not_tested("only root runs tasks of other users");
-    }
     for mask in ["027", "077"] {
         let work_dir = tempfile::tempdir().unwrap();
         let mut master = Master::start().await;

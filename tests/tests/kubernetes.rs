@@ -52,6 +52,7 @@ fn a_pod_that_is_bound_late_runs(stage: &Stage, neighbour: &Value) -> Result<()>
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn pods_notice_nothing_of_dying_masters_and_frameworks() -> Result<()> {
     let mut stage = Stage::set(Cluster::builder().agents(3))?;
     stage.control_plane.apply(&stage.deployment("web", 6, "1"))?;
@@ -147,6 +148,7 @@ fn wait_for_pod(stage: &Stage, app: &str, what: &str, is_so: impl Fn(&Value) -> 
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn controllers_and_failures_meet_what_they_know() -> Result<()> {
     let mut stage = Stage::set(Cluster::builder().agents(3))?;
     let stays = stage.container("main", "exec sleep 100000");

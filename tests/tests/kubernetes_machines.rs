@@ -35,6 +35,7 @@ fn processes_of(stage: &Stage, pod: &Value) -> Result<Vec<Trace>> {
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn pods_outlive_silence_and_are_replaced_when_their_machine_is_gone() -> Result<()> {
     let cluster = Cluster::builder().agents(4);
     let impatient = cluster
@@ -151,6 +152,7 @@ fn drain(stage: &Stage, node: &str) -> Result<String> {
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn machines_are_emptied_with_as_many_pods_ready_as_promised() -> Result<()> {
     let stage = Stage::set(Cluster::builder().agents(3))?;
     stage.control_plane.apply(&stage.deployment("web", 3, "1"))?;

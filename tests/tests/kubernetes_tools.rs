@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 const ADDRESS: &str = "192.0.2.1";
 
 #[test]
+#[ignore = "needs root and Go"]
 fn kubectl_does_what_it_does_elsewhere() -> Result<()> {
     let images = tempfile::tempdir()?;
     let layer = image::Layer::of_host("demo:1")?;
@@ -236,6 +237,7 @@ fn type_at(stage: &Stage) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn limits_volumes_restarts_and_probes_mean_what_they_mean_on_a_kubelet() -> Result<()> {
     let stage = Stage::set(
         Cluster::builder()
@@ -312,6 +314,7 @@ fn probes_heed_scheme_and_threshold(stage: &Stage) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn other_frameworks_use_the_same_machines_and_quota_says_why_a_pod_waits() -> Result<()> {
     // The control plane leads no Service to a loopback address.
     network::enter_own(ADDRESS)?;

@@ -42,6 +42,7 @@ fn disturb(
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn frameworks_of_both_apis_keep_their_ids_and_tasks_whatever_happens_to_the_masters() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).own_timers().detection().start()?;
     let options = ["--long=8", "--agents=2", "--shorts"];
@@ -106,6 +107,7 @@ fn frameworks_of_both_apis_keep_their_ids_and_tasks_whatever_happens_to_the_mast
 
 /// They are given one address and follow no election, which a busy machine can cause at any time: so there is one master.
 #[test]
+#[ignore = "needs Go"]
 fn its_commands_and_example_schedulers_work_as_they_are() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(2).start()?;
     commands_work(&mut cluster)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
-use cluster_tests::framework::scripts;
+use cluster_tests::framework::{python, scripts};
 use cluster_tests::http;
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::wait_until;
@@ -31,7 +31,7 @@ fn launch(cluster: &mut Cluster, info: &mut Value, id: &str) -> Result<()> {
     let command = format!(
         "echo $DB_PASSWORD >> {}; exec {} {}",
         cluster.folder().join("given").display(),
-        std::env::var("MESORAFT_PYTHON")?,
+        python()?.display(),
         scripts().join("executor.py").display()
     );
     let resources = json!([
@@ -51,6 +51,7 @@ fn launch(cluster: &mut Cluster, info: &mut Value, id: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_executor_gets_its_password_and_further_tasks_while_the_key_is_replaced() -> Result<()> {
     let keys = tempfile::NamedTempFile::new()?;
     fs::write(&keys, OLD_KEY)?;

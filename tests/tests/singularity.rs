@@ -130,6 +130,7 @@ fn java(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Node> {
 }
 
 #[test]
+#[ignore = "needs Java and Maven"]
 fn singularity_launches_tasks_after_a_transfer_a_stop_and_a_kill_of_the_leader() -> Result<()> {
     // Singularity connects to port 5051 of each agent's host, and ZooKeeper listens on every address.
     network::enter_own("127.0.0.11/32")?;

@@ -92,10 +92,8 @@ fn running_container(status: &TaskStatus) -> ContainerId {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
-    if !may_mount() {
-        return;
-    }
     let work_dir = tempfile::tempdir().unwrap();
     write_image(&work_dir.path().join("image_dir/demo:1"));
     let mut master = Master::start().await;

@@ -34,13 +34,7 @@ struct Host {
 }
 
 impl Host {
-    /// `None`, which is reported, unless this is root and may mount.
-    async fn start() -> Option<Host> {
-        if !nix::unistd::Uid::effective().is_root() {
-            std::io::stderr().write_all(b"NOT TESTED, this needs root\n").unwrap();
-            return None;
-        }
-        may_mount().then_some(())?;
+    async fn start() -> Host {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         for name in ["private/open", "shared/own", "shared/mesos"] {
@@ -71,12 +65,12 @@ impl Host {
         let mut master = Master::start().await;
         let agent = AgentProcess::start_after("umask 0", &at("work"), master.address);
         master.register().await;
-        Some(Host {
+        Host {
             master,
             agent,
             private_before: describe(&at("private")),
             folder,
-        })
+        }
     }
 
     fn path(&self, name: &str) -> String {
@@ -189,8 +183,9 @@ fn describe(path: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn output_goes_to_the_sandbox_whatever_a_fetched_archive_holds() {
-    let Some(mut host) = Host::start().await else { return };
+    let mut host = Host::start().await;
     let (file, new) = (host.path("private/file"), host.path("private/new"));
     let upwards = format!("{}private/file", "../".repeat(9));
     let mut on_terminal = with_volumes(host.fetching("terminal", &[(LINK, "stdout", &file)]), Vec::new());
@@ -216,8 +211,9 @@ async fn output_goes_to_the_sandbox_whatever_a_fetched_archive_holds() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn volumes_neither_show_nor_create_anything_through_a_link_of_a_task() {
-    let Some(mut host) = Host::start().await else { return };
+    let mut host = Host::start().await;
     let task = |id: &str, volumes| with_volumes(of_nobody(id, "cat in/file"), volumes);
     let linked =
         |id: &str, volume| with_volumes(host.fetching(id, &[(LINK, "in", &host.path("private"))]), vec![volume]);
@@ -260,8 +256,9 @@ async fn volumes_neither_show_nor_create_anything_through_a_link_of_a_task() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_reaches_nothing_of_the_host() {
-    let Some(mut host) = Host::start().await else { return };
+    let mut host = Host::start().await;
     let (private, file) = (host.path("private"), host.path("private/file"));
     let former = from_image(Path::new(&private));
     let unpacking = |id: &str, entries: &[Entry<'_>]| host.with_image(id, entries, Vec::new());
@@ -313,8 +310,9 @@ async fn an_image_reaches_nothing_of_the_host() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_a_running_task_prepares_misleads_neither_its_group_nor_readers_of_files() {
-    let Some(mut host) = Host::start().await else { return };
+    let mut host = Host::start().await;
     // As root, which makes hard links as every user can without `fs.protected_hardlinks`.
     let script = "ln -s $P ../linked; mkdir ../prepared; ln $P/file ../prepared/stdout; chown nobody .; \
                   ln $P/file hard; ln -s $P/file soft; ln -s $P out; mkfifo pipe; \

@@ -94,20 +94,6 @@ fn with_volumes(task: TaskInfo, volumes: Vec<Volume>) -> TaskInfo {
     }
 }
 
-/// Whether this user may mount anything; says why not where everybody sees it.
-fn may_mount() -> bool {
-    let is_root = nix::unistd::Uid::effective().is_root();
-    let flags = if is_root { "-m" } else { "-Um" };
-    let output = Command::new("unshare").args([flags, "true"]).output().unwrap();
-    if !output.status.success() {
-        let reason = String::from_utf8_lossy(&output.stderr).into_owned();
-        // Past the capture of the test program, so that it is seen.
-        let text = format!("NOT TESTED, nothing can be mounted here: {reason}\n");
-        std::io::stderr().write_all(text.as_bytes()).unwrap();
-    }
-    output.status.success()
-}
-
 /// Files below `directory` that contain `text`.
 fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();

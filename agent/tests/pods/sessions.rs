@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_beside_a_task_has_its_user_environment_files_and_volumes() {
     let work_dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(work_dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -17,14 +18,8 @@ async fn a_command_beside_a_task_has_its_user_environment_files_and_volumes() {
             ..Default::default()
         }],
     });
-    let is_root = nix::unistd::Uid::effective().is_root();
-    if is_root {
-        task.command.as_mut().unwrap().user = Some("nobody".into());
-    }
-    let has_volume = may_mount();
-    if has_volume {
-        task = with_volumes(task, vec![volume("token", Mode::Ro, secret_source(SECRET))]);
-    }
+    task.command.as_mut().unwrap().user = Some("nobody".into());
+    task = with_volumes(task, vec![volume("token", Mode::Ro, secret_source(SECRET))]);
     master.send("RunTaskGroupMessage", &group(&master, true, vec![task]));
     let container = master.until("t", TaskState::TaskRunning).await;
     let container = container.container_status.unwrap().container_id.unwrap();
@@ -38,17 +33,13 @@ async fn a_command_beside_a_task_has_its_user_environment_files_and_volumes() {
     assert_eq!((stderr.as_str(), code), ("oops\n", Some(3)), "{stdout}");
     assert_eq!(session.next().await.unwrap(), None);
     let lines: Vec<&str> = stdout.lines().collect();
-    assert!(!is_root || lines[0] == "nobody", "{stdout}");
+    assert_eq!(lines[0], "nobody", "{stdout}");
     assert_eq!(lines[1], "yes");
     assert_eq!(
         lines[2],
         run_of(work_dir.path(), "pod").join("tasks/t").to_str().unwrap()
     );
-    assert_eq!(
-        lines.get(3).copied(),
-        has_volume.then_some(SECRET),
-        "it sees what the task sees"
-    );
+    assert_eq!(lines.get(3).copied(), Some(SECRET), "it sees what the task sees");
 
     let mut session = client
         .launch_session(container.clone(), sh("cat; echo end"), None)

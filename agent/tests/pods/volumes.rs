@@ -3,10 +3,8 @@
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn containers_of_a_group_share_a_volume_and_see_secrets_where_the_host_has_nothing() {
-    if !may_mount() {
-        return;
-    }
     let work_dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(work_dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let outside = tempfile::tempdir().unwrap();
@@ -91,10 +89,8 @@ async fn containers_of_a_group_share_a_volume_and_see_secrets_where_the_host_has
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_volume_that_cannot_be_had_fails_its_task_with_the_reason() {
-    if !may_mount() {
-        return;
-    }
     let work_dir = tempfile::tempdir().unwrap();
     let outside = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("/etc", outside.path().join("link")).unwrap();

@@ -13,14 +13,6 @@ fn cache() -> PathBuf {
     PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
 }
 
-fn can_be_tested() -> bool {
-    if porcupine::has_go() {
-        return true;
-    }
-    println!("NOT TESTED: there is no Go toolchain (Debian: golang-go)");
-    false
-}
-
 /// A small generator of numbers: the same histories every time.
 struct Numbers(u64);
 
@@ -200,10 +192,8 @@ fn judged_by_porcupine(history: &History, path: &Path) -> Vec<Verdict> {
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn both_checkers_judge_generated_histories_alike() {
-    if !can_be_tested() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let mut violated = 0;
     for seed in 0..HISTORIES {
@@ -233,10 +223,8 @@ fn both_checkers_judge_generated_histories_alike() {
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn what_is_no_history_is_no_verdict() {
-    if !can_be_tested() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("history");
     std::fs::write(&path, "{}\n").unwrap();
@@ -247,10 +235,8 @@ fn what_is_no_history_is_no_verdict() {
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn the_go_program_passes_its_own_tests() {
-    if !can_be_tested() {
-        return;
-    }
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("porcupine");
     let output = Command::new("go")
         .current_dir(folder)

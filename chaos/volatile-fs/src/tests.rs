@@ -9,13 +9,10 @@ use tempfile::TempDir;
 
 use super::*;
 
-fn mounted() -> Option<(TempDir, VolatileFs, BackgroundSession)> {
+fn mounted() -> (TempDir, VolatileFs, BackgroundSession) {
     let (directory, disk) = (tempfile::tempdir().unwrap(), VolatileFs::new());
-    let mounted = disk.mount(directory.path());
-    let session = mounted
-        .inspect_err(|error| println!("NOT TESTED: mounting a file system: {error}"))
-        .ok()?;
-    Some((directory, disk, session))
+    let session = disk.mount(directory.path()).unwrap();
+    (directory, disk, session)
 }
 
 fn synced(path: &Path, content: &[u8]) -> File {
@@ -27,10 +24,9 @@ fn synced(path: &Path, content: &[u8]) -> File {
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn only_what_was_synced_survives_and_a_name_only_with_its_directory() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let (kept, nameless) = (directory.path().join("kept"), directory.path().join("nameless"));
     let file = synced(&kept, &[1; 2000]);
     file.write_all_at(&[2; 100], 500).unwrap();
@@ -47,10 +43,9 @@ fn only_what_was_synced_survives_and_a_name_only_with_its_directory() {
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn a_sync_on_a_hung_disk_completes_only_when_the_disk_is_healed() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let file = synced(&directory.path().join("file"), b"x");
     disk.carry_out("hang").unwrap();
     let (done, completed) = std::sync::mpsc::sync_channel(1);
@@ -63,10 +58,9 @@ fn a_sync_on_a_hung_disk_completes_only_when_the_disk_is_healed() {
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn a_torn_write_leaves_whole_sectors_and_a_length_between_the_old_and_the_new() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let path = directory.path().join("file");
     let mut mixed = 0;
     for seed in 0..20 {
@@ -93,10 +87,9 @@ fn a_torn_write_leaves_whole_sectors_and_a_length_between_the_old_and_the_new() 
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn what_was_shrunk_and_grown_again_without_a_sync_is_as_before_or_zero_after_one() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let path = directory.path().join("file");
     let file = synced(&path, &[1; 1000]);
     file.set_len(10).unwrap();
@@ -115,10 +108,9 @@ fn what_was_shrunk_and_grown_again_without_a_sync_is_as_before_or_zero_after_one
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn a_disk_that_fails_or_is_full_says_so_and_recovers() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let file = synced(&directory.path().join("file"), &[1; 10]);
     let set = |faults| disk.set_faults(faults);
     set(Faults {
@@ -170,10 +162,9 @@ fn orders_are_carried_out_and_nonsense_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn what_has_no_name_left_is_forgotten_with_its_last_user() {
-    let Some((directory, disk, _session)) = mounted() else {
-        return;
-    };
+    let (directory, disk, _session) = mounted();
     let path = directory.path().join("file");
     for _ in 0..50 {
         drop(synced(&path, b"x"));

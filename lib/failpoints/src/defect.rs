@@ -29,7 +29,7 @@ impl Defect {
         }
     }
 
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(all(feature = "planted-bugs", debug_assertions))]
     pub(crate) const fn number(self) -> u32 {
         match self {
             Defect::Bug(bug) => bug as u32,

@@ -2,17 +2,14 @@
 //!
 //! The product asks [`is_planted`] at the places where such a mistake could have been made. Without the feature
 //! `planted-bugs` the answer is a constant, and nothing of a defect is compiled; with it, one defect at most is chosen,
-//! by [`plant`] or by the variable [`VARIABLE`] of the environment. A build without debug assertions refuses the feature.
-
-#[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
-compile_error!("the feature planted-bugs is for tests: a build without debug assertions cannot have it");
+//! by [`plant`] or by the variable [`VARIABLE`] of the environment. A build without debug assertions ignores the feature.
 
 mod defect;
 mod release;
 
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 use std::sync::atomic::{AtomicU32, Ordering};
 
 pub use defect::Defect;
@@ -115,30 +112,30 @@ impl FromStr for Bug {
 }
 
 /// Whether this build has the defects in it.
-pub const COMPILED_IN: bool = cfg!(feature = "planted-bugs");
+pub const COMPILED_IN: bool = cfg!(all(feature = "planted-bugs", debug_assertions));
 
 /// Whether this process is to behave as if `bug` had been made.
-#[cfg(not(feature = "planted-bugs"))]
+#[cfg(not(all(feature = "planted-bugs", debug_assertions)))]
 #[inline(always)]
 pub const fn is_planted(_bug: Bug) -> bool {
     false
 }
 
 /// Whether this process is to behave as if `bug` had been made.
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 pub fn is_planted(bug: Bug) -> bool {
     is_injected(Defect::Bug(bug))
 }
 
 /// Whether this process is to behave as if it had `defect`.
-#[cfg(not(feature = "planted-bugs"))]
+#[cfg(not(all(feature = "planted-bugs", debug_assertions)))]
 #[inline(always)]
 pub const fn is_injected(_defect: Defect) -> bool {
     false
 }
 
 /// Whether this process is to behave as if it had `defect`.
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 pub fn is_injected(defect: Defect) -> bool {
     match CHOSEN.load(Ordering::Relaxed) {
         UNREAD => {
@@ -149,26 +146,26 @@ pub fn is_injected(defect: Defect) -> bool {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 const UNREAD: u32 = u32::MAX;
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 const NONE: u32 = u32::MAX - 1;
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 static CHOSEN: AtomicU32 = AtomicU32::new(UNREAD);
 
 /// Chooses the defect of this process, whatever the environment says.
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 pub fn plant(bug: Option<Bug>) {
     inject(bug.map(Defect::Bug));
 }
 
 /// Like [`plant`], for any defect.
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 pub fn inject(defect: Option<Defect>) {
     CHOSEN.store(defect.map_or(NONE, Defect::number), Ordering::Relaxed);
 }
 
-#[cfg(feature = "planted-bugs")]
+#[cfg(all(feature = "planted-bugs", debug_assertions))]
 fn from_environment() -> Option<Defect> {
     let name = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
     match name.parse() {
@@ -199,7 +196,7 @@ mod tests {
 
     #[test]
     fn nothing_is_planted_unless_it_is_chosen() {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(all(feature = "planted-bugs", debug_assertions))]
         {
             plant(Some(Bug::ForgetVote));
             assert!(is_planted(Bug::ForgetVote) && !is_planted(Bug::StaleRead));

@@ -23,7 +23,7 @@ fn serves_a_file_system() {
     }
 }
 
-fn served(mount: &Path) -> Option<Served> {
+fn served(mount: &Path) -> Served {
     let mut program = Command::new(std::env::current_exe().unwrap());
     program.args([
         "--ignored",
@@ -31,10 +31,7 @@ fn served(mount: &Path) -> Option<Served> {
         "--nocapture",
         "disk_errors::serves_a_file_system",
     ]);
-    let started = Served::start(program.env(MOUNT, mount));
-    started
-        .inspect_err(|error| println!("NOT TESTED: mounting a file system: {error}"))
-        .ok()
+    Served::start(program.env(MOUNT, mount)).unwrap()
 }
 
 /// What the threads that write logs have said when they panicked: nobody joins them.
@@ -65,10 +62,11 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_failed_sync_ends_the_replica_with_the_words_of_the_disk() {
     let panics = panics_of_writers();
     let mount = tempfile::tempdir().unwrap();
-    let Some(mut disk) = served(mount.path()) else { return };
+    let mut disk = served(mount.path());
     let mut replica = Replica::new(configs(1, Some(mount.path())).remove(0));
     let log = replica.start().await.clone();
     wait_for(&log, "it leads", |status| status.is_leader()).await;

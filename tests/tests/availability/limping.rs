@@ -48,6 +48,7 @@ fn says_why(scenario: &Scenario, limping: usize, cause: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn a_leader_with_slow_links_hands_over() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     let limping = scenario.leader()?;
@@ -64,6 +65,7 @@ fn a_leader_with_slow_links_hands_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn a_leader_with_a_slow_disk_hands_over() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     let limping = scenario.leader()?;
@@ -75,6 +77,7 @@ fn a_leader_with_a_slow_disk_hands_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn a_leader_whose_disk_hangs_under_load_hands_over() -> Result<()> {
     let mut scenario = Scenario::start(5, Conditions::default())?;
     let limping = scenario.leader()?;
@@ -89,6 +92,7 @@ fn a_leader_whose_disk_hangs_under_load_hands_over() -> Result<()> {
 
 /// The others may take it for silent before it hands over, so it need not give a reason.
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn a_leader_that_rarely_gets_a_processor_is_replaced() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     let limping = scenario.leader()?;

@@ -40,11 +40,13 @@ fn life_of_a_cluster(members: usize, conditions: Conditions) -> Result<Scenario>
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn all_limits_at_once_for_three_masters() -> Result<()> {
     life_of_a_cluster(3, worst())?.finish()
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn all_syncs_of_five_masters_take_half_a_second() -> Result<()> {
     let conditions = Conditions {
         link: Link::round_trip(millis(1)),
@@ -54,6 +56,7 @@ fn all_syncs_of_five_masters_take_half_a_second() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn five_masters_on_three_continents_lose_packets() -> Result<()> {
     let scenario = life_of_a_cluster(5, links(Link::round_trip(millis(120)).jitter(millis(20)).loss(0.02)))?;
     ensure!(scenario.testbed().dropped_packets() > 0, "no packet was lost");
@@ -61,11 +64,13 @@ fn five_masters_on_three_continents_lose_packets() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn three_masters_in_three_cities_have_ten_megabits() -> Result<()> {
     life_of_a_cluster(3, links(Link::round_trip(millis(30)).rate(10_000_000)))?.finish()
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn three_masters_at_one_site() -> Result<()> {
     let mut scenario = Scenario::start_with_spare(3, links(Link::round_trip(millis(1))))?;
     for _ in 0..3 {
@@ -77,6 +82,7 @@ fn three_masters_at_one_site() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn bad_conditions_begin_and_end_under_five_masters() -> Result<()> {
     let mut scenario = Scenario::start(5, Conditions::default())?;
     scenario.testbed().set(worst());
@@ -89,6 +95,7 @@ fn bad_conditions_begin_and_end_under_five_masters() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn a_distant_follower_with_a_slow_disk_is_needed_for_the_quorum() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     let follower = (scenario.leader()? + 1) % 3;
@@ -101,6 +108,7 @@ fn a_distant_follower_with_a_slow_disk_is_needed_for_the_quorum() -> Result<()> 
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn each_link_is_bad_in_one_direction() -> Result<()> {
     let mut scenario = Scenario::start(3, Conditions::default())?;
     for from in 0..3 {
@@ -131,6 +139,7 @@ fn stalls(set: impl Fn(&mut Scenario, usize, bool) -> Result<()>) -> Result<()> 
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn disks_stall_for_seconds() -> Result<()> {
     stalls(|scenario, member, is_stalled| {
         let time = if is_stalled { HANGS } else { Duration::ZERO };
@@ -140,6 +149,7 @@ fn disks_stall_for_seconds() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn processors_stall_for_seconds() -> Result<()> {
     stalls(|scenario, member, is_stalled| match is_stalled {
         true => scenario.cluster.masters[member].pause(),

@@ -31,32 +31,38 @@ fn partition(members: usize, able: &[usize], is_blocked: impl Fn(usize, usize) -
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn the_leader_reaches_one_follower_only() -> Result<()> {
     partition(5, &[1, 2, 3, 4], |from, to| from.min(to) == 0 && from.max(to) > 1)
 }
 
 /// The one member that could lead still hears from the old leader.
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn all_reach_one_follower_only() -> Result<()> {
     partition(5, &[1], |from, to| from != 1 && to != 1)
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn three_masters_form_a_chain() -> Result<()> {
     partition(3, &[0, 1, 2], |from, to| from.abs_diff(to) > 1)
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn five_masters_form_a_chain_with_the_leader_at_its_end() -> Result<()> {
     partition(5, &[1, 2, 3], |from, to| from.abs_diff(to) > 1)
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn the_leader_sends_but_receives_nothing() -> Result<()> {
     partition(3, &[1, 2], |_, to| to == 0)
 }
 
 #[test]
+#[ignore = "needs root, FUSE, TUN and Python"]
 fn the_leader_receives_but_sends_nothing() -> Result<()> {
     partition(3, &[1, 2], |from, _| from == 0)
 }

@@ -10,6 +10,7 @@ use cluster_tests::wait::wait_until;
 use crate::{ALL, NO_FAILOVER, shows, status_becomes};
 
 #[test]
+#[ignore = "needs root, FUSE and TUN"]
 fn distant_masters_with_slow_disks_are_healthy() -> Result<()> {
     let slow = Conditions {
         link: Link::round_trip(Duration::from_millis(300)),
@@ -42,6 +43,7 @@ fn distant_masters_with_slow_disks_are_healthy() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, FUSE and TUN"]
 fn a_disk_that_hangs_is_named_although_nothing_is_written() -> Result<()> {
     let mut cluster = Cluster::builder().own_timers().under(Conditions::default()).start()?;
     status_becomes(&cluster, ALL, 0, &[])?;

@@ -105,6 +105,7 @@ fn restarts_keep_tasks(server: &Server, reinstall: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
 fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
     let server = &boot(1, Cgroups::V2)?[0];
     server.run("stat -fc %T /sys/fs/cgroup | grep cgroup2; sha256sum -c SHA256SUMS; dpkg -i mesoraft_*.deb")?;
@@ -148,6 +149,7 @@ fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
 fn the_tarball_installs_and_its_units_run() -> Result<()> {
     let server = &boot(1, Cgroups::OfHost)?[0];
     let (_, install) = steps()?
@@ -160,6 +162,7 @@ fn the_tarball_installs_and_its_units_run() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
 fn the_image_runs_a_master_without_root() -> Result<()> {
     let server = &boot(1, Cgroups::OfHost)?[0];
     server.run("mkdir /srv/layout; tar xf mesoraft-*.oci.tar -C /srv/layout")?;
@@ -190,6 +193,7 @@ fn the_image_runs_a_master_without_root() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
 fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()> {
     let servers = boot(3, Cgroups::V2)?;
     let first = &servers[0];

@@ -22,6 +22,7 @@ const CHOSEN: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn chosen_specifications_of_kubernetes_pass() -> Result<()> {
     let fleet = Fleet::watched(3)?;
     images::push_common()?;

@@ -13,6 +13,7 @@ use crate::{SERVER, deployment, server};
 const MACHINES: [&str; 3] = ["agent-1", "agent-2", "agent-3"];
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn pods_leave_by_their_budgets_and_none_outlives_its_task() -> Result<()> {
     let fleet = Fleet::watched(MACHINES.len())?;
     fleet
@@ -34,6 +35,7 @@ fn pods_leave_by_their_budgets_and_none_outlives_its_task() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn budgets_count_for_a_while_when_an_agent_is_given_up_or_the_framework_torn_down() -> Result<()> {
     let fleet = Fleet::watched(2)?;
     fleet.kubectl("cordon agent-2")?;

@@ -17,6 +17,7 @@ fn refusal(result: Result<String>) -> Result<String> {
 }
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn check_names_everything_that_a_machine_lacks() -> Result<()> {
     network::enter_own("192.0.2.1")?;
     let folder = tempfile::tempdir()?;
@@ -56,6 +57,7 @@ fn check_names_everything_that_a_machine_lacks() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn settings_that_cannot_work_are_refused() -> Result<()> {
     network::enter_own("192.0.2.1")?;
     for (flags, sentence) in [

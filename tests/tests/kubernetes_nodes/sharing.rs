@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::{deployment, joining, poor_hosts, server};
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn pods_get_what_mesos_gives_and_a_poor_node_gets_none() -> Result<()> {
     let fleet = Fleet::watched(1)?;
     resources_move_both_ways(&fleet)?;

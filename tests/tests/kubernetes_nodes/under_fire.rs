@@ -29,6 +29,7 @@ const VICTIMS: [&str; 5] = [
 ];
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Result<()> {
     let fleet = Fleet::watched(MACHINES)?;
     let mut second = fleet.second_framework(&[format!("--status_port={SECOND}")])?;

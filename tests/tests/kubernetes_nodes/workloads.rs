@@ -13,6 +13,7 @@ use cluster_tests::kube::stage::{manifest, restarts, uids};
 use crate::deployment;
 
 #[test]
+#[ignore = "needs root, Go and containerd"]
 fn stock_workloads_and_tools_work() -> Result<()> {
     let fleet = Fleet::watched(2)?;
     first_steps(&fleet)?;

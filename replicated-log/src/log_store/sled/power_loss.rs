@@ -201,13 +201,11 @@ mod on_a_volatile_file_system {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs root and FUSE"]
     async fn whatever_was_acknowledged_survives_and_without_sync_it_does_not() {
         for leave_out_sync in [false, true] {
             let mount = tempfile::tempdir().unwrap();
-            let mut volatile = match served(mount.path()) {
-                Ok(served) => served,
-                Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
-            };
+            let mut volatile = served(mount.path()).unwrap();
             let directory = replica_directory(mount.path());
             let (mut disk, recovered) = tokio::task::spawn_blocking(move || open(&directory, &node()).unwrap())
                 .await
@@ -243,13 +241,11 @@ mod on_a_volatile_file_system {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs root and FUSE"]
     async fn whatever_part_of_the_last_writes_arrives_the_replica_starts_again() {
         for seed in 0..30 {
             let mount = tempfile::tempdir().unwrap();
-            let mut volatile = match served(mount.path()) {
-                Ok(served) => served,
-                Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
-            };
+            let mut volatile = served(mount.path()).unwrap();
             let directory = replica_directory(mount.path());
             for start in 0..3_u64 {
                 let directory = directory.clone();

@@ -201,13 +201,11 @@ fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
     for (seed, mix) in (0..3).flat_map(|seed| [ALL_SIZES, SMALL, ALL_SIZES_ASIDE, MEDIUM].map(|mix| (seed, mix))) {
         let mount = tempfile::tempdir().unwrap();
-        let mut volatile = match served(mount.path()) {
-            Ok(served) => served,
-            Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
-        };
+        let mut volatile = served(mount.path()).unwrap();
         println!("seed {seed}");
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
         live_through(seed, &mix, &mut volatile, &mut disk);
@@ -217,14 +215,12 @@ fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn a_disk_that_fails_or_fills_up_within_a_large_write_keeps_what_was_acknowledged() {
     let faults = ["full", "fail", "fail-syncs"].into_iter();
     for (fault, is_raised) in faults.flat_map(|fault| [(fault, false), (fault, true)]) {
         let mount = tempfile::tempdir().unwrap();
-        let mut volatile = match served(mount.path()) {
-            Ok(served) => served,
-            Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
-        };
+        let mut volatile = served(mount.path()).unwrap();
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
         if is_raised {
             disk.write(&[Change::RaiseFormat]).unwrap();
@@ -254,12 +250,10 @@ fn a_disk_that_fails_or_fills_up_within_a_large_write_keeps_what_was_acknowledge
 }
 
 #[test]
+#[ignore = "needs root and FUSE"]
 fn after_a_power_cut_a_log_that_lost_its_end_is_refused() {
     let mount = tempfile::tempdir().unwrap();
-    let mut volatile = match served(mount.path()) {
-        Ok(served) => served,
-        Err(error) => return println!("NOT TESTED: mounting a file system: {error}"),
-    };
+    let mut volatile = served(mount.path()).unwrap();
     let cuts = tempfile::tempdir().unwrap();
     let mut logs = Vec::new();
     for index in 0..2 {
