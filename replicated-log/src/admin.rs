@@ -171,11 +171,11 @@ impl Admin {
         // The leader takes this and keeps the address that it has.
         if let Some(member) = members.get(node_id).filter(|member| member.address != address) {
             let known = &member.address;
-            return Err(leader.refusal(&change, format!("node {node_id} is a member already, at {known}")));
+            return Err(leader.refusal(&change, format!("node {node_id} is already a member, at {known}")));
         }
         let other = members.members.iter().find(|member| member.address == address);
         if let Some(other) = other.filter(|other| other.node_id != node_id) {
-            return Err(leader.refusal(&change, format!("at {address} is member {}", other.node_id)));
+            return Err(leader.refusal(&change, format!("{address} is already used by member {}", other.node_id)));
         }
         let request = proto::AddLearnerRequest {
             node_id,
@@ -196,7 +196,7 @@ impl Admin {
         let learner = leader.members.get(node_id).filter(|member| !member.votes);
         match learner.map(|learner| (learner.lag, &learner.address)) {
             Some((None, address)) => {
-                let reason = format!("node {node_id} at {address} has confirmed no entry of the log yet");
+                let reason = format!("node {node_id} at {address} has not acknowledged any log entry yet");
                 return Err(leader.refusal(&change, reason));
             }
             Some((Some(lag), _)) if lag > LAG_MAX => {
@@ -277,7 +277,7 @@ impl Admin {
             let status = match tokio::time::timeout(CHANGE_TIMEOUT, call(client)).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(status)) => status,
-                Err(_) => return Err(unknown(format!("no answer within {CHANGE_TIMEOUT:?}"))),
+                Err(_) => return Err(unknown(format!("no response within {CHANGE_TIMEOUT:?}"))),
             };
             match status.code() {
                 // Said by the leader itself, not by a broken connection.
@@ -339,7 +339,7 @@ impl Admin {
             };
             let answer = match tokio::time::timeout(ASK_TIMEOUT, asked).await {
                 Ok(answer) => answer.map(Response::into_inner),
-                Err(_) => Err(format!("no answer within {ASK_TIMEOUT:?}")),
+                Err(_) => Err(format!("no response within {ASK_TIMEOUT:?}")),
             };
             (address, answer)
         });

@@ -128,10 +128,10 @@ impl Config {
             return Err(ConfigError("cluster_name is empty".into()));
         }
         if self.advertise.is_empty() {
-            return Err(ConfigError("advertise is empty: the others need an address".into()));
+            return Err(ConfigError("advertise is empty: the other members need an address".into()));
         }
         if !self.join.is_empty() && !self.initial_members.is_empty() {
-            return Err(ConfigError("join and initial_members exclude each other".into()));
+            return Err(ConfigError("join and initial_members are mutually exclusive".into()));
         }
         if self.join.is_empty() && !self.initial_members.contains_key(&self.node_id) {
             return Err(ConfigError(format!(

@@ -37,38 +37,38 @@ macro_rules! events {
 }
 
 events! {
-    ElectionsByTimer = "elections_by_timer", "this replica campaigned because it had not heard of a leader for too long";
-    ElectionsByTakeover = "elections_by_takeover", "this replica campaigned because the leader's process was gone";
-    ElectionsByTransfer = "elections_by_transfer", "this replica campaigned because the leader asked it to";
-    ElectionsByFounding = "elections_by_founding", "this replica campaigned because it had founded the cluster";
+    ElectionsByTimer = "elections_by_timer", "this replica started an election after the election timeout";
+    ElectionsByTakeover = "elections_by_takeover", "this replica started an election because the leader process exited";
+    ElectionsByTransfer = "elections_by_transfer", "this replica started an election for a leadership transfer";
+    ElectionsByFounding = "elections_by_founding", "this replica started an election after bootstrapping the cluster";
     ElectionsWon = "elections_won", "this replica became the leader";
-    ElectionsLost = "elections_lost", "this replica campaigned in vain";
+    ElectionsLost = "elections_lost", "this replica lost an election";
     VotesGranted = "votes_granted", "this replica voted for another";
-    VotesRefused = "votes_refused", "this replica refused another its vote";
-    PreVotesRefused = "pre_votes_refused", "this replica told another that a campaign of it would be in vain";
-    LeadershipsEnded = "leaderships_ended", "this replica led, and learned of a newer vote";
-    LeasesLost = "leases_lost", "this replica led, and refused a command because no quorum confirmed that it still does";
-    LeadersFoundDead = "leaders_found_dead", "the leader's host said that its process is gone";
-    TransfersAsked = "transfers_asked", "this replica led, and asked another to take over";
-    LogTruncations = "log_truncations", "entries that another leader had overruled were removed";
+    VotesRefused = "votes_refused", "this replica rejected a vote request";
+    PreVotesRefused = "pre_votes_refused", "this replica rejected a pre-vote request";
+    LeadershipsEnded = "leaderships_ended", "this replica stepped down as leader after seeing a newer vote";
+    LeasesLost = "leases_lost", "this replica rejected a command because no quorum confirmed its leadership";
+    LeadersFoundDead = "leaders_found_dead", "the leader's host reported that the leader process is gone";
+    TransfersAsked = "transfers_asked", "this replica started a leadership transfer";
+    LogTruncations = "log_truncations", "entries that conflict with the leader's log were removed";
     LogPurges = "log_purges", "entries that a snapshot covers were removed";
     SnapshotsBuilt = "snapshots_built", "a snapshot was written";
-    SnapshotsSent = "snapshots_sent", "a snapshot was sent to another replica, which took it";
+    SnapshotsSent = "snapshots_sent", "a snapshot was sent to another replica, which accepted it";
     SnapshotsInstalled = "snapshots_installed", "a snapshot of another replica replaced the state";
-    SnapshotsLoaded = "snapshots_loaded", "the state began with a snapshot of an earlier run";
-    SnapshotsRefused = "snapshots_refused", "a snapshot came from another replica and was damaged, cut or unwanted";
-    AppendsRefused = "appends_refused", "entries did not join on to this replica's log";
+    SnapshotsLoaded = "snapshots_loaded", "a snapshot was loaded at startup";
+    SnapshotsRefused = "snapshots_refused", "a received snapshot was rejected as damaged, truncated or not needed";
+    AppendsRefused = "appends_refused", "an append was rejected because it did not match this replica's log";
     DiskFullEpisodes = "disk_full_episodes", "the disk became full";
-    TornTails = "torn_tails", "a start dropped a write that the loss of power had cut short; seen on a simulated disk only";
-    LearnersAdded = "learners_added", "a membership with another learner was applied";
-    VotersPromoted = "voters_promoted", "a membership with another voter was applied";
-    LearnersRemoved = "learners_removed", "a membership without a former learner was applied";
-    VotersRemoved = "voters_removed", "a membership without a former voter was applied";
-    JointMemberships = "joint_memberships", "a membership on the way from one set of voters to the next was applied";
-    MembershipChangesFinished = "membership_changes_finished", "this leader took the second step of a change that an earlier one began";
-    ClustersFounded = "clusters_founded", "this replica founded a cluster";
-    ClustersAdopted = "clusters_adopted", "this replica became a member of a cluster that another founded";
-    ClustersJoined = "clusters_joined", "this replica became a voter of a cluster that was there before";
+    TornTails = "torn_tails", "a write torn by a power loss was dropped at startup (simulated disks only)";
+    LearnersAdded = "learners_added", "a learner was added";
+    VotersPromoted = "voters_promoted", "a voter was added";
+    LearnersRemoved = "learners_removed", "a learner was removed";
+    VotersRemoved = "voters_removed", "a voter was removed";
+    JointMemberships = "joint_memberships", "a joint consensus membership was applied";
+    MembershipChangesFinished = "membership_changes_finished", "this leader completed an interrupted membership change";
+    ClustersFounded = "clusters_founded", "this replica bootstrapped a cluster";
+    ClustersAdopted = "clusters_adopted", "this replica joined a cluster that another replica bootstrapped";
+    ClustersJoined = "clusters_joined", "this replica became a voter of an existing cluster";
 }
 
 /// Why this replica campaigns, other than because of its timer.

@@ -70,8 +70,9 @@ pub enum StartError {
     },
     /// A member's directory is empty although it has voted or stored entries before.
     #[error(
-        "the data directory of member {node_id} is empty, but peer {peer} knows it as a voter of cluster {cluster_id}: \
-         what it had promised is lost. Remove member {node_id} from the cluster and add it again under a new id"
+        "the data directory of member {node_id} is empty, but peer {peer} knows it as a voter of cluster \
+         {cluster_id}: its vote and log are lost. Remove member {node_id} from the cluster and add it again under a \
+         new id"
     )]
     LostDirectory {
         /// This replica.
@@ -83,7 +84,7 @@ pub enum StartError {
     },
     /// The cluster exists, and this node is not a member of it.
     #[error(
-        "cluster {cluster_id} exists already and node {node_id} is not a member of it: start it with an address to \
+        "cluster {cluster_id} already exists and node {node_id} is not a member of it: start it with an address to \
          join instead of initial members"
     )]
     NotAMember {

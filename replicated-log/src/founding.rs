@@ -145,7 +145,7 @@ impl Founding {
     fn in_background(self, running: &TaskTracker, stop: &CancellationToken) {
         running.spawn(stop.clone().run_until_cancelled_owned(async move {
             if let Err(error) = self.run().await {
-                tracing::error!(node_id = self.context.config.node_id, %error, "the cluster was not founded");
+                tracing::error!(node_id = self.context.config.node_id, %error, "cluster bootstrap failed");
                 self.context.store.fail(error.to_string());
             }
         }));
@@ -169,7 +169,7 @@ impl Founding {
         if self.context.store.cluster().is_none() && self.others().next().is_some() {
             tracing::info!(
                 node_id = self.context.config.node_id,
-                "waiting for the cluster to be founded"
+                "waiting for cluster bootstrap"
             );
         }
         while self.context.store.cluster().is_none() {
@@ -213,7 +213,7 @@ impl Founding {
             .map(|(obstacle, id)| format!("member {id} {obstacle}"))
             .collect();
         let text = format!(
-            "the cluster is not founded: {}. All {} members have to be there once",
+            "the cluster is not bootstrapped: {}. Bootstrap requires all {} members",
             obstacles.join("; "),
             self.context.config.initial_members.len()
         );
@@ -235,7 +235,7 @@ impl Founding {
             tracing::warn!(
                 node_id,
                 ?founder,
-                "the founder has not begun the log: it must run until the others have it"
+                "waiting for the first log entry: the bootstrapping member must run until the others have it"
             );
         }
     }
@@ -247,7 +247,7 @@ impl Founding {
         let asked = members.chain(caller.iter().map(|address| (None, address)));
         let questions = asked.map(|(peer, address)| async move {
             let answer = self.context.peers.identify(address, ASK_TIMEOUT).await;
-            (peer, answer.map_err(|error| format!("does not answer at {error}")))
+            (peer, answer.map_err(|error| format!("does not respond at {error}")))
         });
         join_all(questions).await
     }
@@ -286,7 +286,7 @@ impl Founding {
         let config = &self.context.config;
         if reply.cluster_name != config.cluster_name || reply.node_id != peer {
             return Err(format!(
-                "is not at its address, but node {} of cluster '{}'; this one is of '{}'",
+                "is not at its address: found node {} of cluster '{}' there; this member's cluster is '{}'",
                 reply.node_id, reply.cluster_name, config.cluster_name
             ));
         }
@@ -301,7 +301,7 @@ impl Founding {
         }
         if reply.founding_terms != config.founding_terms {
             return Err(format!(
-                "is to begin with {}, this one with {}",
+                "is configured to bootstrap from {}, this one from {}",
                 terms(&reply.founding_terms),
                 terms(&config.founding_terms)
             ));
@@ -379,7 +379,7 @@ impl Founding {
         match self.context.raft.initialize(members).await {
             Ok(()) => {
                 counters.count(Event::ClustersFounded);
-                tracing::info!(node_id, cluster_id = %id, "founded the cluster");
+                tracing::info!(node_id, cluster_id = %id, "bootstrapped the cluster");
             }
             // Done by an earlier run.
             Err(openraft::errors::RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => {}

@@ -157,7 +157,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
             return;
         }
         if let Err(error) = self.transfer_leadership(None).await {
-            tracing::warn!(node_id, %error, "leadership was not handed over");
+            tracing::warn!(node_id, %error, "leadership transfer failed");
             return;
         }
         let mut status = self.status();
@@ -170,7 +170,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
             .await
             .is_err()
         {
-            tracing::warn!(node_id, "nobody took the leadership over in time");
+            tracing::warn!(node_id, "leadership transfer timed out");
         }
     }
 }

@@ -222,7 +222,7 @@ impl LogStore {
         }
         let (change, done) = (Change::Committed(committed), Done::Nobody);
         if let Err(error) = self.0.writer.submit(Job { change, done }).await {
-            tracing::debug!(%error, "the disk is not measured");
+            tracing::debug!(%error, "cannot measure disk latency");
         }
     }
 

@@ -45,8 +45,8 @@ pub(crate) fn remember(membership: &Membership, node_id: NodeId) -> ChangeMember
 /// Why a removed member does not come back.
 pub(crate) fn refusal(node_id: NodeId) -> String {
     format!(
-        "node {node_id} was removed from this cluster, and its id cannot come back: give the replica an id that was never \
-         used, and an empty directory"
+        "node {node_id} was removed from this cluster, and its id cannot be reused: give the replica an id that was \
+         never used, and an empty directory"
     )
 }
 

@@ -338,7 +338,7 @@ impl Drop for Partial {
         if let Some((place, name)) = self.0.take()
             && let Err(error) = place.remove(&name)
         {
-            tracing::warn!(path = place.path(&name), %error, "removing an unfinished snapshot");
+            tracing::warn!(path = place.path(&name), %error, "cannot remove an unfinished snapshot");
         }
     }
 }

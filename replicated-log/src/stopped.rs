@@ -21,7 +21,7 @@ use crate::{LogPosition, NodeId};
 #[derive(Debug, thiserror::Error)]
 pub enum StoppedError {
     /// The directory holds no log, or one in which nothing was ever written.
-    #[error("{directory} holds no replicated log")]
+    #[error("{directory} contains no replicated log")]
     Nothing {
         /// The directory.
         directory: String,

@@ -129,7 +129,7 @@ impl Versions {
         match settings::lacks((node_id, settings), &members) {
             None => Ok(()),
             Some(lacks) => Err(MembershipError::Rejected {
-                reason: format!("node {node_id} cannot join: {lacks}. Start it with what other members have set"),
+                reason: format!("node {node_id} cannot join: {lacks}. Start it with the other members' settings"),
             }),
         }
     }
@@ -140,13 +140,13 @@ impl Versions {
             return Ok(());
         }
         let program = match support.program.as_str() {
-            "" => "its program".to_owned(),
-            program => format!("its program, {program},"),
+            "" => "its binary".to_owned(),
+            program => format!("its binary, {program},"),
         };
         Err(MembershipError::Rejected {
             reason: format!(
                 "the cluster has version {reached}, and node {node_id} cannot join: {program} supports version {} at \
-                 most; start it with the program of the other members",
+                 most; start it with the same release as the other members",
                 support.version
             ),
         })
@@ -158,7 +158,7 @@ pub(crate) async fn admit(peers: &Peers, node_id: NodeId, address: &str) -> Resu
     match peers.identify(address, ASK_TIMEOUT).await {
         Ok(reply) => peers.versions().admit(node_id, &reply.into()),
         Err(error) => {
-            tracing::info!(node_id, %error, "a new member does not say yet what it supports");
+            tracing::info!(node_id, %error, "a new member has not reported its supported version yet");
             Ok(())
         }
     }

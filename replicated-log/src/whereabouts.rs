@@ -112,7 +112,7 @@ impl Search {
                 _ => None,
             };
             if let Some(text) = obstacle.as_ref().filter(|_| status.is_leader()) {
-                tracing::debug!(node_id, member, text, "a member is not taken up at a new address");
+                tracing::debug!(node_id, member, text, "a member's new address was not accepted");
             }
             book.set_obstacle(member, obstacle);
             match finding {
@@ -128,8 +128,8 @@ impl Search {
         }
         if status.is_leader() && !moved.is_empty() {
             match membership::set_addresses(&self.context.raft, &moved).await {
-                Ok(()) => tracing::info!(node_id, members = ?moved, "members have moved"),
-                Err(error) => tracing::info!(node_id, %error, "new addresses of members are not written down yet"),
+                Ok(()) => tracing::info!(node_id, members = ?moved, "member addresses changed"),
+                Err(error) => tracing::info!(node_id, %error, "new member addresses are not persisted yet"),
             }
         }
     }
@@ -160,7 +160,7 @@ impl Search {
                         sightings.push(Sighting { address, reply });
                     }
                     Ok(reply) => {
-                        let text = format!("there is node {} of another cluster", reply.node_id);
+                        let text = format!("found node {} of another cluster", reply.node_id);
                         failures.insert(address.clone(), text);
                     }
                     Err(error) => {
@@ -199,16 +199,17 @@ impl Search {
         let reason = match (&leader.address, &leader.obstacle) {
             (_, Some(obstacle)) => obstacle.clone(),
             (None, None) if listed != advertise => format!(
-                "node {} leads and runs a release that takes up no new address: let a member of this release lead, or upgrade it",
+                "node {} is the leader and its release does not support address changes: upgrade it, or transfer \
+                 leadership to a member of this release",
                 leader.node_id
             ),
             _ if leaderless >= LEADERLESS_PATIENCE => {
-                format!("node {} leads and does not reach it there", leader.node_id)
+                format!("node {} is the leader and cannot reach the new address", leader.node_id)
             }
             // The leader is about to look.
             _ => return,
         };
-        let text = format!("this replica says that it is at {advertise}, the others look for it at {listed}: {reason}");
+        let text = format!("this replica advertises {advertise}, but other members expect it at {listed}: {reason}");
         notices.say(node_id, Matter::Address, text);
     }
 
@@ -229,16 +230,16 @@ impl Search {
         let missing = status.voters.iter().filter(|(voter, _)| !is_there(**voter));
         let missing: Vec<String> = missing
             .map(|(voter, address)| {
-                let reason = failures.get(address).map_or("another member is there", String::as_str);
+                let reason = failures.get(address).map_or("another member has that address", String::as_str);
                 format!("node {voter} at {address} ({reason})")
             })
             .collect();
         let (voters, quorum) = (status.voters.len(), status.voters.len() / 2 + 1);
         let text = if missing.is_empty() {
-            format!("nobody leads, though all {voters} voters answer")
+            format!("no leader, although all {voters} voters respond")
         } else {
             let missing = missing.join(", ");
-            format!("nobody leads: {quorum} of {voters} voters are needed, and these are not found: {missing}")
+            format!("no leader: {quorum} of {voters} voters are needed, and these are unreachable: {missing}")
         };
         self.context.peers.notices().say(node_id, Matter::Leaderless, text);
     }
@@ -247,7 +248,7 @@ impl Search {
         let node_id = self.context.config.node_id;
         let cluster = status.cluster_id.as_deref().unwrap_or_default();
         let text =
-            format!("node {node_id} was removed from cluster {cluster}: stop this process, it takes no part any more");
+            format!("node {node_id} was removed from cluster {cluster}: stop this process, it is no longer a member");
         let notices = self.context.peers.notices();
         notices.settle(Matter::Leaderless);
         notices.say(node_id, Matter::Removed, text);

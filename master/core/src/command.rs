@@ -443,7 +443,7 @@ pub enum DecodeError {
     #[error("command is empty")]
     Empty,
     /// Written by another version of the layout.
-    #[error("command has format version {found}, this node knows {known}")]
+    #[error("command has format version {found}, this node supports {known}")]
     Version {
         /// Version of the record.
         found: u8,

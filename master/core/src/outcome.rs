@@ -181,10 +181,10 @@ pub struct RefusedTask {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// A cluster takes state over only before it is used.
-    #[error("the cluster has had a leader: nothing can be imported any more")]
+    #[error("cannot import state into a cluster that has already had a leader")]
     TooLateToImport,
     /// The version of a cluster only rises.
-    #[error("version {to} of the cluster is not above its version {now}")]
+    #[error("cluster version {to} is not higher than the current version {now}")]
     VersionNotAbove {
         /// Version of the command.
         to: u32,
@@ -192,7 +192,7 @@ pub enum Rejection {
         now: u32,
     },
     /// A part of a snapshot that a former leader had proposed.
-    #[error("part {part} of the snapshot comes out of turn, part {expected} is expected")]
+    #[error("snapshot part {part} is out of order, expected part {expected}")]
     OtherPartExpected {
         /// The place of the part.
         part: u32,

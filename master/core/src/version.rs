@@ -25,13 +25,13 @@ pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY, ENCRYPTED_SE
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
 pub const RESTORATION: Feature = Feature {
     since: 1,
-    name: "beginning with a snapshot",
+    name: "restoring from a snapshot",
 };
 
 /// Leaderships are remembered: a rule of `AnnounceLeader` and `RaiseVersion`, the command `RecordRecovery`, and their record.
 pub const LEADERSHIP_HISTORY: Feature = Feature {
     since: 2,
-    name: "the history of leaderships",
+    name: "the failover history",
 };
 
 /// Secrets in stored tasks and executors may be encrypted: whoever leads has to decrypt them for agents.
@@ -72,8 +72,8 @@ pub struct ClusterVersion {
 /// The data of a cluster that has left this program behind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster has version {}, this program supports versions up to {supported}: start mesoraft {} or later here; nothing \
-     is lost", .cluster.number, .cluster.raised_by
+    "the cluster has version {}, this binary supports versions up to {supported}: start mesoraft {} or later here; no \
+     data is lost", .cluster.number, .cluster.raised_by
 )]
 pub struct TooOld {
     /// What the cluster has.

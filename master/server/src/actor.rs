@@ -262,7 +262,7 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
         (State::Announcing { term, .. } | State::Importing { term }, Completion::Failed(_, error))
             if is_first_of(term) =>
         {
-            tracing::info!(node_id = context.config.node_id, %error, "the announcement failed");
+            tracing::info!(node_id = context.config.node_id, %error, "the leader announcement failed");
             let again = Instant::now() + ANNOUNCE_AGAIN;
             *state = State::Refused { again };
         }
@@ -353,7 +353,7 @@ fn batch_applied(context: &Arc<Context>, state: &mut State, retired: &mut Retire
             return;
         };
         if !matches!(batch.commands[at].applied.outcome, Outcome::LeaderAnnounced { .. }) {
-            tracing::info!(term, "the announcement was refused: a newer leader is known");
+            tracing::info!(term, "the leader announcement was rejected: a newer leader is known");
             *state = State::Following;
             return;
         }
@@ -439,7 +439,7 @@ async fn take_over(context: &Context, initial: &InitialState) -> Result<(), Prop
         tracing::error!(
             node_id = context.config.node_id,
             reason,
-            "the initial state was not taken over"
+            "cannot import the initial state"
         );
         ProposeError::Unavailable { reason }
     };
@@ -451,14 +451,15 @@ async fn take_over(context: &Context, initial: &InitialState) -> Result<(), Prop
     }
     let published = context.published.load();
     if !initial.is_in(&published.registry) {
-        return Err(failed("a part of it was refused".to_owned()));
+        return Err(failed("a part of it was rejected".to_owned()));
     }
     if let Some(restoration) = published.registry.restoration() {
         tracing::warn!(
             term = restoration.term,
             log_index = restoration.index,
             %initial,
-            "the cluster begins with a snapshot: what is younger is learned from agents and frameworks as they come back, or lost"
+            "restored the cluster from a snapshot: later changes are lost unless agents and frameworks report them \
+             when they reregister"
         );
     }
     Ok(())

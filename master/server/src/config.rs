@@ -326,7 +326,7 @@ impl Config {
         if self.initial_cluster.is_empty() && self.join.is_empty() {
             return fail(
                 "initial_cluster",
-                "name the members (1=host:5150,2=…), or give --join=host:5150".to_owned(),
+                "list the members (1=host:5150,2=…), or set --join=host:5150".to_owned(),
             );
         }
         if !self.initial_cluster.is_empty() && !self.initial_cluster.contains_key(&self.node_id) {
@@ -343,13 +343,13 @@ impl Config {
         if !(Duration::from_millis(10)..=Duration::from_secs(900)).contains(&self.agent_ping_timeout) {
             return fail(
                 "agent_ping_timeout",
-                format!("{:?} is not within 10ms and 15mins", self.agent_ping_timeout),
+                format!("{:?} is not between 10ms and 15mins", self.agent_ping_timeout),
             );
         }
         if self.max_agent_ping_timeouts == 0 {
             return fail(
                 "max_agent_ping_timeouts",
-                "0 would make every agent unreachable; at least 1".to_owned(),
+                "must be at least 1; 0 would mark every agent unreachable".to_owned(),
             );
         }
         if self.max_bodies_bytes < self.max_body_bytes {
@@ -367,7 +367,7 @@ impl Config {
         if self.max_operator_event_stream_subscribers == 0 {
             return fail(
                 "max_operator_event_stream_subscribers",
-                "0 would close every stream at once; at least 1".to_owned(),
+                "must be at least 1; 0 would close every stream immediately".to_owned(),
             );
         }
         if let Some(flag) = self
@@ -377,7 +377,7 @@ impl Config {
         {
             return fail(
                 flag,
-                "nobody could prove who he is: name the file of principals and secrets with --credentials".to_owned(),
+                "authentication requires a file of principals and secrets: set --credentials".to_owned(),
             );
         }
         if self.authentication_v0_timeout.is_zero() {
@@ -401,14 +401,14 @@ impl Config {
                 ("zk_max_watches_per_session", detection.watches_per_session_max),
             ];
             if let Some((flag, _)) = limits.into_iter().find(|(_, limit)| *limit == 0) {
-                return fail(flag, "0 would let nobody find the leader; at least 1".to_owned());
+                return fail(flag, "must be at least 1; 0 would prevent leader detection".to_owned());
             }
         }
         if self.advertise_ip.unwrap_or(self.ip).is_unspecified() {
             return fail(
                 "advertise_ip",
                 format!(
-                    "--ip={} listens everywhere: name the address agents and frameworks can reach",
+                    "--ip={} listens on all interfaces: specify an address that agents and frameworks can reach",
                     self.ip
                 ),
             );
@@ -495,14 +495,14 @@ mod tests {
                 },
             ),
             (
-                "--authenticate_http_readonly: nobody could prove who he is",
+                "--authenticate_http_readonly: authentication requires a file",
                 Config {
                     authenticate_http_readonly: true,
                     ..valid()
                 },
             ),
             (
-                "--ip=0.0.0.0 listens everywhere",
+                "--ip=0.0.0.0 listens on all interfaces",
                 Config {
                     ip: Ipv4Addr::UNSPECIFIED,
                     ..valid()

@@ -116,7 +116,7 @@ fn prove(context: &Arc<Context>, pause: Duration) -> Proof {
         match context.log.read_barrier().await {
             Ok(_) => Some(valid_until(begun, begun.elapsed(), context.config.follower_wait)),
             Err(error) => {
-                tracing::debug!(node_id = context.config.node_id, %error, "no quorum confirms who leads");
+                tracing::debug!(node_id = context.config.node_id, %error, "no quorum confirms the leader");
                 None
             }
         }
@@ -163,8 +163,8 @@ fn publish(context: &Context, serving: &watch::Sender<Serving>, next: Serving) {
         if current.tree.is_some() != next.tree.is_some() {
             let node_id = context.config.node_id;
             match &next.tree {
-                Some(tree) => tracing::info!(node_id, leader = tree.leader_path(), "serving detection"),
-                None => tracing::warn!(node_id, "ending all detection sessions: no quorum confirms who leads"),
+                Some(tree) => tracing::info!(node_id, leader = tree.leader_path(), "serving leader detection"),
+                None => tracing::warn!(node_id, "closing all leader detection sessions: no quorum confirms the leader"),
             }
         }
         *current = next;

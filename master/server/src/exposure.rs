@@ -71,10 +71,10 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
     let unset = config.authentication_flags().filter(|(_, is_set)| !is_set);
     let unset: Vec<String> = unset.map(|(flag, _)| format!("--{flag}")).collect();
     let open = [
-        lack(raft).map(|lack| format!("the Raft port {lack}: whoever reaches it can take over the cluster")),
+        lack(raft).map(|lack| format!("the Raft port {lack}: any client that reaches it can take over the cluster")),
         lack(api).map(|lack| format!("the HTTP port {lack}: credentials and tasks can be read on the network")),
         (!unset.is_empty() && api != Protection::Mutual)
-            .then(|| format!("callers need not prove who they are without {}", unset.join(", "))),
+            .then(|| format!("clients are not authenticated without {}", unset.join(", "))),
     ];
     with_reference(open)
 }
@@ -120,10 +120,11 @@ impl WeakPeers {
         let by_address = by_address.filter(|_| config.encryption.api != Protection::Mutual);
         let open = [
             by_address.map(|peers| {
-                format!("only the source address identifies {peers}: without --ssl_require_client_cert, any process on their hosts can speak for them")
+                format!("only the source address identifies {peers}: without --ssl_require_client_cert, \
+                         any process on their hosts can impersonate them")
             }),
             self.with_open_executor_api.describe().map(|peers| {
-                format!("anybody can speak for the executors of {peers} without --authenticate_http_executors")
+                format!("any client can impersonate the executors of {peers} without --authenticate_http_executors")
             }),
         ];
         with_reference(open)

@@ -21,7 +21,7 @@ pub(crate) async fn confirmation(log: &ReplicatedLog<ReplicatedRegistry>) -> Ins
         let asked = Instant::now();
         match log.read_barrier().await {
             Ok(_) => return asked,
-            Err(error) => tracing::debug!(%error, "no quorum confirms the lead"),
+            Err(error) => tracing::debug!(%error, "no quorum confirms this leader"),
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }

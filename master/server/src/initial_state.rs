@@ -150,7 +150,7 @@ impl InitialState {
             count = take(part)?;
         }
         if count != agents.len() {
-            return Err("an agent is there twice".to_owned());
+            return Err("an agent is listed twice".to_owned());
         }
         for part in deactivated(agents).chain(maintenance(state)) {
             take(&part)?;

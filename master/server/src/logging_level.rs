@@ -62,7 +62,7 @@ impl LoggingLevel {
             if this.changes.load(Ordering::Relaxed) == change {
                 this.level.store(0, Ordering::Relaxed);
                 (control.set)(0);
-                tracing::info!("the logging level is as it was");
+                tracing::info!("the logging level was restored");
             }
         });
     }

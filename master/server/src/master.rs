@@ -219,7 +219,7 @@ impl Master {
         let actor = tokio::spawn(actor::run(context.clone(), inbox));
         Monitor::start(&context);
         if starting.0.set(Edge::new(context.clone())).is_err() {
-            tracing::error!("the port was handed to two masters");
+            tracing::error!("the port was assigned to two masters");
         }
         tracing::info!(
             node_id = context.config.node_id,
@@ -319,15 +319,15 @@ impl Master {
             return false;
         }
         if let Err(error) = self.context.log.transfer_leadership(None).await {
-            tracing::warn!(node_id, %error, "leadership was not handed over");
+            tracing::warn!(node_id, %error, "leadership transfer failed");
             return false;
         }
         let mut leader = self.context.leader.subscribe();
         let elsewhere = leader.wait_for(|view| matches!(view, LeaderView::Elsewhere { .. }));
         match tokio::time::timeout(HAND_OVER_PATIENCE + 6 * self.context.log.step_time(), elsewhere).await {
-            Ok(Ok(next)) => tracing::info!(node_id, next = ?*next, "handed the leadership over"),
+            Ok(Ok(next)) => tracing::info!(node_id, next = ?*next, "leadership transferred"),
             _ => {
-                tracing::warn!(node_id, "nobody took the leadership over in time");
+                tracing::warn!(node_id, "leadership transfer timed out");
                 return false;
             }
         }

@@ -58,7 +58,7 @@ async fn send_rehearsal(context: Arc<Context>) {
     while context.log.status().peek().is_leader() {
         match context.log.rehearse(master_core::version::REHEARSAL.since).await {
             Ok(()) => return tracing::info!("every member has understood the new message"),
-            Err(error) => tracing::warn!(error, "a member has not answered the new message"),
+            Err(error) => tracing::warn!(error, "a member has not responded to the new message"),
         }
         tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     }
@@ -69,11 +69,11 @@ fn propose(context: &Arc<Context>, kind: CommandKind) {
     let command = Command::new(Timestamp(context.seams.clock.now_micros()), kind);
     let proposed = context.log.propose_with(log_entry(&command), move |result| {
         if let Err(error) = result {
-            tracing::info!(command = name, %error, "not committed; the next round of questions leads to another try");
+            tracing::info!(command = name, %error, "not committed; retrying after the next poll of the members");
         }
     });
     if let Err(error) = proposed {
-        tracing::info!(command = name, %error, "not proposed; the next round of questions leads to another try");
+        tracing::info!(command = name, %error, "not proposed; retrying after the next poll of the members");
     }
 }
 

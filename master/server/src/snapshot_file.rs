@@ -53,7 +53,7 @@ pub enum SnapshotFileError {
     #[error("it cannot be read")]
     Read(#[source] io::Error),
     /// It is something else.
-    #[error("it is no snapshot of a cluster{0}")]
+    #[error("it is not a cluster snapshot{0}")]
     OtherKind(&'static str),
     /// It was written by a later version.
     #[error(
@@ -67,7 +67,7 @@ pub enum SnapshotFileError {
     #[error(transparent)]
     TooOld(#[from] TooOld),
     /// It is not what was written.
-    #[error("it is damaged or cut short: {0}")]
+    #[error("it is damaged or truncated: {0}")]
     Damaged(String),
 }
 
@@ -107,7 +107,7 @@ pub fn inspect_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Contents)
     let head = read_head(input)?;
     let contents = Contents::read_from(input)?;
     if input.read(&mut [0])? != 0 {
-        return Err(SnapshotFileError::Damaged("more follows its end".to_owned()));
+        return Err(SnapshotFileError::Damaged("it has trailing data".to_owned()));
     }
     Ok((head, contents))
 }
@@ -126,17 +126,17 @@ pub(crate) fn read_head(input: &mut dyn Read) -> Result<SnapshotHead, SnapshotFi
     }
     let (length, checksum) = (read_u32(input)?, read_u32(input)?);
     if version == 0 || length > HEAD_BYTES_MAX {
-        let why = format!("its head claims format {version} and {length} bytes");
+        let why = format!("its header declares format {version} and {length} bytes");
         return Err(SnapshotFileError::Damaged(why));
     }
     let mut head = vec![0; length as usize];
     input.read_exact(&mut head)?;
     if crc32fast::hash(&head) != checksum {
         return Err(SnapshotFileError::Damaged(
-            "the checksum of its head is wrong".to_owned(),
+            "the checksum of its header is wrong".to_owned(),
         ));
     }
-    serde_json::from_slice(&head).map_err(|error| SnapshotFileError::Damaged(format!("its head: {error}")))
+    serde_json::from_slice(&head).map_err(|error| SnapshotFileError::Damaged(format!("its header: {error}")))
 }
 
 /// Whether a file that begins like this is to be read as a snapshot.
@@ -152,7 +152,7 @@ fn kind_of(beginning: &[u8]) -> &'static str {
             ": it is a file of a member's data directory; save that with `mesoraft snapshot save FILE --work_dir=DIR`"
         }
         [0x1f, 0x8b, ..] => ": it is compressed; unpack it first",
-        [b'{', ..] => ": it may be what `mesoraft import` writes",
+        [b'{', ..] => ": it may be the output of `mesoraft import`",
         _ => "",
     }
 }

@@ -194,7 +194,7 @@ fn stop_on_unreadable(position: LogPosition, problem: &str) -> ! {
         term = position.term,
         log_index = position.index,
         problem,
-        "the log holds a command this version cannot read; upgrade this replica"
+        "the log contains a command this version cannot read; upgrade this replica"
     );
     // Apply has no way to fail: the process stops here, before it can diverge.
     std::process::exit(70);

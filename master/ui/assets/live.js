@@ -141,7 +141,7 @@ function restart() {
 }
 
 if (location.hash === MOVED) {
-  news = `The master that served this page stopped answering. You are now on ${location.host}.`;
+  news = `The master that served this page stopped responding. You are now on ${location.host}.`;
   byId("notice").textContent = news;
   history.replaceState(null, "", location.pathname + location.search);
 }

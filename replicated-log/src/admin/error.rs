@@ -12,7 +12,7 @@ pub enum AdminError {
         asked: String,
     },
     /// Certainly nothing was changed.
-    #[error("cannot {change}: {reason} (asked the leader at {leader})")]
+    #[error("cannot {change}: {reason} (reported by the leader at {leader})")]
     Refused {
         /// What was asked for, as in "remove node 3".
         change: String,
@@ -22,7 +22,7 @@ pub enum AdminError {
         reason: String,
     },
     /// The change may or may not be made; read the membership.
-    #[error("unknown whether the leader at {leader} did {change}: {reason}; list the members to see")]
+    #[error("unknown whether the leader at {leader} was able to {change}: {reason}; list the members to check")]
     Unknown {
         /// What was asked for, as in "remove node 3".
         change: String,
@@ -42,7 +42,7 @@ impl AdminError {
                     .leader
                     .map_or("no leader".into(), |leader| format!("node {leader} as the leader"));
                 format!(
-                    "{address}: node {} is a {} and knows {leader}",
+                    "{address}: node {} is a {} and reports {leader}",
                     status.node_id, status.role
                 )
             }

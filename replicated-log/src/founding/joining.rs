@@ -33,7 +33,7 @@ pub(super) async fn adopt_cluster(context: &Context) -> Result<(), StartError> {
         addresses: config.join.join(", "),
         reason,
     };
-    let mut last = "it does not answer".to_owned();
+    let mut last = "no response".to_owned();
     let asked = tokio::time::timeout(CONTACT_PATIENCE, async {
         loop {
             for address in &config.join {
@@ -94,7 +94,7 @@ async fn ask_to_be_admitted(context: &Context, contact: &str) -> Result<(NodeId,
         .leader
         .and_then(|leader| Some((leader, reply.voters.get(&leader)?)));
     let Some((leader, address)) = leader else {
-        return Err(Refusal::NotYet(format!("{contact} knows no leader")));
+        return Err(Refusal::NotYet(format!("{contact} reports no leader")));
     };
     let answer = context.peers.ask_to_be_admitted(address, DECIDE_TIMEOUT).await;
     match answer {
@@ -111,7 +111,7 @@ pub(super) fn in_background(context: &Context, running: &TaskTracker, stop: &Can
         let node_id = context.config.node_id;
         while !context.status.peek().voters.contains_key(&node_id) {
             if let Err(error) = step(&context).await {
-                tracing::info!(node_id, %error, "joining goes on");
+                tracing::info!(node_id, %error, "not joined yet; retrying");
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
@@ -120,7 +120,7 @@ pub(super) fn in_background(context: &Context, running: &TaskTracker, stop: &Can
         if let Some(cluster) = context.store.cluster()
             && let Err(error) = context.store.save_cluster(ClusterRecord::adopted(cluster.id)).await
         {
-            tracing::error!(node_id, %error, "storing that this replica has joined");
+            tracing::error!(node_id, %error, "cannot persist that this replica has joined");
         }
     }));
 }

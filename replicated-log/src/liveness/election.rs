@@ -229,7 +229,7 @@ impl Elector {
             node_id,
             nominee = nominee.node_id,
             term = term_of(nominee.vote) + 1,
-            "asking for an election"
+            "requesting an election"
         );
         self.back_off();
         if nominee.node_id == node_id {
@@ -260,7 +260,7 @@ impl Elector {
         let cause = is_dead.then_some(Cause::Takeover);
         store.counters().expect_campaign(after.leader_id.term, cause);
         if let Err(fatal) = self.raft.trigger().elect(false).await {
-            tracing::warn!(node_id = self.peers.node_id(), %fatal, "cannot campaign");
+            tracing::warn!(node_id = self.peers.node_id(), %fatal, "cannot start an election");
         }
     }
 
@@ -281,7 +281,7 @@ impl Elector {
             leadership_transfer: true,
         };
         match self.raft.vote(request).await {
-            Ok(response) => tracing::debug!(node_id, %vote, granted = response.vote_granted, "voted ahead"),
+            Ok(response) => tracing::debug!(node_id, %vote, granted = response.vote_granted, "voted in advance"),
             Err(error) => tracing::warn!(node_id, %error, "cannot vote"),
         }
     }

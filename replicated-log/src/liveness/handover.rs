@@ -193,15 +193,15 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
         term,
         successor,
         reason = verdict.reason,
-        "handing over to a faster member"
+        "transferring leadership to a faster member"
     );
     peers.endings().record(term, &verdict.reason);
     peers.handover().state().handicap = Some((verdict.commit_time, Instant::now() + HANDICAP_TIME));
     let transfer = transfer_leadership(raft, pause, peers, status, Some(successor));
     match timeout(TRANSFER_TIMEOUT + 2 * peers.step_time(), transfer).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(node_id, %error, "the handover failed; the followers will elect a leader"),
-        Err(_) => tracing::warn!(node_id, "the handover is blocked; the followers will elect a leader"),
+        Ok(Err(error)) => tracing::warn!(node_id, %error, "leadership transfer failed; followers will elect a leader"),
+        Err(_) => tracing::warn!(node_id, "leadership transfer is blocked; followers will elect a leader"),
     }
     resign(peers, term);
     sleep(SETTLING_TIME).await;

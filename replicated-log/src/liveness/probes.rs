@@ -99,7 +99,7 @@ async fn guard_entries_lane(peers: &Peers, member: NodeId, address: &str) -> Inf
         let checked = peers.identify_on(Lane::Entries, address, LANE_TIMEOUT + draining).await;
         last_took = began.elapsed();
         if let Err(error) = checked {
-            tracing::debug!(member, %error, "replacing the connection for entries");
+            tracing::debug!(member, %error, "replacing the replication connection");
             peers.close(address, Lane::Entries);
             last_took = Duration::ZERO;
         }
@@ -170,7 +170,7 @@ impl Prober {
             tokio::select! {
                 biased;
                 reply = replies.message() => {
-                    let reply = reply?.ok_or_else(|| tonic::Status::unavailable("the member has ended the probes"))?;
+                    let reply = reply?.ok_or_else(|| tonic::Status::unavailable("the member closed the probe stream"))?;
                     let sent: Option<Instant> = in_flight.pop_front();
                     let sent = sent.ok_or_else(|| tonic::Status::internal("a reply without a probe"))?;
                     self.record(sent.elapsed(), reply);

@@ -164,8 +164,8 @@ fn quorum_answered(
     }
     Err(MembershipError::Rejected {
         reason: format!(
-            "the voters would be {voters:?}, of which {silent:?} do not answer, so that they could decide nothing: \
-             start those again, or remove them first"
+            "the voters would be {voters:?}, of which {silent:?} do not respond, leaving no quorum: restart or remove \
+             those members first"
         ),
     })
 }
@@ -237,7 +237,7 @@ async fn change_from(
 ) -> Result<(), MembershipError> {
     if is_between_steps(now) {
         return Err(MembershipError::Unavailable {
-            reason: format!("another change of the voters is under way: {}", now.membership()),
+            reason: format!("another membership change is in progress: {}", now.membership()),
         });
     }
     step_from(raft, now, changes).await

@@ -168,7 +168,7 @@ impl Replica {
             status.role == Role::Follower && status.voters.keys().eq([&node_id])
         };
         if is_alone && let Err(error) = self.raft.trigger().elect(false).await {
-            tracing::warn!(node_id, %error, "cannot campaign");
+            tracing::warn!(node_id, %error, "cannot start an election");
         }
     }
 
@@ -215,7 +215,7 @@ impl Replica {
         }
         self.running.close();
         if tokio::time::timeout(STOP_PATIENCE, self.running.wait()).await.is_err() {
-            tracing::warn!(node_id = self.config.node_id, "some loops did not stop in time");
+            tracing::warn!(node_id = self.config.node_id, "some background tasks did not stop in time");
         }
         self.store.close().await;
         self.snapshots.close().await;

@@ -209,7 +209,7 @@ fn report(node_id: u64, before: &Status, after: &Status) {
         tracing::info!(node_id, voters = ?after.voters, learners = ?after.learners, "membership changed");
     }
     if let (None, Some(reason)) = (&before.fatal, &after.fatal) {
-        tracing::error!(node_id, reason, "the replica is broken and must be restarted");
+        tracing::error!(node_id, reason, "the replica has failed and must be restarted");
     }
 }
 

@@ -35,11 +35,11 @@ pub(super) async fn finish_changes(raft: Raft, mut status: watch::Receiver<Statu
                 tracing::info!(
                     node_id = now.node_id,
                     term = now.term,
-                    "finished a change of the voters left behind"
+                    "completed an interrupted membership change"
                 );
             }
             Err(error) => {
-                tracing::info!(node_id = now.node_id, %error, "a change of the membership is not finished yet")
+                tracing::info!(node_id = now.node_id, %error, "a membership change is not complete yet")
             }
         }
     }

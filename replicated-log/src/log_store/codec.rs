@@ -26,7 +26,7 @@ pub(super) const PART_HEADER_BYTES: usize = 3;
 pub(super) enum RecordError {
     #[error("record version {0} is not {RECORD_VERSION}; it was written by another version")]
     Version(u8),
-    #[error("it ends too early")]
+    #[error("it is truncated")]
     Short,
     #[error("the checksum of entry number {0} is wrong")]
     Checksum(u32),

@@ -130,7 +130,7 @@ fn sled_error(error: ::sled::Error) -> io::Error {
     match error {
         ::sled::Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => io::Error::new(
             io::ErrorKind::StorageFull,
-            "the disk became full in the middle of a write; make space and restart the replica",
+            "the disk became full in the middle of a write; free disk space and restart the replica",
         ),
         ::sled::Error::Io(error) => error,
         error @ (::sled::Error::Corruption { .. } | ::sled::Error::ReportableBug(_)) => {

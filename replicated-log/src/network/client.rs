@@ -107,7 +107,7 @@ impl Client {
         let heard = match &answer {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(status.message()),
-            Err(_) => Err("no answer in time"),
+            Err(_) => Err("request timed out"),
         };
         self.peers.heard_from(self.target, &self.address(), began, heard);
         match answer {
@@ -238,7 +238,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         Box::pin(async move {
             if self.target == REMOVED {
                 self.peers.stopped_within(REMOVED_PAUSE).await;
-                return Err(Unreachable::new(&AnyError::error("it stands for removed members")).into());
+                return Err(Unreachable::new(&AnyError::error("placeholder for removed members")).into());
             }
             let (head_start, is_heartbeat) = (self.peers.head_start(), self.lane == Lane::Control);
             let mut first = None;

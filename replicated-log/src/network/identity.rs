@@ -37,7 +37,7 @@ pub(super) fn sign<T>(
 ) -> Result<Request<T>, Status> {
     let cluster = store
         .cluster()
-        .ok_or_else(|| Status::failed_precondition("this replica belongs to no cluster yet"))?;
+        .ok_or_else(|| Status::failed_precondition("this replica is not in a cluster yet"))?;
     let mut request = Request::new(message);
     for (key, value) in [
         (CLUSTER_ID, cluster.id.to_string()),
@@ -47,7 +47,7 @@ pub(super) fn sign<T>(
     ] {
         let value = value
             .parse()
-            .map_err(|_| Status::internal(format!("{key} is not a header")))?;
+            .map_err(|_| Status::internal(format!("{key} is not a valid header")))?;
         request.metadata_mut().insert(key, value);
     }
     Ok(request)
@@ -67,7 +67,7 @@ pub(super) fn check(
             .get(FROM_NODE)
             .and_then(|from| from.to_str().ok())
             .unwrap_or("?");
-        tracing::info!(node_id, from, reason = status.message(), "refused a call");
+        tracing::info!(node_id, from, reason = status.message(), "rejected a request");
     }
     checked
 }
@@ -80,21 +80,21 @@ pub(super) fn caller(metadata: &MetadataMap) -> Option<(NodeId, &str)> {
 
 fn text<'a>(metadata: &'a MetadataMap, key: &str) -> Result<&'a str, Status> {
     let value = metadata.get(key).and_then(|value| value.to_str().ok());
-    value.ok_or_else(|| Status::unauthenticated(format!("the call has no {key}")))
+    value.ok_or_else(|| Status::unauthenticated(format!("the request has no {key}")))
 }
 
 /// Checks that the call names this replica's cluster.
 pub(super) fn check_cluster(metadata: &MetadataMap, store: &LogStore) -> Result<(), Status> {
     let named: ClusterId = text(metadata, CLUSTER_ID)?
         .parse()
-        .map_err(|_| Status::unauthenticated(format!("the {CLUSTER_ID} is not one")))?;
+        .map_err(|_| Status::unauthenticated(format!("invalid {CLUSTER_ID}")))?;
     match store.cluster() {
         Some(cluster) if cluster.id == named => Ok(()),
         Some(cluster) => Err(Status::failed_precondition(format!(
-            "cluster id {named} of the caller is not {} of this replica",
+            "the caller's cluster id {named} does not match this replica's {}",
             cluster.id
         ))),
-        None => Err(Status::failed_precondition("this replica belongs to no cluster yet")),
+        None => Err(Status::failed_precondition("this replica is not in a cluster yet")),
     }
 }
 
@@ -104,7 +104,7 @@ fn check_node(metadata: &MetadataMap, node_id: NodeId) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "node {meant} is meant, this is node {node_id}"
+        "the request is for node {meant}, this is node {node_id}"
     )))
 }
 

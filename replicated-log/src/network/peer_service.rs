@@ -82,7 +82,7 @@ impl Peer for PeerService {
             ..
         } = &self.context;
         let request = request.into_inner();
-        tracing::debug!(node_id = config.node_id, from = request.node_id, "asked who this is");
+        tracing::debug!(node_id = config.node_id, from = request.node_id, "received an identify request");
         let cluster_id = store.cluster().map(|cluster| cluster.id.to_string());
         if cluster_id.is_some() && request.cluster_id == cluster_id {
             peers.told_address(request.node_id, &request.address);
@@ -121,7 +121,7 @@ impl Peer for PeerService {
         request: Request<Streaming<proto::ProbeRequest>>,
     ) -> Result<Response<Self::ProbeStream>, Status> {
         if !knows_probes() {
-            return Err(Status::unimplemented("this program knows no such call"));
+            return Err(Status::unimplemented("this release does not support the request"));
         }
         let caller = identity::caller(request.metadata()).map(|(node_id, _)| node_id);
         let requests = self.check(request)?;
@@ -151,7 +151,7 @@ impl Peer for PeerService {
         let request = request.into_inner();
         if request.cluster_name != config.cluster_name || request.to_node != config.node_id {
             return Err(Status::failed_precondition(format!(
-                "node {} of cluster '{}' is meant, this is node {} of cluster '{}'",
+                "the request is for node {} of cluster '{}', this is node {} of cluster '{}'",
                 request.to_node, request.cluster_name, config.node_id, config.cluster_name
             )));
         }
@@ -166,7 +166,7 @@ impl Peer for PeerService {
                 return Err(Status::failed_precondition(text));
             }
             None if !config.join.is_empty() || !store.is_pristine() => {
-                return Err(Status::failed_precondition("this replica does not wait for a founder"));
+                return Err(Status::failed_precondition("this replica is not waiting for bootstrap"));
             }
             // Durable before the answer: the founder lets nobody vote before all have answered.
             None => {
@@ -207,7 +207,7 @@ impl Peer for PeerService {
             return Err(Status::failed_precondition(removed::refusal(node_id)));
         }
         let cluster = self.context.store.cluster();
-        let cluster = cluster.ok_or_else(|| Status::unavailable("this replica belongs to no cluster yet"))?;
+        let cluster = cluster.ok_or_else(|| Status::unavailable("this replica is not in a cluster yet"))?;
         Ok(Response::new(proto::AdmitReply {
             cluster_id: cluster.id.to_string(),
             is_voter,
@@ -280,7 +280,7 @@ impl Peer for PeerService {
                 parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.peek().vote));
             }
             let parsed = parsed.inspect_err(|status| {
-                tracing::info!(node_id, reason = status.message(), "a stream of entries ended");
+                tracing::info!(node_id, reason = status.message(), "a replication stream ended");
             });
             std::future::ready(parsed.ok())
         });
@@ -371,7 +371,7 @@ impl Peer for PeerService {
     ) -> Result<Response<proto::RehearseReply>, Status> {
         let proto::RehearseRequest { since_version } = self.check(request)?;
         if since_version > self.context.config.support.version {
-            return Err(Status::unimplemented("this program knows no such call"));
+            return Err(Status::unimplemented("this release does not support the request"));
         }
         Ok(Response::new(proto::RehearseReply {}))
     }

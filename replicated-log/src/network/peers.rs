@@ -166,10 +166,10 @@ impl Peers {
         }
         let mut silent = self.0.silent.lock().unwrap_or_else(PoisonError::into_inner);
         match answer {
-            Ok(()) if silent.is_over(&member) => tracing::info!(member, address, "the member answers again"),
+            Ok(()) if silent.is_over(&member) => tracing::info!(member, address, "the member responds again"),
             Ok(()) => {}
             Err(reason) if silent.is_due(&member, began) => {
-                tracing::warn!(member, address, reason, "a member does not answer");
+                tracing::warn!(member, address, reason, "a member does not respond");
             }
             Err(_) => {}
         }
@@ -437,7 +437,7 @@ impl Peers {
             Ok(Ok(reply)) => {
                 let log_id = reply.into_inner().log_id.map(wire::parse_log_id);
                 log_id.ok_or_else(|| ReadError::Unavailable {
-                    reason: format!("the answer of leader {leader} at {address} names no entry"),
+                    reason: format!("the response of leader {leader} at {address} has no log id"),
                 })
             }
             Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
@@ -447,7 +447,7 @@ impl Peers {
                 reason: format!("leader {leader} at {address}: {}", status.message()),
             }),
             Err(_) => Err(ReadError::Unavailable {
-                reason: format!("leader {leader} at {address} did not answer within {timeout:?}"),
+                reason: format!("leader {leader} at {address} did not respond within {timeout:?}"),
             }),
         }
     }
@@ -461,7 +461,7 @@ async fn bounded<T>(
     let (reason, is_refusal) = match tokio::time::timeout(timeout, call).await {
         Ok(Ok(response)) => return Ok(response.into_inner()),
         Ok(Err(status)) => (reason(&status), status.code() == Code::FailedPrecondition),
-        Err(_) => (format!("no answer within {timeout:?}"), false),
+        Err(_) => (format!("no response within {timeout:?}"), false),
     };
     Err(PeerError {
         address: address.to_owned(),

@@ -69,7 +69,7 @@ pub(crate) async fn serve(context: Context, listener: Box<dyn Listener>, stop: C
         )
         .await;
     if let Err(error) = served {
-        tracing::error!(node_id, %error, "serving peers ended");
+        tracing::error!(node_id, %error, "the Raft server failed");
     }
 }
 
@@ -130,10 +130,10 @@ impl Accepting {
             match self.listener.accept().await {
                 Ok((stream, peer)) => match Arc::clone(&self.permits).try_acquire_owned() {
                     Ok(permit) => return Closable::new(stream, self.stop.clone(), Some(permit)),
-                    Err(_) => tracing::warn!(%peer, "closed a connection: there are {CONNECTIONS_MAX} already"),
+                    Err(_) => tracing::warn!(%peer, "closed a connection: limit of {CONNECTIONS_MAX} reached"),
                 },
                 Err(error) => {
-                    tracing::warn!(%error, "accepting a connection");
+                    tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

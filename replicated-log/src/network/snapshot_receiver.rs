@@ -28,7 +28,7 @@ async fn next_chunk(
 ) -> Result<Option<proto::SnapshotChunk>, Status> {
     tokio::select! {
         biased;
-        _ = next_transfer.changed() => Err(Status::unavailable("this replica receives another snapshot")),
+        _ = next_transfer.changed() => Err(Status::unavailable("this replica is already receiving another snapshot")),
         chunk = chunks.message() => chunk,
     }
 }
@@ -56,7 +56,7 @@ impl SnapshotReceiver {
         let installed = self.install(vote, image).await;
         // If it was not taken over, its file is in nobody's use.
         if let Err(error) = received.discard_if_partial() {
-            tracing::warn!(node_id = self.context.config.node_id, %error, "removing a snapshot that was not installed");
+            tracing::warn!(node_id = self.context.config.node_id, %error, "cannot remove an unused snapshot");
         }
         if installed.is_err() {
             self.context.store.counters().count(Event::SnapshotsRefused);
@@ -82,7 +82,7 @@ impl SnapshotReceiver {
         while let Some(chunk) = next_chunk(&mut chunks, &mut next_transfer).await? {
             self.context.peers.contact().heard();
             let Some(Part::Bytes(bytes)) = chunk.part else {
-                return Err(Status::invalid_argument("a chunk of the snapshot has no bytes"));
+                return Err(Status::invalid_argument("a snapshot chunk is empty"));
             };
             let written = self.context.snapshots.off_the_runtime(move || {
                 writer.write_all(&bytes)?;
@@ -100,7 +100,7 @@ impl SnapshotReceiver {
         if received != header.image_bytes {
             image.discard_if_partial().map_err(unavailable)?;
             let text = format!(
-                "{received} bytes of the snapshot came, {} were announced",
+                "received {received} bytes of the snapshot, expected {}",
                 header.image_bytes
             );
             return Err(Status::data_loss(text));

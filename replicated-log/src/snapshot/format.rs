@@ -149,7 +149,7 @@ impl<R: Read> FrameReader<R> {
             self.input.read_exact(&mut total)?;
             if crc32fast::hash(&total) != checksum || u64::from_le_bytes(total) != self.total {
                 return Err(invalid(format!(
-                    "the end does not fit the {} bytes before it",
+                    "the trailer does not match the {} bytes before it",
                     self.total
                 )));
             }
@@ -184,7 +184,7 @@ impl<R: Read> FrameReader<R> {
             return Err(invalid("the state machine did not read all of the snapshot"));
         }
         if self.input.read(&mut [0])? != 0 {
-            return Err(invalid("bytes follow the end"));
+            return Err(invalid("it has trailing data"));
         }
         Ok(())
     }

@@ -33,7 +33,8 @@ impl Finding {
         };
         if let Some(other) = own().find(|other| other.reply.run != first.reply.run) {
             return Finding::Obstacle(format!(
-                "two processes answer for node {member}, at {} and at {}: one of them has a copy of the other's directory, stop it",
+                "two processes respond as node {member}, at {} and at {}: one of them has a copy of the other's \
+                 directory, stop it",
                 first.address, other.address
             ));
         }
@@ -42,8 +43,8 @@ impl Finding {
             && let Some(confirmed) = confirmed.filter(|confirmed| last < Some(*confirmed))
         {
             return Finding::Obstacle(format!(
-                "the log of node {member} at {} ends before entry {confirmed}, which it had confirmed: its directory is an old copy. \
-                 Remove the member and add it again under a new id",
+                "the log of node {member} at {} ends before entry {confirmed}, which it had acknowledged: its \
+                 directory is an old copy. Remove the member and add it again under a new id",
                 first.address
             ));
         }
@@ -51,7 +52,7 @@ impl Finding {
             Some(wanted) if wanted == listed => Finding::Reached(first.address.clone()),
             Some(wanted) if own().any(|sighting| sighting.address == *wanted) => Finding::Moved(wanted.clone()),
             Some(wanted) if at_home.is_some() => {
-                Finding::Obstacle(format!("node {member} does not answer at {wanted}"))
+                Finding::Obstacle(format!("node {member} does not respond at {wanted}"))
             }
             Some(_) => Finding::Reached(first.address.clone()),
             // A release that does not say where it wants to be known.
@@ -114,7 +115,7 @@ mod tests {
                     sighting("old:1", 2, 7, Some("old:1"), 10),
                     sighting("new:1", 2, 8, Some("new:1"), 10),
                 ],
-                "two processes answer for node 2, at old:1 and at new:1",
+                "two processes respond as node 2, at old:1 and at new:1",
             ),
             (
                 vec![sighting("new:1", 2, 8, Some("new:1"), 9)],
@@ -122,7 +123,7 @@ mod tests {
             ),
             (
                 vec![sighting("old:1", 2, 7, Some("wrong:1"), 10)],
-                "node 2 does not answer at wrong:1",
+                "node 2 does not respond at wrong:1",
             ),
         ] {
             match find(&sightings) {

@@ -73,7 +73,7 @@ async fn an_operator_replaces_a_member_from_a_followers_address() {
     admin.add_learner(4, &at).await.unwrap();
     wait_for_members(&admin, |members| members.get(4).is_some_and(|member| !member.votes)).await;
     let early = refused(admin.promote(4).await.unwrap_err());
-    assert!(early.contains("has confirmed no entry"), "{early}");
+    assert!(early.contains("has not acknowledged any log entry"), "{early}");
 
     let mut config = Config::new(4, "test", address);
     config.memory_store = Some(MemoryStore::new());
@@ -107,11 +107,11 @@ async fn what_would_have_another_effect_than_meant_is_refused() {
     let taken = cluster.replica(2).config.advertise.clone();
     assert_eq!(
         refused(admin.add_learner(4, &taken).await.unwrap_err()),
-        format!("at {taken} is member 2")
+        format!("{taken} is already used by member 2")
     );
     assert_eq!(
         refused(admin.add_learner(2, "127.0.0.1:1").await.unwrap_err()),
-        format!("node 2 is a member already, at {taken}")
+        format!("node 2 is already a member, at {taken}")
     );
     let stranger = refused(admin.promote(9).await.unwrap_err());
     assert!(stranger.contains('9'), "{stranger}");

@@ -121,7 +121,7 @@ async fn a_removed_id_does_not_come_back_with_an_empty_directory() {
     }
     let admin = Admin::new(vec![cluster.replica(leader).config.advertise.clone()], Seams::real());
     match admin.add_learner(lost, "127.0.0.1:1").await {
-        Err(AdminError::Refused { reason, .. }) => assert!(reason.contains("cannot come back"), "{reason}"),
+        Err(AdminError::Refused { reason, .. }) => assert!(reason.contains("cannot be reused"), "{reason}"),
         other => panic!("{other:?}"),
     }
 

@@ -176,7 +176,7 @@ async fn a_member_whose_directory_is_empty_cannot_join_again_through_one_that_ne
     emptied.config.join = vec![former];
     let error = refusal(emptied).await;
     assert!(
-        matches!(error, StartError::Join { .. }) && error.to_string().contains("knows no leader"),
+        matches!(error, StartError::Join { .. }) && error.to_string().contains("reports no leader"),
         "{error}"
     );
     emptied.config.join = vec![today];

@@ -135,7 +135,7 @@ impl<'a> RestorationParts<'a> {
         let cluster_id = loop {
             let Some(frame) = reader.next_frame()? else {
                 let records = reader.records();
-                let why = "it does not say of which cluster it is".to_owned();
+                let why = "it has no cluster id".to_owned();
                 return Err(SnapshotError::Damaged { records, why });
             };
             let of_cluster = frame.iter().find_map(|record| match record {

@@ -66,7 +66,7 @@ impl<K: Ord + Clone, V> Ring<K, V> {
         K: std::fmt::Display,
     {
         if self.numbers.insert(key.clone(), number).is_some() {
-            return Err(format!("{key} is in a list twice"));
+            return Err(format!("duplicate list entry {key}"));
         }
         if self.entries.insert(number, (key, value)).is_some() {
             return Err(format!("two entries of a list have number {number}"));

@@ -124,12 +124,12 @@ fn check_end(input: &mut dyn Read, records: u64, state_hash: u128) -> Result<(),
     let damaged = |why: String| SnapshotError::Damaged { records, why };
     let expected = u64::from_le_bytes(read_array(input)?);
     if records != expected {
-        return Err(damaged(format!("it should hold {expected} records")));
+        return Err(damaged(format!("expected {expected} records")));
     }
     let hash = u128::from_le_bytes(read_array(input)?);
     if hash != state_hash {
         return Err(damaged(format!(
-            "state hash {state_hash:032x}, it should be {hash:032x}"
+            "state hash {state_hash:032x}, expected {hash:032x}"
         )));
     }
     Ok(())

@@ -40,7 +40,7 @@ pub fn parse_flag_items(text: &str, default_role: &str) -> Result<Vec<v1::Resour
         check_static(resource)?;
         if *types.entry(resource.name.clone()).or_insert(resource.r#type) != resource.r#type {
             return Err(ResourceError(format!(
-                "resource '{}' has two types: all of one name must be of one type",
+                "resource '{}' has two types: resources with the same name must have the same type",
                 resource.name
             )));
         }
@@ -93,7 +93,7 @@ fn check_static(resource: &v1::Resource) -> Result<(), ResourceError> {
         return Ok(());
     };
     Err(ResourceError(format!(
-        "resource '{}' is {what}, which an agent cannot have from its start",
+        "resource '{}' is {what}, which cannot be declared at agent startup",
         resource.name
     )))
 }
@@ -157,7 +157,7 @@ fn parse_item(item: &str, default_role: &str) -> Result<v1::Resource, ResourceEr
         resource.r#type = value::Type::Ranges.into();
         let ranges = parse_ranges(amount);
         resource.ranges =
-            Some(ranges.ok_or_else(|| bad("expected '[<begin>-<end>, …]' with no end before its begin"))?);
+            Some(ranges.ok_or_else(|| bad("expected '[<begin>-<end>, …]' with begin <= end"))?);
     } else if let Some(inner) = amount.strip_prefix('{') {
         let inner = inner.strip_suffix('}').ok_or_else(|| bad("the set's '}' is missing"))?;
         resource.r#type = value::Type::Set.into();

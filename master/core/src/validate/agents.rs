@@ -125,7 +125,7 @@ fn task(
     id_text(&task.task_id.value)?;
     let agent = message.slave.id.as_ref().map_or("", |id| &id.value);
     if task.agent_id.value != agent {
-        return Err(format!("it is of agent '{}', not '{agent}'", task.agent_id.value));
+        return Err(format!("it belongs to agent '{}', not '{agent}'", task.agent_id.value));
     }
     let framework = task.framework_id.value.as_str();
     if !frameworks.contains(framework) {

@@ -100,7 +100,7 @@ impl Authentication {
             .as_ref()
             .and_then(|known| known.basic.verify(request.headers.get("authorization")));
         if proved.is_none() {
-            tracing::debug!(peer = %request.peer, realm = realm.name(), "refused a request without valid credentials");
+            tracing::debug!(peer = %request.peer, realm = realm.name(), "rejected a request without valid credentials");
             return Err(realm.unauthorized());
         }
         Ok(proved)
@@ -131,7 +131,7 @@ async fn follow(authentication: Weak<Authentication>, file: PathBuf) {
         }
         seen = present;
         if let Err(error) = authentication.load(&file) {
-            tracing::error!(%error, "the changed credentials are not used; those known before still count");
+            tracing::error!(%error, "cannot reload the credentials; keeping the previous ones");
         }
     }
 }

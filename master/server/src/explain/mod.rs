@@ -44,7 +44,7 @@ pub(crate) enum Error {
     Invalid(String),
     #[error("There is no framework '{0}'")]
     UnknownFramework(String),
-    #[error("This master does not lead")]
+    #[error("This master is not the leader")]
     NotLeading,
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rig
     let mut summary = wording::summary(&counts, counts.iter().map(|(_, agents)| agents).sum());
     let in_role = registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
     if demand.framework.is_none() && in_role.count() > EXPLAINED_FRAMEWORKS_MAX {
-        summary += &format!(" Only {EXPLAINED_FRAMEWORKS_MAX} frameworks of the role were looked at: name yours.");
+        summary += &format!(" Only {EXPLAINED_FRAMEWORKS_MAX} frameworks of the role were checked: specify one.");
     }
     let reasons = counts.into_iter().map(|(reason, agents)| ReasonCount {
         reason: reason.name().to_owned(),

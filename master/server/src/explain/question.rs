@@ -48,7 +48,7 @@ impl Question {
             ("", [only]) => *only,
             ("", _) => {
                 return Err(Error::Invalid(format!(
-                    "The framework has {} roles: name one",
+                    "The framework has {} roles: specify one",
                     roles.len()
                 )));
             }
@@ -68,7 +68,7 @@ impl Question {
         let mut amounts = Amounts::new();
         for entry in resources.iter() {
             if !entry.is_scalar() || entry.kind().reservation_role().is_some() {
-                return Err(invalid("only plain amounts can be asked for, such as cpus:4;mem:8192"));
+                return Err(invalid("only scalar quantities are supported, such as cpus:4;mem:8192"));
             }
             let name = entry.kind().name();
             amounts.insert(name.into(), resources.scalar(name));

@@ -57,7 +57,7 @@ impl FromStr for Reason {
     fn from_str(name: &str) -> Result<Reason, String> {
         Reason::ALL.iter().copied().find(|it| it.name() == name).ok_or_else(|| {
             let names: Vec<&str> = Reason::ALL.iter().map(|it| it.name()).collect();
-            format!("There is no reason '{name}'; there are: {}", names.join(", "))
+            format!("Unknown reason '{name}'; valid reasons: {}", names.join(", "))
         })
     }
 }

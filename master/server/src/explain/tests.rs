@@ -88,7 +88,7 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
     assert_eq!((answer.agents.total, answer.agents.items.len()), (500, 20));
     for verdict in answer.agents.items {
         let cpus = verdict.subject.name.parse::<usize>().unwrap() + 1;
-        assert_eq!(verdict.text, format!("It has only cpus:{cpus} in all."));
+        assert_eq!(verdict.text, format!("It has only cpus:{cpus} in total."));
     }
     master.shutdown(false).await;
 }
@@ -99,8 +99,8 @@ async fn what_is_wrong_with_a_question_is_named() {
     for (role, resources, attributes, framework, cause) in [
         ("", "cpus", "", None, "Invalid resources 'cpus'"),
         ("", "cpus:-1", "", None, "Invalid resources 'cpus:-1'"),
-        ("", "ports:[80-80]", "", None, "only plain amounts"),
-        ("", "cpus(db):1", "", None, "only plain amounts"),
+        ("", "ports:[80-80]", "", None, "only scalar quantities"),
+        ("", "cpus(db):1", "", None, "only scalar quantities"),
         ("", "", "rack", None, "expected NAME:VALUE"),
         ("", "", &"a:b;".repeat(300), None, "at most 1024 bytes"),
         ("/web", "", "", None, "'/web'"),

@@ -64,7 +64,7 @@ impl Row<'_> {
         let of = |agent: &AgentRecord, detail: &str| about(agent.id.as_str(), agent.hostname(), detail);
         match self {
             Row::Lacks(agent, Wanted { name, value }) => of(agent, &format!("It lacks the attribute {name}:{value}.")),
-            Row::Unreachable(agent) => of(agent, "It has stopped answering and is marked unreachable."),
+            Row::Unreachable(agent) => of(agent, "It has stopped responding and is marked unreachable."),
             Row::Down(machine) => {
                 let name = machine.hostname.as_deref().or(machine.ip.as_deref());
                 about("", name.unwrap_or_default(), "The machine is down for maintenance.")
@@ -92,16 +92,16 @@ fn detail(finding: &Finding, reason: Reason, demand: &Demand, rights: &Rights) -
     let role = &demand.role;
     let amount = |Shortage { name, left }: &Shortage| format!("{name}:{}", thousandths_to_f64(*left));
     match finding {
-        Finding::Offered => "It is offered, and the framework has not answered yet.".into(),
+        Finding::Offered => "It is offered, and the framework has not responded yet.".into(),
         Finding::Fits => "It is free and can be offered next.".into(),
-        Finding::Filtered(_) => "The framework has declined it, and its filter is still in force.".into(),
+        Finding::Filtered(_) => "The framework has declined it, and its filter is still active.".into(),
         Finding::QuotaGuarantee(short) => format!("Quota guarantees of other roles leave only {}.", amount(short)),
         Finding::QuotaLimit(short) => format!(
             "The quota limit of role {} leaves only {}, counting open offers.",
             top_level_role(role),
             amount(short)
         ),
-        Finding::BelowMinimum => "What is free is less than min_allocatable_resources.".into(),
+        Finding::BelowMinimum => "Its free resources are less than min_allocatable_resources.".into(),
         Finding::OfferedToOther => "It is in an open offer to another framework or role.".into(),
         Finding::Constraints => "The offer constraints of the framework exclude this agent.".into(),
         Finding::FrameworkLacks(capability) => format!("The framework lacks the capability {capability}."),
@@ -117,7 +117,7 @@ fn detail(finding: &Finding, reason: Reason, demand: &Demand, rights: &Rights) -
             format!("A reservation for role {owner} leaves only {}.", amount(short))
         }
         Finding::Reserved(short, _) => format!("A reservation for another role leaves only {}.", amount(short)),
-        Finding::TooSmall(short) => format!("It has only {} in all.", amount(short)),
+        Finding::TooSmall(short) => format!("It has only {} in total.", amount(short)),
         Finding::AgentInactive => match reason {
             Reason::Draining => "It is draining or drained, until an operator reactivates it.".into(),
             Reason::Deactivated => "An operator has deactivated it.".into(),
@@ -133,7 +133,7 @@ pub(super) fn summary(counts: &[(Reason, usize)], total: usize) -> String {
         return "The cluster has no agents.".to_owned();
     };
     match reason {
-        Reason::Offered => format!("It is offered on {count} of {total} {agents}; the framework has not answered."),
+        Reason::Offered => format!("It is offered on {count} of {total} {agents}; the framework has not responded."),
         Reason::Fits => format!("It fits on {count} of {total} {agents}."),
         _ => format!(
             "It cannot be offered. Closest: {} ({count} of {total} {agents}).",

@@ -193,7 +193,7 @@ impl Responses {
                 status.voters.contains_key(&node_id),
             );
             let Some(presence) = self.present.get(&node_id) else {
-                member.failure = Some(format!("does not answer at {address}"));
+                member.failure = Some(format!("does not respond at {address}"));
                 return member;
             };
             member.disk_full = presence.disk_full == Some(true);

@@ -48,7 +48,7 @@ impl Kind {
             Kind::NoFailover => "Do not restart a master until the rest are healthy.",
             Kind::EvenVoters => "Start another master with --join.",
             Kind::Down => "Start it, or check the network. If its disk is lost, replace the member.",
-            Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes by itself.",
+            Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes automatically.",
             Kind::DiskHangs => "Check the disk of its --work_dir.",
             Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
             Kind::Lag => "If it does not catch up, check its disk and its network.",
@@ -147,7 +147,7 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
         (Kind::NoFailover, text)
     });
     let even = (voters > 0 && voters.is_multiple_of(2)).then(|| {
-        let text = format!("{voters} masters bear no more failures than {}: add one", voters - 1);
+        let text = format!("{voters} masters tolerate no more failures than {}: add one", voters - 1);
         (Kind::EvenVoters, text)
     });
     let finding = |(kind, text)| Finding {
@@ -176,7 +176,7 @@ fn outage(member: &Member, leader: Option<u64>) -> Option<(Kind, String)> {
         ));
     }
     if leader.is_some() && (member.leaderless || health.is_some_and(|health| health.leader != leader)) {
-        return Some((Kind::NoLeaderContact, format!("{name} does not hear from the leader")));
+        return Some((Kind::NoLeaderContact, format!("{name} has no contact with the leader")));
     }
     let lag = text::number(member.lag.filter(|lag| *lag > LAG_MAX)?);
     Some((Kind::Lag, format!("{name} is {lag} log entries behind")))

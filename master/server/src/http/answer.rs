@@ -23,7 +23,7 @@ pub(super) fn parameters(request: &HttpRequest) -> Parameters {
 pub(super) fn json(parameters: &Parameters, value: &impl Serialize) -> HttpResponse {
     let text = match serde_json::to_vec(value) {
         Ok(text) => text,
-        Err(error) => return HttpResponse::text(500, format!("the answer cannot be written: {error}")),
+        Err(error) => return HttpResponse::text(500, format!("cannot encode the response: {error}")),
     };
     json_text(parameters, text)
 }
@@ -48,7 +48,7 @@ pub(super) async fn encode(seams: &Seams, job: impl FnOnce() -> HttpResponse + S
     match seams.blocking.run(job).await {
         Ok(response) => response,
         Err(error) => {
-            tracing::error!(%error, "an answer could not be encoded");
+            tracing::error!(%error, "cannot encode a response");
             HttpResponse::status(500)
         }
     }

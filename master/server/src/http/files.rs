@@ -176,7 +176,7 @@ fn download(context: &Context, path: PathBuf) -> HttpResponse {
             let data: Vec<u8> = match blocking.run(part).await {
                 Ok(Ok(data)) if !data.is_empty() => data,
                 Ok(Err(error)) | Err(error) => {
-                    tracing::info!(%error, "a download of the log ended early");
+                    tracing::info!(%error, "a log download was interrupted");
                     return;
                 }
                 Ok(Ok(_)) => return,

@@ -69,7 +69,7 @@ pub(super) fn is_from_program(request: &HttpRequest) -> bool {
 
 /// The answer to a request that was handed to a master which does not lead.
 pub(super) fn misdirected() -> HttpResponse {
-    HttpResponse::text(421, "This master does not lead")
+    HttpResponse::text(421, "This master is not the leader")
 }
 
 impl Forwarder {
@@ -104,7 +104,7 @@ impl Forwarder {
     }
 
     fn lost(&self, error: &ClientError, is_read: bool) -> Option<HttpResponse> {
-        tracing::info!(node_id = self.node_id, %error, "a request was not answered by the leader");
+        tracing::info!(node_id = self.node_id, %error, "the leader did not respond to a forwarded request");
         if error.was_not_sent() || is_read {
             None
         } else {
@@ -184,7 +184,7 @@ async fn pass_chunks(
             // Dropping the body closes the connection: the leader learns that the client has gone.
             () = chunks.closed() => return,
             item = body.chunk() => item,
-            () = &mut deposed => break "the leader leads no more".to_owned(),
+            () = &mut deposed => break "the leader has changed".to_owned(),
         };
         match item {
             Ok(Some(chunk)) => {
@@ -196,7 +196,7 @@ async fn pass_chunks(
             Err(error) => break error.to_string(),
         }
     };
-    tracing::debug!(leader, reason = broken, "an answer that was passed on broke off");
+    tracing::debug!(leader, reason = broken, "a forwarded response was interrupted");
     // The reader may have gone as well.
     chunks.send(StreamItem::Abort).await.ok();
 }

@@ -245,7 +245,7 @@ impl Edge {
                     }
                     if !request.turn.take_back() {
                         // Calls behind it may have been carried out: it must not come after them.
-                        return unavailable("the leader changes");
+                        return unavailable("the leader is changing");
                     }
                 }
                 _ if is_forwarded => {}
@@ -263,7 +263,7 @@ impl Edge {
                 return proxy::misdirected();
             }
             if Instant::now() >= deadline {
-                return unavailable("the leader changes");
+                return unavailable("the leader is changing");
             }
             // Mostly the view has changed by now, and this returns at once; it never ends in error while the edge lives.
             let changed = leader.wait_for(|view| *view != asked);
@@ -361,7 +361,8 @@ pub(super) async fn confirm_lead(context: &Context) -> Result<(), Answer> {
         return Err(match error {
             ReadError::Unavailable { .. } | ReadError::Fatal { .. } if leads => HttpResponse::text(
                 503,
-                "This master cannot confirm that it still leads, so its state may be old: no quorum of masters answers it",
+                "This master cannot confirm that it still leads, so its state may be stale: no quorum of masters \
+                 responds",
             )
             .into(),
             _ => Answer::AskLeader,
@@ -392,7 +393,7 @@ impl Service for Edge {
                 return;
             }
             if self.context.mailbox.send(Input::Message(message, token)).await.is_err() {
-                tracing::debug!("a message came while the master was stopping");
+                tracing::debug!("a message arrived while the master was stopping");
             }
         })
     }

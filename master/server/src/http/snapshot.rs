@@ -35,11 +35,11 @@ impl Snapshots {
             return HttpResponse::method_not_allowed(&["GET"], request.method);
         }
         let Ok(permit) = self.0.clone().try_acquire_owned() else {
-            return HttpResponse::text(503, format!("{AT_ONCE_MAX} snapshots are being sent already"));
+            return HttpResponse::text(503, format!("{AT_ONCE_MAX} snapshot downloads are already in progress"));
         };
         if let Err(error) = context.log.read_barrier().await {
             tracing::info!(%error, "a snapshot could not be confirmed");
-            return HttpResponse::text(503, "No quorum of masters answers, so this master's state may be old");
+            return HttpResponse::text(503, "No quorum of masters responds, so this master's state may be stale");
         }
         let published = context.published.load_full();
         if published.registry.cluster().leader.is_none() {
@@ -59,7 +59,7 @@ impl Snapshots {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(&sender));
             let written = write_snapshot(&head, &published.registry, &mut out).and_then(|()| out.flush());
             if let Err(error) = written {
-                tracing::info!(%error, "a snapshot was not sent to its end");
+                tracing::info!(%error, "a snapshot download was interrupted");
                 // Whoever reads on shall not take it for whole. Mostly nobody does.
                 sender.blocking_send(StreamItem::Abort).ok();
             }

@@ -46,7 +46,7 @@ impl Snapshot {
         each_part(&file, |part| {
             if part.records.len() + PART_OVERHEAD_BYTES > COMMAND_BYTES_MAX {
                 let why = format!(
-                    "a record of {} bytes, the log takes {COMMAND_BYTES_MAX}",
+                    "a record of {} bytes exceeds the log's limit of {COMMAND_BYTES_MAX}",
                     part.records.len()
                 );
                 return Err(SnapshotFileError::Damaged(why));

@@ -254,7 +254,7 @@ impl Leadership {
         match plain {
             Ok(running) => pool.starting.add(&running),
             Err(problem) => {
-                tracing::warn!(framework_id = %pool.framework_id, problem, "a running executor cannot be given further tasks");
+                tracing::warn!(framework_id = %pool.framework_id, problem, "cannot add tasks to a running executor");
             }
         }
     }

@@ -116,7 +116,7 @@ impl Leadership {
         };
         if !self.agents.contains(&agent_id) {
             // The agent sends it again once it is registered with this leadership.
-            tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update of an agent that is not back");
+            tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update: agent not reregistered");
             self.stray_message(&agent_id, from);
             self.context.metrics.event(Counted::StatusUpdateInvalid);
             return;
@@ -212,7 +212,7 @@ impl Leadership {
         // successor at the same address is another agent.
         let agent = self.registry.agent(&agent_id);
         if agent.is_none_or(|agent| *agent.pid != *from.to_string()) {
-            tracing::info!(%agent_id, %from, "ignoring the unregistration of an agent by another");
+            tracing::info!(%agent_id, %from, "ignoring an unregistration that is not from the registered agent");
             return;
         }
         let command = RemoveAgent {

@@ -27,7 +27,7 @@ impl Leadership {
         let connected = self.agents.connect(agent_id, pid, link, registered_at);
         if let Some(other) = connected.displaced {
             // An agent that was admitted twice came back as one of the two: nothing may be launched on the other.
-            tracing::warn!(%agent_id, %other, %pid, "another agent was at this address; it is not there any more");
+            tracing::warn!(%agent_id, %other, %pid, "disconnecting another agent that was registered at this address");
             self.disconnect_agent(&other);
         }
         if connected.is_new {

@@ -51,7 +51,7 @@ impl Leadership {
             if may_authenticate_for(pid, &client) {
                 this.begin_session(&client, Authenticatee { pid, origin });
             } else {
-                this.reject(message, "it asks to authenticate a process at another address");
+                this.reject(message, "it tries to authenticate a process at another address");
             }
         });
         true
@@ -70,7 +70,7 @@ impl Leadership {
     fn begin_session(&mut self, client: &Upid, peer: Authenticatee<'_>) {
         let (qualified, authenticatee) = (peer.origin.qualify(client), peer.origin.qualify(peer.pid));
         let Some(number) = self.sessions.begin(&qualified, &authenticatee) else {
-            tracing::warn!(pid = %client, "too many peers authenticate at once; this one has to come again");
+            tracing::warn!(pid = %client, "too many concurrent authentications; this peer must retry");
             let error = Some("Too many authentication sessions".to_owned());
             self.reply(&self.context.pid.id, peer, &AuthenticationErrorMessage { error });
             return;
@@ -131,7 +131,7 @@ impl Leadership {
     fn session_step(&mut self, number: u64, peer: Authenticatee<'_>, step: Option<Step>) {
         let authenticatee = peer.pid;
         let Some(Step { answer, released }) = step else {
-            tracing::debug!(%authenticatee, number, "a step of an authentication that is over");
+            tracing::debug!(%authenticatee, number, "ignoring a step of a finished authentication session");
             return;
         };
         let session = sessions::actor(number);
@@ -145,7 +145,7 @@ impl Leadership {
                 self.reply(&session, peer, &AuthenticationCompletedMessage {});
             }
             Answer::Failed => {
-                tracing::warn!(%authenticatee, "authentication refused: unknown principal or wrong secret");
+                tracing::warn!(%authenticatee, "authentication failed: unknown principal or wrong secret");
                 self.context.config.audit_log.record(|| audit::Entry {
                     peer: authenticatee.address.to_string(),
                     call: "AUTHENTICATE".to_owned(),
@@ -155,7 +155,7 @@ impl Leadership {
                 self.reply(&session, peer, &AuthenticationFailedMessage {});
             }
             Answer::Error(error) => {
-                tracing::info!(%authenticatee, error, "authentication broke off");
+                tracing::info!(%authenticatee, error, "authentication aborted");
                 let error = Some(error.to_owned());
                 self.reply(&session, peer, &AuthenticationErrorMessage { error });
             }
@@ -165,7 +165,7 @@ impl Leadership {
 
     pub(super) fn authentication_timeout(&mut self, number: u64) {
         if let Some(released) = self.sessions.expire(number) {
-            tracing::info!(number, "an authentication was not finished in time");
+            tracing::info!(number, "authentication timed out");
             self.release(released);
         }
     }

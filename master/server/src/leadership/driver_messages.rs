@@ -79,7 +79,7 @@ impl Leadership {
 
     fn driver_call(&mut self, from: &Upid, FromDriver { mut call, force }: FromDriver) {
         if let Err(problem) = validate::call(&call, None) {
-            tracing::info!(%from, problem, "dropping a call of a driver");
+            tracing::info!(%from, problem, "dropping a scheduler driver call");
             self.context.metrics.dropped_message();
             return;
         }
@@ -196,7 +196,7 @@ impl Leadership {
 
     fn driver_subscribes(&mut self, from: &Upid, subscribe: call::Subscribe, force: bool) {
         if self.frameworks.is_subscribing(from) {
-            tracing::debug!(%from, "the driver repeats a subscription that is on its way");
+            tracing::debug!(%from, "the driver retried a subscription that is still in flight");
             return;
         }
         let knows_id = has_id(&subscribe.framework_info);
@@ -209,7 +209,7 @@ impl Leadership {
         let principal = match self.framework_principal(from, claimed) {
             Ok(principal) => principal,
             Err(problem) => {
-                tracing::info!(%from, problem, "subscription refused");
+                tracing::info!(%from, problem, "subscription rejected");
                 self.refuse_subscription(&caller, Reply::to_nobody(), &problem);
                 return;
             }
@@ -244,14 +244,14 @@ impl Leadership {
         };
         if self.frameworks.at(pid).is_some_and(|other| other != framework_id) {
             // An error would end the driver that is connected.
-            tracing::warn!(%framework_id, from = %pid, "dropping a subscription: another framework is connected from there");
+            tracing::warn!(%framework_id, from = %pid, "dropping a subscription: another framework has that address");
             self.is_subscribing_no_more(caller);
             return true;
         }
         let last = self.frameworks.get(framework_id);
         let is_other = last.is_some_and(|last| last.subscribed_at().is_some() && last.driver() != Some(pid));
         if is_other && !force {
-            tracing::info!(%framework_id, from = %pid, "subscription refused: another scheduler has taken over");
+            tracing::info!(%framework_id, from = %pid, "subscription rejected: another scheduler has taken over");
             self.refuse_subscription(caller, Reply::to_nobody(), "Framework failed over");
             return true;
         }

@@ -96,7 +96,7 @@ impl Leadership {
             (Pending::Register { pid }, outcome) => {
                 self.agents.end_registration(&pid);
                 let problem = rejection_text(&outcome);
-                tracing::warn!(%pid, problem, "the registration of an agent was refused");
+                tracing::warn!(%pid, problem, "agent registration rejected");
                 if is_refused_for_good(&outcome) {
                     self.send_to_pid(&pid, &ShutdownMessage { message: Some(problem) });
                 }
@@ -108,7 +108,7 @@ impl Leadership {
                 self.agents.end_registration(&reregistering.pid);
                 let problem = rejection_text(&outcome);
                 let is_refused = is_refused_for_good(&outcome);
-                tracing::warn!(agent_id = %reregistering.agent_id, problem, "the reregistration of an agent was refused");
+                tracing::warn!(agent_id = %reregistering.agent_id, problem, "agent reregistration rejected");
                 if is_refused {
                     self.send_to_pid(&reregistering.pid, &ShutdownMessage { message: Some(problem) });
                 }
@@ -167,7 +167,7 @@ impl Leadership {
                 self.agents.end_registration(&pid);
                 self.send_to_pid(&pid, &ShutdownMessage { message: Some(refusal) });
             }
-            other => tracing::error!(pending = ?other, "confirmed a read that nobody asked for"),
+            other => tracing::error!(pending = ?other, "confirmed a read that was not requested"),
         }
     }
 
@@ -250,7 +250,7 @@ impl Leadership {
                 let unknown = self.allocator.recover_used(&framework_id, &agent_id, &resources);
                 if !unknown.is_empty() {
                     // An agent that has not come back to this leadership is not in the allocator yet.
-                    tracing::debug!(%framework_id, %agent_id, %unknown, "resources freed that were not held");
+                    tracing::debug!(%framework_id, %agent_id, %unknown, "freed resources that were not allocated");
                 }
             }
             Effect::AgentUseChanged { agent_id } => self.agent_use_changed(&agent_id),

@@ -109,7 +109,7 @@ impl Leadership {
             };
             let until = refuse_duration(filters).map(|refuse| Instant::now() + Duration::from_micros(refuse));
             if !self.inverse_offers.answer(&id, answer, until) {
-                tracing::info!(%framework_id, offer_id = %id, "ignoring the answer to an inverse offer that is not outstanding");
+                tracing::info!(%framework_id, offer_id = %id, "ignoring a response to an unknown inverse offer");
             }
         }
     }

@@ -255,7 +255,7 @@ impl Leadership {
             id.number += u64::from(is_planted(Bug::ReplyToWrongCaller));
             let pending = self.proposals.take(id);
             for overtaken in self.proposals.overtaken_by(id) {
-                let reason = "the log never took it in".to_owned();
+                let reason = "it was never appended to the log".to_owned();
                 self.proposal_failed(overtaken, &ProposeError::Unavailable { reason });
             }
             self.outcome(pending, command.applied);
@@ -290,7 +290,8 @@ impl Leadership {
             .names
             .hear(message, |address| self.context.links.is_linked(address))
         {
-            tracing::debug!(to = message.to, term = self.term(), from = ?message.from, "dropping a message to another leadership");
+            tracing::debug!(to = message.to, term = self.term(), from = ?message.from,
+                "dropping a message addressed to the leader of another term");
             self.context.metrics.dropped_message();
         } else {
             self.agent_message(message);

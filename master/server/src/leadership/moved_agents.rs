@@ -27,7 +27,7 @@ impl Leadership {
         match self.agents.contest(agent_id, Instant::now()) {
             None => true,
             Some(Contest::Opened(former)) => {
-                tracing::warn!(%agent_id, %former, %from, "an agent comes from another address; asking whether it is still at the former one");
+                tracing::warn!(%agent_id, %former, %from, "an agent has a new address; probing its previous one");
                 self.send_to_agent(agent_id, &PingSlaveMessage { connected: true });
                 false
             }
@@ -36,7 +36,7 @@ impl Leadership {
                     "Agent {agent_id} is running at {}: two machines cannot share an agent's work directory, remove 'meta' from the copy",
                     former.address
                 );
-                tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
+                tracing::warn!(%agent_id, %from, refusal, "rejecting the reregistration of an agent");
                 self.agents.begin_registration(from);
                 self.confirm(Pending::Refused(from.clone(), refusal));
                 false

@@ -167,7 +167,7 @@ impl Leadership {
             .recover_offered(now, framework_id, agent_id, resources, refuse);
         if !unknown.is_empty() {
             // The agent left meanwhile: the allocator forgot it with everything on it.
-            tracing::debug!(%framework_id, %agent_id, %unknown, "resources returned that were no longer held");
+            tracing::debug!(%framework_id, %agent_id, %unknown, "recovered resources that were no longer allocated");
         }
     }
 

@@ -49,7 +49,7 @@ impl Leadership {
                     framework_id = %pool.framework_id,
                     agent_id = %pool.agent_id,
                     problem,
-                    "refused an operation"
+                    "rejected an operation"
                 );
                 if let Some(id) = &operation.id {
                     self.operation_error(&pool.framework_id, id, &problem);
@@ -273,7 +273,7 @@ impl Leadership {
             checkpointed.to_proto()
         } else if checkpointed.has_refined_reservations() {
             // The agent takes the list for whole: what is left out would be gone there, with its volumes.
-            tracing::warn!(%agent_id, %checkpointed, "not telling an agent of its reservations: it does not know refined ones");
+            tracing::warn!(%agent_id, %checkpointed, "reservations not sent: the agent lacks RESERVATION_REFINEMENT");
             return;
         } else {
             checkpointed.to_proto_pre_refinement()
@@ -293,7 +293,7 @@ impl Leadership {
             self.send_checkpointed_resources(agent_id);
         }
         for operation in operations {
-            tracing::info!(%agent_id, number = operation.number, "sending an operation again");
+            tracing::info!(%agent_id, number = operation.number, "resending an operation");
             self.send_operation(operation);
         }
     }

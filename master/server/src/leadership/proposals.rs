@@ -306,18 +306,18 @@ fn unconfirmed(error: &ReadError) -> ProposeError {
     match error {
         ReadError::NotLeader { leader } => ProposeError::NotLeader { leader: *leader },
         ReadError::Unavailable { .. } | ReadError::Fatal { .. } => ProposeError::Unavailable {
-            reason: "no quorum of masters confirms that this one leads".to_owned(),
+            reason: "no quorum of masters confirms that this master is the leader".to_owned(),
         },
     }
 }
 
 fn not_yet(missing: Feature) -> String {
     format!(
-        "{} needs version {} of the cluster, which it has when the program of every master is upgraded",
+        "{} requires cluster version {}: upgrade every master first",
         missing.name, missing.since
     )
 }
 
 fn too_many() -> String {
-    format!("{PROPOSALS_IN_FLIGHT} commands are already on their way through the log")
+    format!("{PROPOSALS_IN_FLIGHT} commands are already in flight in the replicated log")
 }

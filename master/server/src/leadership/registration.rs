@@ -69,7 +69,7 @@ impl Leadership {
                 self.confirm(Pending::Admitted(agent_id, from.clone()));
             }
             decide::Registration::Refused(refusal) => {
-                tracing::warn!(%from, refusal, "refusing the registration of an agent");
+                tracing::warn!(%from, refusal, "rejecting the registration of an agent");
                 self.agents.begin_registration(from);
                 self.confirm(Pending::Refused(from.clone(), refusal));
             }
@@ -148,7 +148,7 @@ impl Leadership {
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
         let decision = report.decide(&self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
         if let Some(refusal) = &decision.refuse {
-            tracing::warn!(%agent_id, %from, refusal, "refusing the reregistration of an agent");
+            tracing::warn!(%agent_id, %from, refusal, "rejecting the reregistration of an agent");
             self.agents.begin_registration(from);
             self.confirm(Pending::Refused(from.clone(), refusal.clone()));
             return;

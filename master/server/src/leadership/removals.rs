@@ -31,8 +31,8 @@ impl Leadership {
                 missing,
                 admitted,
                 limit_percent = config.recovery_agent_removal_limit,
-                "too many agents have not come back since the failover: none of them is given up; look for what keeps them \
-                 away, or raise --recovery_agent_removal_limit"
+                "too many agents have not reregistered since the failover: none of them is marked unreachable; check \
+                 why they cannot reregister, or raise --recovery_agent_removal_limit"
             );
             let again = now + config.agent_reregister_timeout;
             self.timers.at(again, Timer::RecoveredAgents);

@@ -65,11 +65,11 @@ impl Reply {
             (Some(caller), answer) => {
                 // The caller may have gone away: what it asked for is done all the same.
                 if caller.send(answer).is_err() {
-                    tracing::debug!("the caller left before its answer");
+                    tracing::debug!("the client disconnected before the response");
                 }
             }
             (None, Answer::Response(response)) if response.status < 400 => {}
-            (None, answer) => tracing::info!(?answer, "a call of a driver was not carried out"),
+            (None, answer) => tracing::info!(?answer, "a scheduler driver call failed"),
         }
     }
 }

@@ -99,7 +99,7 @@ impl Leadership {
         if !is_own {
             self.context.metrics.dropped_message();
             if self.rejections.is_due_at_once(&(*from.address.ip()).into()) {
-                tracing::warn!(%from, %agent_id, "rejected a message about an agent that is not registered from there");
+                tracing::warn!(%from, %agent_id, "rejected a message about an agent not registered at that address");
             }
             self.context.config.audit_log.record(|| audit::Entry {
                 peer: from.address.to_string(),

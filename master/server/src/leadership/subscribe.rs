@@ -85,7 +85,7 @@ impl Leadership {
             tracing::info!(
                 framework = subscribe.framework_info.name,
                 message,
-                "subscription refused"
+                "subscription rejected"
             );
             self.refuse_subscription(&caller, reply, &message);
             return;

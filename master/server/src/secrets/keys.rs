@@ -55,12 +55,12 @@ impl SecretsKeys {
         let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         match read.map_err(|error| format!("cannot read it: {error}"))? as u64 {
             ..=FILE_BYTES_MAX => Self::parse(&String::from_utf8_lossy(&bytes)),
-            _ => Err(format!("a file of keys has at most {FILE_BYTES_MAX} bytes")),
+            _ => Err(format!("a key file must not exceed {FILE_BYTES_MAX} bytes")),
         }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        const ADVICE: &str = "`openssl rand -base64 32` makes one";
+        const ADVICE: &str = "generate one with `openssl rand -base64 32`";
         let lines = text.trim_start_matches('\u{feff}').lines();
         let lines = lines.map(|line| line.split('#').next().unwrap_or_default().trim());
         let keys = (1..)
@@ -70,7 +70,7 @@ impl SecretsKeys {
                 Key::parse(line).ok_or_else(|| format!("line {number} is not a key of 32 bytes in base64; {ADVICE}"))
             });
         match keys.collect::<Result<Vec<_>, _>>()? {
-            keys if keys.is_empty() => Err(format!("it holds no key; {ADVICE}")),
+            keys if keys.is_empty() => Err(format!("it contains no key; {ADVICE}")),
             keys => Ok(SecretsKeys(keys)),
         }
     }

@@ -124,7 +124,7 @@ fn a_file_of_keys_is_read_however_it_was_saved_or_refused_without_showing_it() {
     let saved = format!("\u{feff}# keys\r\n\r\n {NEW} # current\r\n{OLD}");
     assert!(keys(&[&saved]).settings().eq(keys(&[NEW, OLD]).settings()));
     for (text, reason) in [
-        ("# none", "holds no key"),
+        ("# none", "contains no key"),
         ("\nhunter22", "line 2 is not a key of 32 bytes"),
     ] {
         let refusal = SecretsKeys::parse(text).unwrap_err();
@@ -133,6 +133,6 @@ fn a_file_of_keys_is_read_however_it_was_saved_or_refused_without_showing_it() {
     assert!(
         SecretsKeys::read("/dev/zero".as_ref())
             .unwrap_err()
-            .contains("at most 16384 bytes")
+            .contains("must not exceed 16384 bytes")
     );
 }

@@ -40,10 +40,10 @@ impl Page for FailoverHistory {
             "Elected",
             "Term",
             "Leader",
-            "Why the former leader left",
+            "Cause of the failover",
             "Without a leader",
-            "Frameworks back",
-            "Agents back",
+            "Frameworks reregistered",
+            "Agents reregistered",
         ];
         let empty = "No election is on record. Recording starts once all masters run a release that supports it.";
         let leaderships: Vec<_> = self.failovers.iter().map(|it| it.failover.clone()).collect();

@@ -49,7 +49,7 @@ fn measurements(masters: &[Master], health: &[MasterHealth], visit: &Visit<'_>) 
     let mut headings = vec!["Master", "Sync"];
     headings.extend(targets.iter().map(String::as_str));
     headings.push("Certificates expire");
-    parts::table(&headings, health, "No master has measured anything yet.", |own| {
+    parts::table(&headings, health, "No measurements yet.", |own| {
         html! {
             td { strong { "Master " (own.node_id) } }
             td { (optional(own.sync_micros.map(text::duration))) }
@@ -112,9 +112,11 @@ impl Masters {
             p.dim { "As master " (self.node_id) " sees it. Cluster version " (self.cluster_version) "." }
             (more)
             @if !self.leaderships.is_empty() {
-                h2 { "Who led when" }
+                h2 { "Leadership timeline" }
                 (charts::timeline(&self.leaderships, visit.now))
-                @if self.leader.is_none() { p.dim { "Nobody leads now. The end of the last bar is recorded with the next election." } }
+                @if self.leader.is_none() {
+                    p.dim { "There is currently no leader. The end of the last bar is recorded at the next election." }
+                }
             }
         }
     }

@@ -52,7 +52,7 @@ impl Page for Roles {
             "Actions",
         ];
         html! {
-            p.lead { "A role's share is the largest part it uses of any one resource. Amounts include its subroles." }
+            p.lead { "A role's share is the largest fraction it uses of any resource. Amounts include its subroles." }
             (parts::table(&headings, &self.roles, "No role is in use.", cells))
             form.row action=(path::ACTION) data-keep {
                 (parts::field("Another role", "id", "Name", visit))

@@ -86,7 +86,7 @@ impl Page for Option<Explanation> {
                 (parts::pager(&explanation.agents, visit))
                 @if let Some(record) = &explanation.offers { (offers(record, visit)) }
             } @else {
-                p.lead { "Name a role and what a task needs. The allocator says, for each agent, what keeps it from offering that." }
+                p.lead { "Enter a role and a task's resources to see, for each agent, why they are not offered." }
             }
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn finish_rewriting(directory: &Path) -> io::Result<()> {
 pub(super) fn rewrite(directory: &Path, node: &NodeRecord, recovered: &Recovered) -> Result<(), OpenError> {
     tracing::info!(
         entries = recovered.entries.len(),
-        "writing the log anew: an earlier version has left records in it that a power cut would take"
+        "rewriting the log: an earlier release left records in it that would not survive a power loss"
     );
     let (new, old) = (directory.with_extension(NEW), directory.with_extension(OLD));
     remove(&new)?;

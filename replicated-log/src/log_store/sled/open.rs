@@ -117,7 +117,7 @@ fn is_locked(error: &io::Error) -> bool {
 
 fn open_sled_file(directory: &Path) -> io::Result<File> {
     File::open(directory.join(SLED_FILE)).map_err(|error| {
-        let text = format!("sled keeps its log in another file than '{SLED_FILE}', so it cannot be synced: {error}");
+        let text = format!("sled keeps its log in a file other than '{SLED_FILE}', so it cannot be synced: {error}");
         io::Error::new(error.kind(), text)
     })
 }

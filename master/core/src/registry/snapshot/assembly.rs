@@ -95,7 +95,7 @@ impl Assembly {
 
     fn put_agent(&mut self, record: Arc<AgentRecord>, total: Resources) -> Result<(), String> {
         match self.places.entry(record.id.clone()) {
-            Entry::Occupied(_) => return Err(format!("agent {} is there twice", record.id)),
+            Entry::Occupied(_) => return Err(format!("duplicate agent {}", record.id)),
             Entry::Vacant(vacant) => vacant.insert(self.agents.len()),
         };
         self.agents.push(AssembledAgent {
@@ -112,7 +112,7 @@ impl Assembly {
         let place = self.share_ids(&mut task).unwrap_or(usize::MAX);
         let tasks = self.tasks.entry(task.framework_id.clone()).or_default();
         if tasks.insert(task.id.clone(), task.clone()).is_some() {
-            return Err(format!("task {} of {} is there twice", task.id, task.framework_id));
+            return Err(format!("duplicate task {} of {}", task.id, task.framework_id));
         }
         self.placed.push((place, task));
         Ok(())
@@ -142,7 +142,7 @@ impl Assembly {
             Record::Framework(framework) => {
                 let id = framework.id.clone();
                 if registry.frameworks.insert(id.clone(), framework).is_some() {
-                    return Err(format!("framework {id} is there twice"));
+                    return Err(format!("duplicate framework {id}"));
                 }
             }
             Record::CompletedFramework(number, completed) => {
@@ -168,7 +168,7 @@ impl Assembly {
                 agent.used.add(&executor.resources);
                 let key = (executor.framework_id.clone(), executor.id.clone());
                 if agent.executors.insert(key, executor).is_some() {
-                    return Err(format!("an executor of agent {} is there twice", agent.record.id));
+                    return Err(format!("duplicate executor on agent {}", agent.record.id));
                 }
             }
             Record::UnreachableTask(number, mut task) => {
@@ -182,20 +182,20 @@ impl Assembly {
             Record::Quota(quota) => {
                 let role = quota.role.clone();
                 if quota.is_empty() || registry.quotas.insert(role.clone(), quota).is_some() {
-                    return Err(format!("the quota of role '{role}' is empty or there twice"));
+                    return Err(format!("empty or duplicate quota for role '{role}'"));
                 }
             }
             Record::Weight(weight) => {
                 let role = weight.role.clone();
                 if registry.weights.insert(role.clone(), weight).is_some() {
-                    return Err(format!("the weight of role '{role}' is there twice"));
+                    return Err(format!("duplicate weight for role '{role}'"));
                 }
             }
             Record::Operation(operation) => {
                 let key = (operation.agent_id.clone(), operation.number);
                 if registry.operations.insert(key, operation.clone()).is_some() {
                     return Err(format!(
-                        "operation {} of agent {} is there twice",
+                        "duplicate operation {} on agent {}",
                         operation.number, operation.agent_id
                     ));
                 }
@@ -203,13 +203,13 @@ impl Assembly {
             Record::Deactivation(deactivation) => {
                 let id = deactivation.agent_id.clone();
                 if registry.deactivations.insert(id.clone(), deactivation).is_some() {
-                    return Err(format!("the deactivation of agent {id} is there twice"));
+                    return Err(format!("duplicate deactivation of agent {id}"));
                 }
             }
             Record::Machine(machine) => {
                 let name = machine.name();
                 if registry.machines.insert(name.clone(), machine).is_some() {
-                    return Err(format!("machine {name} is there twice"));
+                    return Err(format!("duplicate machine {name}"));
                 }
             }
             Record::Leadership(leadership) => {
@@ -217,12 +217,12 @@ impl Assembly {
                 if registry.leaderships.insert(term, leadership).is_some()
                     || registry.leaderships.len() > LEADERSHIPS_MAX
                 {
-                    return Err(format!("the leadership of term {term} is there twice, or one too many"));
+                    return Err(format!("duplicate or excess leadership record for term {term}"));
                 }
             }
             Record::Restoration(restoration) => {
                 if registry.restoration.replace(restoration).is_some() {
-                    return Err("the snapshot that the cluster began with is there twice".to_owned());
+                    return Err("duplicate record of the restored snapshot".to_owned());
                 }
             }
             Record::Agent(agent) => {
@@ -255,7 +255,7 @@ impl Assembly {
             return Err(format!("two completed tasks of {framework_id} have number {number}"));
         }
         if history.completed.len() > COMPLETED_TASKS_PER_FRAMEWORK_MAX {
-            return Err(format!("the completed tasks of {framework_id} are too many"));
+            return Err(format!("too many completed tasks for {framework_id}"));
         }
         Ok(())
     }

@@ -185,7 +185,7 @@ fn a_record_that_is_there_twice_or_missing_is_an_error() {
         twice.insert(number, frames[number]);
         let error = with(&twice, hash).unwrap_err().to_string();
         // The cluster's record (the first) may be repeated, but not be counted twice.
-        let named = error.contains("twice") || error.contains("have number");
+        let named = error.contains("duplicate") || error.contains("have number");
         assert!(
             named || number == 0 && error.contains("records"),
             "frame {number}: {error}"

@@ -78,10 +78,10 @@ fn each_obstacle_is_named_and_costs_one_failure() {
             |it| health(it, 3).sync_micros = Some(4_000_000),
             "the disk of master 3 hangs: a sync takes 4 s",
         ),
-        (|it| it[2].leaderless = true, "master 3 does not hear from the leader"),
+        (|it| it[2].leaderless = true, "master 3 has no contact with the leader"),
         (
             |it| health(it, 3).leader = None,
-            "master 3 does not hear from the leader",
+            "master 3 has no contact with the leader",
         ),
         (|it| it[2].lag = Some(20_000), "master 3 is 20,000 log entries behind"),
         (

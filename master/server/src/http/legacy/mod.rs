@@ -174,7 +174,7 @@ fn write_body(
         Route::Frameworks => frameworks::Frameworks { view, parameters }.write(out),
         Route::Tasks => tasks::Tasks::new(view, parameters).write(out),
         Route::Roles => out.value(&roles::RolesJson(&Roles::new(view))),
-        other => return Err(io::Error::other(format!("{other:?} is no read endpoint"))),
+        other => return Err(io::Error::other(format!("{other:?} is not a read endpoint"))),
     }?;
     if function.is_some() {
         out.raw(")");

@@ -123,13 +123,13 @@ pub(super) async fn subscribe(
             };
             match first {
                 Ok(first) => stream.run(first, &metrics).await,
-                Err(error) => tracing::error!(%error, "the state for a stream of events could not be encoded"),
+                Err(error) => tracing::error!(%error, "cannot encode the state for an event stream"),
             }
         };
         tokio::select! {
             biased;
             () = over(leadership) => {}
-            () = ticket.superseded() => return tracing::info!("a stream of events makes room for a newer one"),
+            () = ticket.superseded() => return tracing::info!("closing an event stream to admit a newer one"),
             () = sender.closed() => return,
             () = sending => {}
         }
@@ -217,7 +217,7 @@ impl Stream {
     /// Sends `first` and what follows, until the reader is gone or too slow.
     async fn run(mut self, first: Bytes, metrics: &Metrics) {
         if let Err(End::TooSlow) = self.follow(first).await {
-            tracing::info!(position = %self.position, "closed a stream of events whose reader did not keep up");
+            tracing::info!(position = %self.position, "closed an event stream whose subscriber is too slow");
             metrics.slow_event_stream();
         }
     }

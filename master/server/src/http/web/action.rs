@@ -25,7 +25,8 @@ pub(super) fn check_origin(request: &HttpRequest) -> Result<(), HttpResponse> {
     }
     Err(HttpResponse::text(
         403,
-        "Changes are accepted only from this master's own pages. A proxy must keep the Host header; a program must send 'Mesoraft-Request: 1'.",
+        "Changes are accepted only from this master's own pages. A proxy must keep the Host header; an API client \
+         must send 'Mesoraft-Request: 1'.",
     ))
 }
 

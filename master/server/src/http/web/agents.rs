@@ -197,7 +197,7 @@ fn maintenance(registry: &Registry, record: &AgentRecord) -> Option<Maintenance>
 fn explanation(scene: &Scene, state: AgentState) -> String {
     let timeout = text::duration(scene.web.context.config.agent_reregister_timeout.as_micros() as u64);
     let recovered =
-        format!("It has not reregistered with this leader. It becomes unreachable {timeout} after the election.");
+        format!("It has not reregistered with this leader. It is marked unreachable {timeout} after the election.");
     match state {
         AgentState::Active => "Its free resources are offered to frameworks.",
         AgentState::Deactivated => "An operator stopped its offers. Its tasks keep running.",
@@ -205,9 +205,9 @@ fn explanation(scene: &Scene, state: AgentState) -> String {
             "Its tasks are being killed. It is drained once their frameworks have acknowledged that."
         }
         AgentState::Drained => "Nothing runs on it, and it is not offered until it is reactivated.",
-        AgentState::Disconnected => "Its connection broke. It becomes unreachable unless it reregisters.",
+        AgentState::Disconnected => "Its connection was lost. It is marked unreachable unless it reregisters.",
         AgentState::Recovered => &recovered,
-        AgentState::Unreachable => "It stopped answering. Its tasks may still be running, and it may come back.",
+        AgentState::Unreachable => "It stopped responding. Its tasks may still be running, and it may reregister.",
         AgentState::Gone => "An operator marked it gone. It cannot register under this id again.",
     }
     .to_owned()

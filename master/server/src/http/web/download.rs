@@ -33,7 +33,7 @@ pub(super) async fn start(web: &Arc<Web>, query: &Query) -> Result<HttpResponse,
     let mut sandbox = Sandbox::open(web, query).await?;
     let size = sandbox.read(&path, 0, 0).await?.size;
     let offset = match (query.number::<u64>("offset")?, query.number("tail")?) {
-        (Some(_), Some(_)) => return Err(refusal(400, "Give either 'offset' or 'tail', not both.")),
+        (Some(_), Some(_)) => return Err(refusal(400, "Specify either 'offset' or 'tail', not both.")),
         (None, Some(tail)) => size.saturating_sub(tail),
         // A file that is shorter than what was read of it has been rotated.
         (offset, None) => offset.filter(|offset| *offset <= size).unwrap_or(0),
@@ -61,7 +61,7 @@ pub(super) async fn start(web: &Arc<Web>, query: &Query) -> Result<HttpResponse,
             sent = download.send(&pieces) => sent,
         };
         if let Err(cause) = sent {
-            tracing::debug!(?cause, "a download broke off");
+            tracing::debug!(?cause, "a download was interrupted");
             // The reader may have gone as well.
             pieces.send(StreamItem::Abort).await.ok();
         }
@@ -85,7 +85,7 @@ impl Download {
             // Asked before the read, so that the last words of a task are not missed.
             let has_ended = self
                 .has_ended()
-                .ok_or_else(|| refusal(409, "The task's id was used again."))?;
+                .ok_or_else(|| refusal(409, "The task's id was reused."))?;
             let left = self.end.unwrap_or(u64::MAX).saturating_sub(self.offset);
             if left == 0 {
                 break;

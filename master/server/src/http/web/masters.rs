@@ -221,7 +221,7 @@ fn problems(status: &Status, has_leader: bool, verdict: &Assessment) -> Vec<Prob
         say(
             Severity::Critical,
             &text,
-            "Tasks keep running, but nothing can change until more masters are back.",
+            "Tasks keep running, but nothing can change until more masters are healthy.",
         );
     } else if !has_leader {
         say(
@@ -267,7 +267,7 @@ mod tests {
         };
         for (third, expected) in [
             (Some(well()), None),
-            (None, Some("Master 3 does not answer at m3:1.")),
+            (None, Some("Master 3 does not respond at m3:1.")),
             (
                 Some(Presence {
                     disk_full: Some(true),
@@ -277,7 +277,7 @@ mod tests {
             ),
             (
                 Some(Presence { leader: None, ..well() }),
-                Some("Master 3 does not hear from the leader."),
+                Some("Master 3 has no contact with the leader."),
             ),
             (
                 Some(Presence {

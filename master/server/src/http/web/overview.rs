@@ -137,7 +137,7 @@ fn problems(agents: &BTreeMap<AgentState, u64>, frameworks: &BTreeMap<FrameworkS
         ),
         (
             AgentState::Recovered,
-            "not back since the last election",
+            "not reregistered since the last election",
             "Check that agents can reach every master.",
         ),
     ] {

@@ -60,7 +60,8 @@ pub(super) fn preview(scene: &Scene) -> Result<Preview, Answer> {
         Action::Kill => {
             let (_, task) = tasks::find(&scene.registry, query)?;
             let sentence =
-                "The task will be killed as its kill policy says. Its framework is told, and may launch it again.";
+                "The task will be killed according to its kill policy. Its framework is notified, and may launch it \
+                 again.";
             (task.name.to_string(), Ok(vec![sentence.to_owned()]))
         }
         Action::Drain | Action::Deactivate | Action::Reactivate | Action::MarkGone => {
@@ -96,7 +97,8 @@ fn of_agent(registry: &Registry, action: Action, agent: &AgentRow) -> Consequenc
             vec!["The agent's free resources will be offered again.".to_owned()]
         }
         Action::MarkGone => vec![
-            "Frameworks will be told that all tasks on this agent are gone. If the agent still runs, it is shut down.".to_owned(),
+            "Frameworks will be notified that all tasks on this agent are gone. If the agent still runs, it is shut \
+             down.".to_owned(),
             "It cannot register under this id again; its reservations and volumes are forgotten. This cannot be undone.".to_owned(),
         ],
         _ => vec![not_offered, format!("{tasks} will keep running.")],
@@ -177,7 +179,7 @@ fn taken_back(quota: &Quota, consumed: &Amounts, offered: &Sums) -> Vec<String> 
     if quota.is_empty() {
         sentences.push("The role will have neither a guarantee nor a limit.".to_owned());
     } else if sentences.is_empty() {
-        sentences.push("Nothing will be taken back.".to_owned());
+        sentences.push("No offer will be rescinded.".to_owned());
     }
     sentences.push("No task will be killed.".to_owned());
     sentences

@@ -78,7 +78,7 @@ impl Sandbox {
         if tasks::latest(registry, &framework.id, &task.id) != Some(task) {
             return Err(refusal(
                 404,
-                "This task's id was used again. Only the files of its latest run can be read.",
+                "This task's id was reused. Only the files of its latest run can be read.",
             ));
         }
         let address = agent_address(registry, &task.agent_id).ok_or_else(|| {
@@ -137,7 +137,7 @@ impl Sandbox {
             }
             Err(_) => Err(refusal(
                 504,
-                format!("The agent at {} did not answer within {TIMEOUT:?}.", self.address),
+                format!("The agent at {} did not respond within {TIMEOUT:?}.", self.address),
             )),
         }
     }
@@ -152,26 +152,27 @@ impl Sandbox {
         Err(match status {
             200 => {
                 return Response::decode(body)
-                    .map_err(|error| refusal(502, format!("The agent's answer cannot be read: {error}.")));
+                    .map_err(|error| refusal(502, format!("The agent's response cannot be read: {error}.")));
             }
             400 => refusal(400, format!("The agent cannot read '{path}': {}", said())),
             401 if !self.is_trusted => refusal(
                 403,
-                "The agent asks for your credentials. Masters pass them on only when they run with --authenticate_agents.",
+                "The agent requires your credentials. Masters forward them only when they run with \
+                 --authenticate_agents.",
             ),
             401 if self.is_asked => refusal(
                 403,
                 "The agent does not accept your credentials; see its --http_credentials.",
             ),
-            401 => HttpResponse::text(401, "The agent asks for your credentials.")
+            401 => HttpResponse::text(401, "The agent requires your credentials.")
                 .header("WWW-Authenticate", "Basic realm=\"mesos-agent-readwrite\"")
                 .into(),
             403 => refusal(403, "The agent's ACLs do not let you read this sandbox."),
             404 => refusal(
                 404,
-                format!("The agent has no '/{path}' in this sandbox. It is not there yet, or was removed."),
+                format!("The agent has no '/{path}' in this sandbox. It does not exist yet, or was removed."),
             ),
-            _ => refusal(502, format!("The agent answered {status}: {}", said())),
+            _ => refusal(502, format!("The agent responded with {status}: {}", said())),
         })
     }
 
@@ -205,7 +206,7 @@ impl Sandbox {
         let answer = self.call(call, path, PART_BYTES_MAX).await?;
         answer
             .read_file
-            .ok_or_else(|| refusal(502, "The agent's answer holds no file."))
+            .ok_or_else(|| refusal(502, "The agent's response contains no file."))
     }
 
     /// The part that begins at `offset`; without one the last whole lines.

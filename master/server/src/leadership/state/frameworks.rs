@@ -243,7 +243,7 @@ impl Frameworks {
                     %framework_id,
                     questions = it.questions.len(),
                     limit = QUESTIONS_MAX,
-                    "dropping questions of a framework that does not read the answers"
+                    "dropping reconciliation requests from a framework that does not read the responses"
                 );
                 it.questions.truncate(QUESTIONS_MAX);
             }
