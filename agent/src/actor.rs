@@ -286,7 +286,10 @@ impl Actor {
                 let opened = container.map(|container| self.open_stream(container, encoding));
                 let is_open = opened.is_ok();
                 if reply.send(opened).is_err() {
-                    tracing::debug!(framework_id = framework, "an executor did not wait for its stream");
+                    tracing::debug!(
+                        framework_id = framework,
+                        "an executor disconnected before its stream opened"
+                    );
                 } else if is_open {
                     self.book.subscribe_executor(&framework, &executor, subscribe);
                 }
@@ -310,7 +313,7 @@ impl Actor {
             }
             Input::FindContainer { id, reply } => {
                 if reply.send(self.book.find_container(&id)).is_err() {
-                    tracing::debug!("nobody looks for the container any more");
+                    tracing::debug!("the container lookup was cancelled");
                 }
             }
             Input::FindSandbox {
@@ -319,22 +322,22 @@ impl Actor {
                 reply,
             } => {
                 if reply.send(self.book.find_sandbox(&framework, &executor)).is_err() {
-                    tracing::debug!("nobody looks for the sandbox any more");
+                    tracing::debug!("the sandbox lookup was cancelled");
                 }
             }
             Input::ListContainers { show_nested, reply } => {
                 if reply.send(self.book.list_containers(show_nested)).is_err() {
-                    tracing::debug!("nobody waits for the list of containers any more");
+                    tracing::debug!("the container list request was cancelled");
                 }
             }
             Input::Metrics { reply } => {
                 if reply.send(self.book.metrics()).is_err() {
-                    tracing::debug!("nobody waits for the metrics any more");
+                    tracing::debug!("the metrics request was cancelled");
                 }
             }
             Input::Ownerships { reply } => {
                 if reply.send(self.book.ownerships()).is_err() {
-                    tracing::debug!("nobody waits for the owners any more");
+                    tracing::debug!("the owner lookup was cancelled");
                 }
             }
             Input::View {
@@ -343,7 +346,7 @@ impl Actor {
                 reply,
             } => {
                 if reply.send(self.book.view(&question, &rights)).is_err() {
-                    tracing::debug!("nobody waits for the answer any more");
+                    tracing::debug!("the request was cancelled");
                 }
             }
         }
@@ -382,7 +385,7 @@ impl Actor {
             .as_ref()
             .is_some_and(|leader| leader.pid.address == exited.address);
         if is_leader && exited.generation == self.link_generation {
-            tracing::info!(address = %exited.address, "the connection to the leading master broke");
+            tracing::info!(address = %exited.address, "lost the connection to the leading master");
             self.suspect();
         }
     }
@@ -391,7 +394,7 @@ impl Actor {
     fn suspect(&mut self) {
         let Some(leader) = &self.leader else { return };
         if self.suspicion.try_send(leader.address.clone()).is_err() {
-            tracing::debug!("the detector is busy with suspicions already");
+            tracing::debug!("leader detection is already pending");
         }
     }
 
@@ -475,7 +478,10 @@ impl Actor {
         registration.attempted(now, body.len(), self.seams.random_u64());
         if self.unanswered.is_due(now) {
             let own = self.links.self_address();
-            tracing::warn!(master = %leader.pid, %own, "the leading master does not answer this agent's registration: it has to reach the agent's address");
+            tracing::warn!(
+                master = %leader.pid, %own,
+                "no response to registration: check that the leading master can reach the agent's address"
+            );
         }
         // The link may have ended since; the message would go out all the same, but nobody would notice its end.
         self.link_generation = self.links.link(leader.pid.address);

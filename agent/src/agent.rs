@@ -49,10 +49,10 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// A setting cannot be used.
-    #[error("unusable setting")]
+    #[error("invalid setting")]
     Config(#[source] ConfigError),
     /// The work directory failed: the agent may not say what it cannot keep.
-    #[error("the work directory failed")]
+    #[error("cannot use the work directory")]
     Store(#[from] StoreError),
     /// The port cannot be opened.
     #[error("cannot listen on {address}")]
@@ -79,7 +79,8 @@ pub enum AgentError {
     },
     /// The leading master does not know this agent's principal, or another secret of it.
     #[error(
-        "{master} refused to authenticate this agent as '{principal}': its --credentials have no such principal, or another secret"
+        "{master} refused to authenticate this agent as '{principal}': the principal is not in its --credentials, or \
+         the secret differs"
     )]
     Refused {
         /// What the agent wanted to prove.
@@ -88,7 +89,7 @@ pub enum AgentError {
         master: String,
     },
     /// The leading master knows this agent under another id; going on would mix two agents up.
-    #[error("the master gave the id {given} to agent {own}")]
+    #[error("the master assigned the id {given} to agent {own}")]
     ForeignId {
         /// This agent's id.
         own: String,
@@ -347,7 +348,7 @@ fn cgroup_root(config: &Config, port: u16) -> Option<cgroup::Root> {
         Err(reason) => {
             tracing::info!(
                 reason,
-                "tasks run without cgroups: no limits on their memory, kills go to process groups"
+                "tasks run without cgroups: memory is not limited, and kills signal process groups"
             );
             None
         }

@@ -229,12 +229,12 @@ impl Authentication {
             }
             (from_master::ERROR, _) => {
                 let error = decode::<AuthenticationErrorMessage>(message).and_then(|message| message.error);
-                tracing::warn!(%from, error = error.unwrap_or_default(), "the authentication broke off; trying again soon");
+                tracing::warn!(%from, error = error.unwrap_or_default(), "authentication was interrupted; retrying");
                 self.state = State::Idle;
                 Next::Wait
             }
             (name, state) => {
-                tracing::warn!(%from, name, ?state, "ignored a step of an authentication out of turn");
+                tracing::warn!(%from, name, ?state, "ignored an out-of-order authentication step");
                 Next::Wait
             }
         }

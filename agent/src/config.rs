@@ -176,7 +176,7 @@ impl Config {
         }
         if self.advertised_ip().is_unspecified() {
             return refuse(format!(
-                "--ip={}: set --advertise_ip to the address that others reach",
+                "--ip={}: set --advertise_ip to an address that other hosts can reach",
                 self.ip
             ));
         }
@@ -195,10 +195,10 @@ impl Config {
             );
         }
         if self.supervisor.is_empty() {
-            return refuse("the supervisor's program is not given".into());
+            return refuse("the supervisor binary is not configured".into());
         }
         if self.advertise_port == Some(0) {
-            return refuse("--advertise_port=0: expected the port that others reach".into());
+            return refuse("--advertise_port=0: expected a port that other hosts can reach".into());
         }
         crate::resources::parse(&self.resources, &self.default_role)
             .map_err(|text| ConfigError(format!("--resources: {text}")))?;

@@ -40,7 +40,7 @@ pub(crate) fn message<T: prost::Message + Default + JsonMessage>(message: &Messa
     match Lease::unshared(&message.body).relayed(&message.body, &message.name) {
         Ok(decoded) => Some(decoded),
         Err(error) => {
-            tracing::warn!(name = message.name, %error, "dropped a message that does not decode");
+            tracing::warn!(name = message.name, %error, "dropped a message that cannot be decoded");
             None
         }
     }

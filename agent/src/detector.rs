@@ -55,7 +55,7 @@ pub(crate) async fn follow(
                 }
                 sleep(RETRY_PAUSE).await;
                 if suspicion.try_send(address).is_err() {
-                    tracing::debug!("others have the same suspicion");
+                    tracing::debug!("leader detection is already pending");
                 }
             }
         }

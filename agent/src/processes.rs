@@ -40,7 +40,7 @@ pub(crate) fn remove_volume(path: &Path, aside: PathBuf) {
     }
     tokio::task::spawn_blocking(move || {
         if let Err(error) = crate::beneath::remove(&aside) {
-            tracing::warn!(%error, path = %aside.display(), "cannot remove what was in a volume");
+            tracing::warn!(%error, path = %aside.display(), "cannot remove the contents of a volume");
         }
     });
 }
@@ -57,7 +57,7 @@ pub(crate) fn chain(error: StoreError) -> String {
 pub(crate) fn kill(directory: &Path, grace_ms: u64) {
     let file = directory.join(names::KILL);
     if let Err(error) = atomic::write(&file, grace_ms.to_string().as_bytes()) {
-        tracing::warn!(%error, path = %file.display(), "could not write a kill order");
+        tracing::warn!(%error, path = %file.display(), "cannot write a kill request");
     }
     let path = directory.join(names::CONTROL);
     let pipe = OpenOptions::new()
@@ -65,7 +65,7 @@ pub(crate) fn kill(directory: &Path, grace_ms: u64) {
         .custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits())
         .open(&path);
     if let Err(error) = pipe.and_then(|mut pipe| pipe.write_all(format!("kill {grace_ms}\n").as_bytes())) {
-        tracing::debug!(%error, path = %path.display(), "no supervisor listens for a kill order");
+        tracing::debug!(%error, path = %path.display(), "no supervisor is listening for the kill request");
     }
 }
 
@@ -152,7 +152,7 @@ impl Drop for Listener {
             .open(&self.path);
         // An empty line ends the thread; if it is gone already, nobody reads.
         if let Err(error) = pipe.and_then(|mut pipe| pipe.write_all(b"\n")) {
-            tracing::debug!(%error, "the listening thread is gone already");
+            tracing::debug!(%error, "the listener thread has already exited");
         }
     }
 }

@@ -85,7 +85,7 @@ fn supervise(directory: &Path, group: &Path, text: &str, is_held: bool) -> Value
 fn a_supervisor_whose_agent_ends_before_it_has_released_it_starts_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let status = supervise(directory.path(), &directory.path().join("group"), "touch ran", true);
-    let failure = "the agent ended before it had the process started";
+    let failure = "the agent exited before it confirmed the launch";
     assert_eq!(
         (&status["phase"], &status["failure"]),
         (&json!("exited"), &json!(failure))

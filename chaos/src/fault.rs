@@ -51,37 +51,37 @@ macro_rules! faults {
 }
 
 faults! {
-    Kill = "kill", Both, "a master dies at once (kill -9) and is started again";
-    KillAll = "kill-all", Both, "all masters die at once and are started again";
-    Stop = "stop", Both, "a master is stopped in order (SIGTERM), hands over if it leads, and is started again";
+    Kill = "kill", Both, "a master is killed (kill -9) and restarted";
+    KillAll = "kill-all", Both, "all masters are killed at once and restarted";
+    Stop = "stop", Both, "a master is stopped (SIGTERM), transfers leadership if it leads, and is restarted";
     Pause = "pause", Both, "one master, or all, are paused (SIGSTOP) and resumed";
-    Wipe = "wipe", Both, "a master's directory is emptied, the member replaced under a new id";
-    Partition = "partition", Both, "the masters are cut into two groups, or one reaches only one other";
+    Wipe = "wipe", Both, "a master's directory is wiped and the member is replaced under a new id";
+    Partition = "partition", Both, "the masters are split into two groups, or one reaches only one other";
     PartitionOneWay = "partition-one-way", Both, "messages pass in one direction only, on one link or all links of a master";
     PartitionRing = "partition-ring", Both, "each master reaches only its neighbours in a ring or a chain";
-    PartitionMajorityRing = "partition-majority-ring", Both, "each master reaches a majority, and no two the same one";
-    PartitionClients = "partition-clients", Both, "the leader reaches the other masters, but no agent nor framework";
-    Delay = "delay", Both, "links have long round trips, jitter or little bandwidth";
+    PartitionMajorityRing = "partition-majority-ring", Both, "each master reaches a different majority";
+    PartitionClients = "partition-clients", Both, "the leader reaches the other masters, but no agent or framework";
+    Delay = "delay", Both, "links have high latency, jitter or low bandwidth";
     Loss = "loss", Both, "links lose 2 % of their packets, or so many that connections stall";
-    Duplicate = "duplicate", Both, "what one master said to another is said again later, on another connection";
-    Reorder = "reorder", Both, "messages of different connections overtake each other";
+    Duplicate = "duplicate", Both, "traffic between two masters is replayed later on another connection";
+    Reorder = "reorder", Both, "messages on different connections are reordered";
     Reset = "reset", Both, "connections of a live leader are reset";
     ClockJump = "clock-jump", Both, "the wall clock of a master jumps";
     ClockSkew = "clock-skew", Both, "the wall clock of a master runs fast or slow";
     AddMember = "add-member", Both, "a master joins the cluster";
-    RemoveMember = "remove-member", Both, "a master is removed from the cluster for good";
+    RemoveMember = "remove-member", Both, "a master is permanently removed from the cluster";
     ReplaceMember = "replace-member", Both, "a master is replaced by another with a new id";
-    Transfer = "transfer", Both, "leadership is handed to another master";
-    Upgrade = "upgrade", Both, "the masters are replaced by another build, one after the other";
+    Transfer = "transfer", Both, "leadership is transferred to another master";
+    Upgrade = "upgrade", Both, "the masters get a rolling upgrade to another build";
     Snapshot = "snapshot", Both, "a snapshot is taken and the log purged";
-    AgentKill = "agent-kill", Both, "an agent dies and comes back";
-    AgentPause = "agent-pause", Both, "an agent stands still and goes on later";
+    AgentKill = "agent-kill", Both, "an agent is killed and restarted";
+    AgentPause = "agent-pause", Both, "an agent is paused and resumed";
     FrameworkKill = "framework-kill", Both, "a framework dies and fails over to another scheduler";
-    DiskLost = "disk-lost", Both, "a master loses power: what was not synced is gone, the last write may be torn";
+    DiskLost = "disk-lost", Both, "a master loses power: unsynced data is lost, and the last write may be torn";
     DiskError = "disk-error", Both, "reads or writes of a master's disk fail";
     DiskFull = "disk-full", Both, "a master's disk is full for a while";
     DiskSlow = "disk-slow", Both, "the disk of one master, or of all, is slow or hangs";
-    Corrupt = "corrupt", Both, "a bit of a stopped master's files flips, or a file is cut off";
+    Corrupt = "corrupt", Both, "a bit flips in a stopped master's files, or a file is truncated";
 }
 
 impl FaultKind {
@@ -108,7 +108,7 @@ impl Display for FaultKind {
 
 /// A name that no fault has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no fault '{name}'; there are: {}", names())]
+#[error("unknown fault '{name}'; expected one of: {}", names())]
 pub struct UnknownFault {
     /// What was asked for.
     pub name: String,

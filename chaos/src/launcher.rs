@@ -339,7 +339,7 @@ impl Framework {
         let mut available = match Resources::from_proto(&offer.resources) {
             Ok(resources) => resources.unallocated(),
             Err(error) => {
-                warn!(%error, "an offer that cannot be read");
+                warn!(%error, "cannot parse an offer");
                 return Vec::new();
             }
         };

@@ -86,7 +86,8 @@ impl Agents {
                 let used = quota.used.get(name).copied().unwrap_or(0.0);
                 if used + wanted > limit + SMALLEST {
                     return Some(format!(
-                        "the quota of the Mesos role '{role}' allows {limit} {name}: {} are in use, the pod takes {}",
+                        "the quota of the Mesos role '{role}' allows {limit} {name}: {} are in use, the pod requests \
+                         {}",
                         short(used),
                         short(wanted)
                     ));
@@ -301,7 +302,7 @@ mod tests {
         assert_eq!(agents.over_quota("kubernetes", &cpus(9.0)), None);
         assert_eq!(
             agents.over_quota("kube/other", &cpus(0.6)).unwrap(),
-            "the quota of the Mesos role 'kube' allows 2 cpus: 1.5 are in use, the pod takes 0.6"
+            "the quota of the Mesos role 'kube' allows 2 cpus: 1.5 are in use, the pod requests 0.6"
         );
     }
 }

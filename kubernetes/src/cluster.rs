@@ -29,16 +29,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WriteError {
     /// The object is gone, or another one has its name.
-    #[error("it does not exist any more")]
+    #[error("the object no longer exists")]
     Gone,
     /// It has changed since it was read.
-    #[error("it has changed meanwhile")]
+    #[error("the object was modified concurrently")]
     Outdated,
     /// The API server will not take it, however often it is asked.
-    #[error("refused: {0}")]
+    #[error("rejected: {0}")]
     Refused(String),
     /// Nobody answered in time; it may have been written.
-    #[error("the API server does not answer: {0}")]
+    #[error("the API server is unavailable: {0}")]
     Unavailable(String),
 }
 
@@ -246,7 +246,7 @@ impl Cluster {
         };
         let about = pod.object_ref(&());
         if let Err(error) = limited(self.recorder.publish(&event, &about)).await {
-            tracing::debug!(pod = title(pod), reason, %error, "an event was not written");
+            tracing::debug!(pod = title(pod), reason, %error, "cannot write an event");
         }
     }
 
@@ -267,6 +267,8 @@ fn name(pod: &Pod) -> &str {
 pub(crate) async fn limited<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, WriteError> {
     match timeout(REQUEST_TIMEOUT, request).await {
         Ok(answer) => answer.map_err(WriteError::from),
-        Err(_) => Err(WriteError::Unavailable(format!("no answer within {REQUEST_TIMEOUT:?}"))),
+        Err(_) => Err(WriteError::Unavailable(format!(
+            "no response within {REQUEST_TIMEOUT:?}"
+        ))),
     }
 }

@@ -61,13 +61,13 @@ where
         match event {
             // Each attempt begins with it.
             Ok(watcher::Event::Init) => {}
-            Ok(_) if trouble.is_over() => tracing::info!(api_server, %kind, "watching again"),
+            Ok(_) if trouble.is_over() => tracing::info!(api_server, %kind, "watch resumed"),
             Ok(_) => {}
             Err(error) if trouble.is_due(Instant::now()) => {
                 let error = with_causes(&error);
-                tracing::warn!(api_server, %kind, error, "cannot watch objects of the API server; trying on");
+                tracing::warn!(api_server, %kind, error, "cannot watch objects of the API server; retrying");
             }
-            Err(error) => tracing::debug!(%error, %kind, "a watch broke and starts again"),
+            Err(error) => tracing::debug!(%error, %kind, "a watch failed; restarting it"),
         }
         std::future::ready(())
     }));

@@ -93,7 +93,7 @@ impl Election {
                         _ => {
                             let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref());
                             if seen.is_none() {
-                                tracing::info!(holder, "another process is the framework; waiting");
+                                tracing::info!(holder, "another process is the leader; waiting");
                             }
                             Instant::now()
                         }
@@ -108,7 +108,7 @@ impl Election {
                     seen = Some((lease.spec, since));
                 }
                 Err(error) if trouble.is_due(Instant::now()) => {
-                    tracing::warn!(api_server = self.api_server, %error, "nobody knows which process is the framework");
+                    tracing::warn!(api_server = self.api_server, %error, "cannot determine the leading process");
                 }
                 Err(_) => {}
             }
@@ -141,7 +141,7 @@ impl Election {
             spec.holder_identity = None;
         }
         if let Err(error) = limited(self.api.replace(OBJECT, &PostParams::default(), &free)).await {
-            tracing::info!(%error, "the lease was not given back; it runs out by itself");
+            tracing::info!(%error, "cannot release the lease; it will expire");
         }
     }
 

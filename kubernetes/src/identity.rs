@@ -37,7 +37,7 @@ impl Identity {
             match limited(api.get_opt(OBJECT)).await {
                 Ok(stored) => break stored.and_then(|stored| stored.data).unwrap_or_default(),
                 Err(error) => {
-                    tracing::warn!(%error, "the API server does not say which framework this is; asking again")
+                    tracing::warn!(%error, "cannot read the framework id from the API server; retrying")
                 }
             }
             sleep(RETRY).await;
@@ -46,8 +46,8 @@ impl Identity {
         let stored = data.get(NODES_KEY).map_or("tasks", String::as_str);
         if let Some(id) = id.as_ref().filter(|_| stored != nodes) {
             return Err(RunError::Settings(format!(
-                "framework {id} was started with --nodes={stored}. To change to --nodes={nodes}, tear it down, which ends its \
-                 pods, and delete its Nodes and the ConfigMap {namespace}/{OBJECT}"
+                "framework {id} was started with --nodes={stored}. To change to --nodes={nodes}, tear it down, which \
+                 stops its pods, and delete its Nodes and the ConfigMap {namespace}/{OBJECT}"
             )));
         }
         Ok(Identity {
@@ -98,7 +98,7 @@ impl Identity {
                     });
                 }
                 Err(WriteError::Unavailable(reason)) => {
-                    tracing::warn!(reason, "the id of the framework is not written down yet");
+                    tracing::warn!(reason, "the framework id is not persisted yet");
                     sleep(RETRY).await;
                 }
                 Err(error) => return Err(RunError::Identity(error.to_string())),

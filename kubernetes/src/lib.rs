@@ -78,12 +78,12 @@ pub enum RunError {
     #[error("cannot find the API server: {0}")]
     Kubeconfig(String),
     /// The framework's id cannot be kept.
-    #[error("cannot write down the id of the framework: {0}")]
+    #[error("cannot persist the framework id: {0}")]
     Identity(String),
     /// Another process has registered another framework at the same time.
     #[error(
-        "registered as framework {framework_id}, but the ConfigMap {object} names another one: two processes began at \
-         once; start this one again, it will then be the same framework"
+        "registered as framework {framework_id}, but the ConfigMap {object} names another one: two processes started \
+         at once; restart this one to use the stored id"
     )]
     Second {
         /// Where the id is kept.
@@ -93,8 +93,8 @@ pub enum RunError {
     },
     /// The master will have the framework no more.
     #[error(
-        "the master ended framework '{framework_id}': {reason}. Its pods do not run any more. To begin as a new framework, \
-         delete the ConfigMap {object} and start again; this is never done by itself"
+        "the master ended framework '{framework_id}': {reason}. Its pods are no longer running. To register as a new \
+         framework, delete the ConfigMap {object} and restart; this never happens automatically"
     )]
     Ended {
         /// The framework.
@@ -122,15 +122,15 @@ pub enum RunError {
     },
     /// Everybody could run commands in every container.
     #[error(
-        "the kubelet API at {0} would let everybody in: name the authority of the API server's client certificate with \
-         --kubelet_client_ca, or listen on this machine only"
+        "the kubelet API at {0} would be unauthenticated: set --kubelet_client_ca to the CA of the API server's client \
+         certificate, or listen on a loopback address"
     )]
     OpenKubelet(SocketAddr),
     /// A setting cannot be used; the sentence names it.
     #[error("{0}")]
     Settings(String),
     /// A watch ended that never ends.
-    #[error("the watch of the API server ended for good")]
+    #[error("the API server watch ended permanently")]
     Watch,
     /// The settings make no sense.
     #[error(transparent)]
@@ -238,7 +238,7 @@ async fn wait_and_lead(
             () = election.win() => {}
             () = &mut stop => return Ok(()),
         }
-        tracing::info!("this process is the framework now");
+        tracing::info!("this process is now the leader");
         metrics.leading.set(1);
         let leading = async {
             let identity = Identity::read(&cluster, &config.namespace, kind).await?;
@@ -268,7 +268,7 @@ async fn wait_and_lead(
             election.resign().await;
             return Ok(());
         }
-        tracing::warn!("this process is the framework no more; pods run on");
+        tracing::warn!("this process is no longer the leader; pods keep running");
     }
 }
 

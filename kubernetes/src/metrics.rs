@@ -62,44 +62,32 @@ impl Default for Metrics {
         };
         registry.register(
             "leading",
-            "Whether this process is the framework, not a standby",
+            "Whether this process is the leader, not a standby",
             metrics.leading.clone(),
         );
         registry.register(
             "subscribed",
-            "Whether a Mesos master has the framework subscribed",
+            "Whether the framework is subscribed to a Mesos master",
             metrics.subscribed.clone(),
         );
         registry.register(
             "subscriptions",
-            "Subscriptions, the first one included",
+            "Subscriptions, including the first",
             metrics.subscriptions.clone(),
         );
-        registry.register(
-            "pods",
-            "Pods by what they do: wait, are launched, run, or are over",
-            metrics.pods.clone(),
-        );
-        registry.register(
-            "launches",
-            "Launches of pods by what came of them",
-            metrics.launches.clone(),
-        );
+        registry.register("pods", "Pods by state", metrics.pods.clone());
+        registry.register("launches", "Pod launches by outcome", metrics.launches.clone());
         registry.register("offers", "Offers received", metrics.offers.clone());
-        registry.register("declined_offers", "Offers given back unused", metrics.declined.clone());
-        registry.register(
-            "task_updates",
-            "Status updates of tasks received",
-            metrics.updates.clone(),
-        );
+        registry.register("declined_offers", "Offers declined", metrics.declined.clone());
+        registry.register("task_updates", "Task status updates received", metrics.updates.clone());
         registry.register(
             "status_writes",
-            "Writes of pods' statuses by what came of them",
+            "Pod status writes by outcome",
             metrics.status_writes.clone(),
         );
         registry.register(
             "pod_start_seconds",
-            "From the creation of a pod to its first running container; creation is known in whole seconds",
+            "Time from pod creation, which has a resolution of one second, to its first running container",
             metrics.start_seconds.clone(),
         );
         metrics.registry = Arc::new(registry);
@@ -136,7 +124,7 @@ impl Metrics {
         let mut text = String::new();
         // Writing to a string does not fail.
         if let Err(error) = encode(&mut text, &self.registry) {
-            tracing::error!(%error, "the metrics cannot be written");
+            tracing::error!(%error, "cannot encode the metrics");
         }
         text
     }

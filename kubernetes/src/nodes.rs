@@ -75,7 +75,7 @@ pub(crate) fn operator(config: &Config, seams: Seams) -> Operator {
 pub(crate) async fn list_agents(operator: &Operator) -> Result<Agents, OperatorError> {
     let (listed, quotas) = tokio::join!(operator.get_agents(), operator.get_quota());
     let quotas = quotas.unwrap_or_else(|error| {
-        tracing::debug!(%error, "the quotas are not known");
+        tracing::debug!(%error, "cannot read the quotas");
         QuotaStatus::default()
     });
     Ok(Agents::of(&listed?, &quotas.configs))
@@ -104,18 +104,24 @@ pub(crate) async fn give_up_dead(
             tracing::warn!(
                 node,
                 agent_id,
-                "declared out of service, but its agent works: it is left alone"
+                "node declared out of service, but its agent is active; ignored"
             );
             continue;
         }
         match operator.mark_agent_gone(agent_id.as_str().into()).await {
-            Ok(()) => tracing::warn!(node, agent_id, "declared out of service: its agent is gone for good"),
+            Ok(()) => tracing::warn!(node, agent_id, "node declared out of service: marked its agent gone"),
             // Nothing more can be done about an agent that the master does not have.
             Err(OperatorError::Refused { status, text, .. }) if status != 503 => {
-                tracing::warn!(node, agent_id, status, text, "the master does not mark its agent gone");
+                tracing::warn!(
+                    node,
+                    agent_id,
+                    status,
+                    text,
+                    "the master refused to mark the agent gone"
+                );
             }
             Err(error) => {
-                tracing::info!(node, agent_id, %error, "its agent is not marked gone yet");
+                tracing::info!(node, agent_id, %error, "the agent is not marked gone yet");
                 continue;
             }
         }
@@ -162,7 +168,7 @@ impl Nodes {
                     true
                 }
                 Err(error) => {
-                    tracing::info!(%error, "the agents are not known anew");
+                    tracing::info!(%error, "cannot refresh the agent list");
                     false
                 }
             };
@@ -220,7 +226,7 @@ impl Nodes {
         for (name, wanted, result) in results {
             match result {
                 Ok(()) => drop(written.insert(name, wanted)),
-                Err(error) => tracing::warn!(node = name, %error, "a node was not written"),
+                Err(error) => tracing::warn!(node = name, %error, "cannot write a Node"),
             }
         }
     }
@@ -242,7 +248,7 @@ impl Nodes {
         }
         let mut conditions = conditions_of(stored);
         let ready = match agent.is_active {
-            true => Condition::yes("Ready").because("AgentActive", "the agent takes tasks"),
+            true => Condition::yes("Ready").because("AgentActive", "the agent accepts tasks"),
             false => Condition::no(
                 "Ready",
                 "AgentInactive",
@@ -254,7 +260,7 @@ impl Nodes {
             false => Condition::no(
                 "MesosMasterConnected",
                 "NoMaster",
-                "no Mesos master answers; pods run on",
+                "no Mesos master is reachable; pods keep running",
             ),
         };
         let fine = |kind| Condition::no(kind, "AgentLimits", "");
@@ -366,7 +372,7 @@ async fn renew(cluster: Cluster, name: String) {
     };
     let params = PatchParams::apply(MANAGER).force();
     if let Err(error) = limited(api.patch(&name, &params, &Patch::Apply(&lease))).await {
-        tracing::warn!(node = name, %error, "the lease of a node was not renewed");
+        tracing::warn!(node = name, %error, "cannot renew the lease of a node");
     }
 }
 

@@ -86,8 +86,8 @@ async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener,
                 match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                     // Not received only while the process ends.
                     Ok(Ok(stream)) => drop(sender.send((stream, caller)).await),
-                    Ok(Err(error)) => tracing::info!(%caller, %error, "a caller did not prove who it is"),
-                    Err(_) => tracing::info!(%caller, "a caller fell silent"),
+                    Ok(Err(error)) => tracing::info!(%caller, %error, "TLS handshake failed"),
+                    Err(_) => tracing::info!(%caller, "TLS handshake timed out"),
                 }
             });
         }
@@ -146,7 +146,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let read: Result<Vec<_>, _> = read.collect();
     let read = read.map_err(|error| unreadable(path, &error))?;
     match read.is_empty() {
-        true => Err(format!("{} holds no certificate", path.display())),
+        true => Err(format!("{} contains no certificate", path.display())),
         false => Ok(read),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn open(address: SocketAddr, metrics: Metrics) -> Result<impl F
         .with_state(metrics);
     Ok(async move {
         if let Err(error) = axum::serve(listener, routes).await {
-            tracing::error!(%error, "the port for health and metrics ended");
+            tracing::error!(%error, "the health and metrics server stopped");
         }
     })
 }
@@ -36,8 +36,8 @@ pub(crate) async fn open(address: SocketAddr, metrics: Metrics) -> Result<impl F
 /// The process is well as long as it answers; the text says what it does.
 async fn health(State(metrics): State<Metrics>) -> &'static str {
     match (metrics.leading.get(), metrics.subscribed.get()) {
-        (0, _) => "waiting: another process is the framework\n",
-        (_, 0) => "leading, but no Mesos master answers; pods run on\n",
+        (0, _) => "waiting: another process is the leader\n",
+        (_, 0) => "leading, but no Mesos master is reachable; pods keep running\n",
         _ => "leading\n",
     }
 }

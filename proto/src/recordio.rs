@@ -13,7 +13,7 @@ const MAX_LENGTH_DIGITS: usize = 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The length of a record holds something else than digits.
-    #[error("record length holds byte {byte:#04x} where a digit or the newline belongs")]
+    #[error("record length contains byte {byte:#04x}: expected a digit or a newline")]
     NotADigit {
         /// The first such byte.
         byte: u8,

@@ -48,7 +48,7 @@ impl Actor {
         for answer in std::mem::take(&mut self.answers) {
             let Answer::Call(reply, result) = answer;
             if reply.send(result).is_err() {
-                tracing::debug!("an executor did not wait for the answer to its call");
+                tracing::debug!("an executor disconnected before the response to its call");
             }
         }
         Ok(())
@@ -59,11 +59,11 @@ impl Actor {
         match effect {
             Effect::ToMaster { name, body } => match &self.leader {
                 Some(leader) => self.send(&leader.pid, name, body),
-                None => tracing::debug!(name, "no master to tell"),
+                None => tracing::debug!(name, "dropped a message: no leading master"),
             },
             Effect::ToActor { to, name, body } => match Upid::parse(&to) {
                 Some(to) => self.links.send(crate::ACTOR_ID, &to, name, body),
-                None => tracing::warn!(to, name, "not the address of an actor"),
+                None => tracing::warn!(to, name, "invalid actor address"),
             },
             Effect::Start(order) => {
                 let process = order.spec.container_id.clone();
@@ -143,7 +143,7 @@ impl Actor {
         if stream.records.try_send(proto::recordio::encode(&record)).is_err() {
             tracing::warn!(
                 container_id = container,
-                "closed the stream of an executor that does not read"
+                "closed the stream of an executor that stopped reading"
             );
             self.streams.remove(container);
             self.book.executor_disconnected(container);

@@ -68,7 +68,7 @@ impl Actor {
             from_master::ACKNOWLEDGE => {
                 let claims_master = message.from.as_ref().is_some_and(|from| from.id.starts_with("master"));
                 if claims_master && !is_leader {
-                    tracing::warn!(from = ?message.from, "ignored an acknowledgement of a master that does not lead");
+                    tracing::warn!(from = ?message.from, "ignored an acknowledgement from a non-leading master");
                 } else if let Some(acknowledgement) = decode::<StatusUpdateAcknowledgementMessage>(&message)
                     && self.is_registered
                 {
@@ -76,7 +76,10 @@ impl Actor {
                 }
             }
             _ if !is_leader => {
-                tracing::warn!(name = message.name, from = ?message.from, "ignored a message of somebody who does not lead");
+                tracing::warn!(
+                    name = message.name, from = ?message.from,
+                    "ignored a message: the sender is not the leader"
+                );
             }
             _ => return self.leader_message(&message),
         }
@@ -93,7 +96,7 @@ impl Actor {
             }
             from_master::REREGISTERED => {
                 if self.book.agent_id().is_none() {
-                    tracing::info!("ignored an answer to the agent that was here before");
+                    tracing::info!("ignored a response to a previous agent at this address");
                 } else if let Some(registered) = decode::<SlaveReregisteredMessage>(message) {
                     self.registered(&registered.slave_id.value, registered.connection)?;
                     for reconciliation in &registered.reconciliations {
@@ -131,7 +134,7 @@ impl Actor {
                 }
             }
             from_master::SHUTDOWN => self.shut_down(message),
-            name => tracing::warn!(name, "ignored a message this agent does not understand"),
+            name => tracing::warn!(name, "ignored an unsupported message"),
         }
         Ok(())
     }
@@ -146,7 +149,7 @@ impl Actor {
         if self.is_registered {
             self.ping_deadline = Some(Instant::now() + self.ping_timeout);
             if !ping.connected {
-                tracing::info!("the master believes this agent to be disconnected");
+                tracing::info!("the master considers this agent disconnected");
                 self.suspect();
             }
         }
@@ -163,7 +166,7 @@ impl Actor {
             return Ok(());
         }
         if self.is_registered {
-            tracing::info!(agent_id = id, "registered already");
+            tracing::info!(agent_id = id, "already registered");
             return Ok(());
         }
         tracing::info!(agent_id = id, "registered");
@@ -181,7 +184,10 @@ impl Actor {
     /// The master wants this agent to end, with everything on it.
     fn shut_down(&mut self, message: &Message) {
         let reason = decode::<ShutdownMessage>(message).and_then(|shutdown| shutdown.message);
-        tracing::warn!(reason = reason.unwrap_or_default(), "the master shuts this agent down");
+        tracing::warn!(
+            reason = reason.unwrap_or_default(),
+            "shutting down at the master's request"
+        );
         self.book.shut_down_everything();
         self.ends_by =
             Some(Instant::now() + self.book.longest_shutdown_grace().min(SHUTDOWN_GRACE_MAX) + SHUTDOWN_LIMIT);

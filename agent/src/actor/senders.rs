@@ -46,7 +46,7 @@ impl Actor {
     /// Looks for the leader, if an unauthenticated ping has asked for that and it is due.
     pub(super) fn recheck_leader(&mut self, now: Instant) {
         if self.recheck_at.take_if(|at| *at <= now).is_some() && self.is_registered {
-            tracing::info!("a master says that it does not know this agent");
+            tracing::info!("a master reports this agent as unknown");
             self.next_recheck = now + RECHECK_INTERVAL;
             self.suspect();
         }

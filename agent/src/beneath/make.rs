@@ -50,7 +50,7 @@ pub(crate) fn make_in(root: OwnedFd, path: &Path, leaf: Leaf, owner: Option<&Ide
         match part {
             Component::Normal(name) => names.push(name),
             Component::CurDir => {}
-            _ => return Err(format!("'{}' is not a path inside", path.display())),
+            _ => return Err(format!("'{}' is not a path inside the directory", path.display())),
         }
     }
     let mut directory = root;
@@ -59,9 +59,13 @@ pub(crate) fn make_in(root: OwnedFd, path: &Path, leaf: Leaf, owner: Option<&Ide
     };
     let failed = |name: &OsStr, error: Errno| match error {
         Errno::ELOOP | Errno::ENOTDIR => {
-            format!("'{}' in '{}' is a link or no directory", name.display(), path.display())
+            format!(
+                "'{}' in '{}' is a symbolic link or not a directory",
+                name.display(),
+                path.display()
+            )
         }
-        error => format!("cannot make '{}' of '{}': {error}", name.display(), path.display()),
+        error => format!("cannot create '{}' of '{}': {error}", name.display(), path.display()),
     };
     for name in between {
         directory = make_directory(&directory, name, OWN_MODE, owner).map_err(|error| failed(name, error))?;
@@ -196,10 +200,10 @@ mod tests {
             refused("../x", leaf, "not a path inside");
             refused("/etc", leaf, "not a path inside");
             for path in ["link", "link/x", "file/x"] {
-                refused(path, leaf, "is a link or no directory");
+                refused(path, leaf, "is a symbolic link or not a directory");
             }
         }
-        refused("file", Leaf::Directory, "is a link or no directory");
+        refused("file", Leaf::Directory, "is a symbolic link or not a directory");
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
     }
 

@@ -173,7 +173,7 @@ impl Walk<'_> {
         let owner = stat.st_uid;
         // An agent that is not root has no more rights than its tasks.
         if self.links == Links::Owned && geteuid().is_root() && owner != 0 && owner != self.at.stat.st_uid {
-            return Err(rejected(&format!(" of uid {owner} to something of another user")));
+            return Err(rejected(&format!(" of uid {owner} to a file of another user")));
         }
         Ok(missing)
     }
@@ -192,7 +192,7 @@ impl Walk<'_> {
     }
 
     fn escape(&self) -> io::Error {
-        io::Error::other(format!("it leads out of {}", self.root.display()))
+        io::Error::other(format!("the path escapes {}", self.root.display()))
     }
 }
 

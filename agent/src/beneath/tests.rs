@@ -28,9 +28,9 @@ fn links_are_followed_as_far_as_allowed_and_never_out_of_the_root() {
         ("absolute", Links::All, Ok(("a/file", ""))),
         ("dangling/y", Links::All, Ok(("a", "new/x/y"))),
         ("loop", Links::All, Err("Too many levels")),
-        ("up/root", Links::All, Err("leads out")),
-        ("out", Links::All, Err("leads out")),
-        ("..", Links::All, Err("leads out")),
+        ("up/root", Links::All, Err("escapes")),
+        ("out", Links::All, Err("escapes")),
+        ("..", Links::All, Err("escapes")),
     ] {
         match (resolve(&root, Path::new(path), links), expected) {
             (Ok(found), Ok((real, missing))) => {

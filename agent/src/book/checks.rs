@@ -124,7 +124,7 @@ fn kind(check: &CheckInfo) -> Option<check_info::Type> {
 
 fn command(command: &CommandInfo) -> Result<Probe, String> {
     if command.value.is_none() {
-        return Err("check by a command without 'value'".into());
+        return Err("command check without 'value'".into());
     }
     Ok(Probe::Command {
         shell: command.shell.unwrap_or(true),
@@ -146,7 +146,9 @@ fn path(path: Option<&str>) -> Result<String, String> {
     if is_valid {
         Ok(path.to_owned())
     } else {
-        Err(format!("check of path '{path}': expected a '/' first, and no blanks"))
+        Err(format!(
+            "check of path '{path}': expected a leading '/' and no whitespace"
+        ))
     }
 }
 
@@ -156,7 +158,7 @@ fn milliseconds(seconds: [Option<f64>; 4]) -> Result<[u64; 4], String> {
     for (index, time) in times.iter_mut().enumerate() {
         let given = seconds[index].unwrap_or(DEFAULT_SECONDS[index]);
         if !given.is_finite() || given < 0.0 {
-            return Err(format!("check with a time of {given} seconds"));
+            return Err(format!("check with an invalid duration of {given} seconds"));
         }
         // Saturates, far beyond any life of a task; a time shorter than a millisecond is one, not none.
         *time = (given * 1000.0).ceil() as u64;
@@ -311,8 +313,8 @@ mod tests {
             (HealthCheck::default(), "'type'"),
             (tcp, "port 70000"),
             (http(0, "", "http"), "port 0"),
-            (http(1, "/a b", "http"), "no blanks"),
-            (http(1, "ready", "http"), "a '/' first"),
+            (http(1, "/a b", "http"), "no whitespace"),
+            (http(1, "ready", "http"), "a leading '/'"),
             (http(1, "/", "ftp"), "'ftp'"),
             (
                 HealthCheck {

@@ -124,7 +124,11 @@ impl Book {
             .find(|task| self.was_launched(&framework_id, &task.task_id.value, launch.launched_at))
         {
             // Masters send a launch again when they cannot know whether it arrived.
-            tracing::info!(framework_id, task_id = known.task_id.value, "ignored a repeated launch");
+            tracing::info!(
+                framework_id,
+                task_id = known.task_id.value,
+                "ignored a duplicate launch"
+            );
             return;
         }
         if self
@@ -199,7 +203,7 @@ impl Book {
             )),
             (Some(_), _) if launch.kind == ExecutorKind::Command => Some((
                 Reason::TaskInvalid,
-                format!("executor '{id}' of a former command task still exists"),
+                format!("executor '{id}' of a previous command task still exists"),
                 false,
             )),
             (Some(ExecutorState::Terminated), Some(true)) => Some((
@@ -211,7 +215,7 @@ impl Book {
                 self.shut_down_executor(framework_id, id);
                 Some((
                     Reason::ExecutorTerminated,
-                    format!("executor '{id}' exists, but was to be launched"),
+                    format!("cannot launch executor '{id}': it already exists"),
                     false,
                 ))
             }
@@ -255,7 +259,7 @@ impl Book {
             ));
         }
         if let Some(drain) = &self.drain {
-            tracing::debug!(?drain, "refusing a launch");
+            tracing::debug!(?drain, "rejecting a launch");
             return Some((Reason::AgentDraining, "Agent is draining".into()));
         }
         if !launch.versions.is_empty() {
@@ -287,10 +291,7 @@ impl Book {
         let unknown = resources.into_iter().find(|resource| !self.knows_resource(resource))?;
         Some((
             Reason::ResourcesUnknown,
-            format!(
-                "resource '{}' is reserved in a way this agent does not know",
-                unknown.name
-            ),
+            format!("resource '{}' has a reservation unknown to this agent", unknown.name),
         ))
     }
 

@@ -49,7 +49,7 @@ impl Book {
             ..
         } = message;
         if self.operations.seen.contains(&operation_uuid.value) {
-            tracing::info!("ignored a repeated operation");
+            tracing::info!("ignored a duplicate operation");
             return self.resend_operations();
         }
         let mut status = OperationStatus {
@@ -102,7 +102,7 @@ impl Book {
     pub(crate) fn set_checkpointed_resources(&mut self, mut resources: Vec<Resource>) {
         resources.iter_mut().for_each(upgrade_resource);
         if let Err(error) = Resources::agent_total(&self.info.resources, &resources) {
-            tracing::error!(%error, "ignored a list of reservations that does not fit this agent");
+            tracing::error!(%error, "ignored reservations that do not match this agent's resources");
             return;
         }
         self.change_checkpointed_resources(resources);

@@ -36,7 +36,7 @@ impl Book {
             framework_id = owner.framework,
             executor_id = owner.executor,
             process,
-            "a process is lost: {text}"
+            "lost a process: {text}"
         );
         match &owner.task {
             Some(task) => {

@@ -226,14 +226,14 @@ impl Book {
         let refuse = |text: &str| Err(format!("Failed to launch container: {text}"));
         let Some(container) = container else { return Ok(None) };
         if container.r#type == container_info::Type::Docker as i32 || container.docker.is_some() {
-            return refuse("this agent has no Docker daemon: use a container of type MESOS");
+            return refuse("Docker containers are not supported: use a container of type MESOS");
         }
         check_networks(Some(container))?;
         let Some(image) = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()) else {
             return Ok(None);
         };
         let Some(docker) = &image.docker else {
-            return refuse("this agent knows images of type DOCKER only");
+            return refuse("this agent supports only images of type DOCKER");
         };
         let Some(directory) = self.config.image_dir.clone() else {
             return refuse("this agent has no images: it was started without --image_dir");
@@ -280,7 +280,7 @@ fn check_networks(container: Option<&ContainerInfo>) -> Result<(), String> {
     let networks = container.iter().flat_map(|container| &container.network_infos);
     match networks.filter_map(|network| network.name.as_deref()).next() {
         Some(name) => Err(format!(
-            "Failed to launch container: this agent has no network '{name}': containers use that of its host"
+            "Failed to launch container: this agent has no network '{name}': containers use the host network"
         )),
         None => Ok(()),
     }

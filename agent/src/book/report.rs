@@ -174,7 +174,7 @@ impl Book {
             tracing::warn!(
                 framework_id = framework,
                 executor_id = executor,
-                "dropped a message to an executor that does not listen"
+                "dropped a message to a disconnected executor"
             );
             self.counts.invalid_framework_messages += 1;
             return;

@@ -56,7 +56,7 @@ impl Book {
                 framework_id = framework,
                 task_id = task,
                 state = status.state,
-                "dropped a status that came after the task's end"
+                "dropped a status update for a terminated task"
             );
             return;
         }
@@ -149,7 +149,7 @@ impl Book {
                 tracing::warn!(
                     framework_id = key.0,
                     task_id = key.1,
-                    "forgot an unacknowledged update: there are too many about unknown tasks"
+                    "dropped an unacknowledged update: too many updates for unknown tasks"
                 );
                 self.loose.remove(&key);
             }
@@ -159,7 +159,7 @@ impl Book {
     /// Refuses a launch: `TASK_DROPPED`, or `TASK_LOST` for frameworks that do not know that state.
     pub(super) fn refuse_task(&mut self, framework: &FrameworkInfo, task: &str, reason: Reason, message: String) {
         let id = framework.id.as_ref().map(|id| id.value.clone()).unwrap_or_default();
-        tracing::warn!(framework_id = id, task_id = task, "refused a launch: {message}");
+        tracing::warn!(framework_id = id, task_id = task, "rejected a launch: {message}");
         let state = match reason {
             // Trying again would not help.
             Reason::TaskUnauthorized | Reason::TaskGroupUnauthorized => TaskState::TaskError,

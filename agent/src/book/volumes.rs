@@ -67,7 +67,7 @@ fn source(
     secrets: &mut Vec<SecretSlice<u8>>,
 ) -> Result<VolumeSource, String> {
     if volume.image.is_some() {
-        return Err("this agent has no container images".into());
+        return Err("image volumes are not supported".into());
     }
     let source = match (&volume.host_path, &volume.source) {
         // The older way to say it: relative means the container's own sandbox.
@@ -81,10 +81,10 @@ fn source(
             let host = source.host_path.as_ref().ok_or("'source.host_path' is not set")?;
             let propagation = host.mount_propagation.as_ref().and_then(|propagation| propagation.mode);
             if propagation == Some(mount_propagation::Mode::Bidirectional as i32) {
-                return Err("this agent does not pass mounts of containers on to the host".into());
+                return Err("mount propagation to the host is not supported".into());
             }
             if !host.path.starts_with('/') {
-                return Err(format!("the host's path '{}' is not absolute", host.path));
+                return Err(format!("the host path '{}' is not absolute", host.path));
             }
             Ok(VolumeSource::Host {
                 path: host.path.clone().into(),
@@ -110,9 +110,7 @@ fn source(
                 mode: source.file_mode.map_or_else(secret_mode, |mode| mode & 0o777),
             })
         }
-        Some(Type::DockerVolume | Type::CsiVolume) => {
-            Err("this agent has neither Docker volumes nor CSI plugins".into())
-        }
+        Some(Type::DockerVolume | Type::CsiVolume) => Err("Docker volumes and CSI volumes are not supported".into()),
         Some(Type::Unknown) | None => Err("'source.type' is unknown".into()),
     }
 }

@@ -76,7 +76,7 @@ impl Access {
         if let Some(principal) = self.known.as_ref().and_then(|known| known.verify(proof)) {
             return Ok(Some(principal));
         }
-        tracing::debug!(realm = name, "refused a request without valid credentials");
+        tracing::debug!(realm = name, "rejected a request without valid credentials");
         Err(HttpResponse::status(401).header("WWW-Authenticate", format!("Basic realm=\"{name}\"")))
     }
 }

@@ -163,7 +163,7 @@ impl Port {
             return invalid("command' is missing");
         };
         if has_more_than_terminal(launch.container.as_ref()) {
-            return invalid("container' may name a terminal only: the session has everything else of its task");
+            return invalid("container' may specify only a terminal: the session inherits the rest from its task");
         }
         let Some(task) = self.find_container(parent).await else {
             return not_found(parent);
@@ -261,7 +261,7 @@ impl Port {
         if self.sessions.forget(id) {
             HttpResponse::new(200)
         } else {
-            HttpResponse::text(409, format!("Container {} has not ended", text_of(id)))
+            HttpResponse::text(409, format!("Container {} has not terminated", text_of(id)))
         }
     }
 
@@ -368,7 +368,7 @@ pub(super) fn not_found(id: &ContainerId) -> HttpResponse {
 /// A task without a terminal writes to files and reads nothing.
 fn not_attachable(id: &ContainerId, error: &std::io::Error) -> HttpResponse {
     let text = format!(
-        "Nobody can attach to container {}: it has no terminal ({error})",
+        "Cannot attach to container {}: it has no terminal ({error})",
         text_of(id)
     );
     HttpResponse::text(500, text)

@@ -67,7 +67,7 @@ impl Supervisors {
         let StartProcess { directory, spec, .. } = order;
         // Not synced: a power failure ends the process too. Its supervisor makes it durable with its end.
         create_volatile(directory).map_err(chain)?;
-        let text = serde_json::to_vec(spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
+        let text = serde_json::to_vec(spec).map_err(|error| format!("cannot encode the process spec: {error}"))?;
         let path = directory.join(names::SPEC);
         // Not synced: it is read only while the process lives.
         atomic::write_volatile(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -97,7 +97,7 @@ impl Supervisors {
     }
 
     fn load(&self) -> io::Result<Unassigned> {
-        let missing = || io::Error::other("its program is not given");
+        let missing = || io::Error::other("its binary is not configured");
         let (name, arguments) = self.program.split_first().ok_or_else(missing)?;
         let (theirs, input) = io::pipe()?;
         let child = Command::new(name)
@@ -150,7 +150,7 @@ impl Held {
                 let_others_pass(path, work_dir).map_err(chain)?;
             }
         }
-        let lost = |error| format!("the supervisor has ended before it started anything: {error}");
+        let lost = |error| format!("the supervisor exited before starting the process: {error}");
         self.0.write_all(&[RELEASE]).map_err(lost)?;
         if !secrets.is_empty() {
             let supervisor = pipe::Sender::from_owned_fd(self.0.into()).map_err(lost)?;
@@ -168,7 +168,7 @@ fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
         .skip(1)
         .take_while(|parent| parent.starts_with(work_dir));
     for directory in above {
-        let metadata = directory.metadata().map_err(StoreError::io("look at", directory))?;
+        let metadata = directory.metadata().map_err(StoreError::io("stat", directory))?;
         let mode = metadata.permissions().mode();
         if mode & PASS != PASS {
             std::fs::set_permissions(directory, Permissions::from_mode(mode | PASS))
@@ -183,7 +183,7 @@ async fn tell_secrets(mut supervisor: pipe::Sender, secrets: Vec<SecretSlice<u8>
     for secret in &secrets {
         if let Err(error) = supervisor.write_all(secret.expose_secret()).await {
             // The supervisor has ended, or misses the rest and says so.
-            tracing::warn!(process, %error, "cannot tell a supervisor its secrets");
+            tracing::warn!(process, %error, "cannot send secrets to a supervisor");
             return;
         }
     }

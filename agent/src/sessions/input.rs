@@ -122,9 +122,7 @@ impl Input {
     async fn resize(&self, size: WindowSize) -> Result<(), InputError> {
         let resized = match &self.kind {
             Kind::Pipe(_) => {
-                return Err(InputError::Invalid(
-                    "the container has no terminal whose size could change".into(),
-                ));
+                return Err(InputError::Invalid("the container has no terminal to resize".into()));
             }
             Kind::Terminal(terminal) => terminal.resize(size),
             Kind::Task(supervisor) => supervisor.lock().await.write_all(&terminal::resized(size)).await,

@@ -97,7 +97,7 @@ impl Sessions {
         if let Err(error) = std::fs::remove_dir_all(&directory)
             && error.kind() != std::io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, path = %directory.display(), "cannot remove former sessions");
+            tracing::warn!(%error, path = %directory.display(), "cannot remove stale sessions");
         }
         Sessions {
             directory,
@@ -116,10 +116,10 @@ impl Sessions {
         {
             let mut table = self.table();
             if table.live.contains_key(&id) || table.ended.iter().any(|(ended, _)| *ended == id) {
-                return Err(Refusal(409, format!("Container {id} exists already")));
+                return Err(Refusal(409, format!("Container {id} already exists")));
             }
             if table.live.len() >= LIVE_MAX {
-                return Err(Refusal(503, format!("{LIVE_MAX} sessions are open already")));
+                return Err(Refusal(503, format!("{LIVE_MAX} sessions are already open")));
             }
             table.live.insert(id.clone(), None);
         }

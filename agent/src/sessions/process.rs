@@ -133,9 +133,9 @@ pub(super) async fn start(request: &Request, directory: PathBuf, program: &[OsSt
         .and_then(|container| container.tty_info.as_ref());
     let spec = work_order(request, &directory, tty.is_some())?;
     create_directories(&directory).map_err(|error| error.to_string())?;
-    let text = serde_json::to_vec(&spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
+    let text = serde_json::to_vec(&spec).map_err(|error| format!("cannot encode the process spec: {error}"))?;
     atomic::write_volatile(&directory.join(names::SPEC), &text)
-        .map_err(|error| format!("cannot write the work order: {error}"))?;
+        .map_err(|error| format!("cannot write the process spec: {error}"))?;
     for name in [names::CONTROL, NOTIFY] {
         make_pipe(&directory.join(name)).map_err(|error| error.to_string())?;
     }
@@ -146,7 +146,7 @@ pub(super) async fn start(request: &Request, directory: PathBuf, program: &[OsSt
         .open_receiver(directory.join(NOTIFY))
         .map_err(|error| format!("cannot open a pipe: {error}"))?;
 
-    let (name, arguments) = program.split_first().ok_or("the supervisor's program is not given")?;
+    let (name, arguments) = program.split_first().ok_or("the supervisor binary is not configured")?;
     let mut command = Command::new(name);
     command.args(arguments).arg(&directory).current_dir("/");
     let terminal = match tty {
@@ -205,7 +205,7 @@ async fn wait_for_begin(process: &mut Process, changes: &mut (impl AsyncRead + U
     let mut changes = BufReader::new(changes);
     tokio::select! {
         read = changes.read_line(&mut line) => {
-            read.map_err(|error| format!("cannot hear of the supervisor: {error}"))?;
+            read.map_err(|error| format!("cannot read from the supervisor: {error}"))?;
         }
         ended = process.supervisor.wait() => {
             ended.map_err(|error| format!("cannot wait for the supervisor: {error}"))?;
@@ -216,7 +216,7 @@ async fn wait_for_begin(process: &mut Process, changes: &mut (impl AsyncRead + U
             failure: Some(failure), ..
         }) => Err(failure),
         Some(_) => Ok(()),
-        None => Err("the supervisor ended without a word".into()),
+        None => Err("the supervisor exited without reporting a status".into()),
     }
 }
 

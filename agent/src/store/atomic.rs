@@ -14,7 +14,7 @@ pub(crate) const TEMPORARY: &str = "~";
 pub(crate) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let directory = path
         .parent()
-        .ok_or_else(|| io::Error::other("a file without a directory"))?;
+        .ok_or_else(|| io::Error::other("the path has no parent directory"))?;
     let temporary = temporary(path);
     let mut file = create(&temporary)?;
     file.write_all(content)?;

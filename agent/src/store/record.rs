@@ -163,7 +163,7 @@ pub(crate) fn read<R: Message + Default>(path: &Path) -> Result<Option<R>, Store
 
 fn decode<R: Message + Default>(content: &[u8]) -> Result<R, String> {
     let Some((magic, rest)) = content.split_first_chunk::<8>() else {
-        return Err(format!("{} bytes are less than a header", content.len()));
+        return Err(format!("truncated header: {} bytes", content.len()));
     };
     if magic != MAGIC {
         return Err(format!("header {magic:?}, expected {MAGIC:?}"));

@@ -171,7 +171,7 @@ impl<'a> Cgroup<'a> {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(io::Error::other(format!("{} processes do not end", processes.len())));
+                return Err(io::Error::other(format!("{} processes did not exit", processes.len())));
             }
             for process in processes {
                 match kill(process, Signal::SIGKILL) {

@@ -121,7 +121,7 @@ fn source(uri: &str) -> Result<Source, String> {
         }
         Some((scheme, _)) => {
             return Err(format!(
-                "cannot fetch URI '{uri}': this agent knows paths, file, http, https, ftp and ftps, not {scheme}"
+                "cannot fetch URI '{uri}': this agent supports paths, file, http, https, ftp and ftps, not {scheme}"
             ));
         }
         None => uri,

@@ -158,10 +158,10 @@ fn spawn(launcher: &mut Command, spec: &ProcessSpec, surroundings: &Surroundings
             let path = format!("/proc/{pid}/ns/pid");
             let other = File::open(&path).map_err(|error| format!("cannot open {path}: {error}"))?;
             setns(other, CloneFlags::CLONE_NEWPID)
-                .map_err(|error| format!("cannot enter the process namespace of process {pid}: {error}"))
+                .map_err(|error| format!("cannot enter the PID namespace of process {pid}: {error}"))
         }
         None => unshare(CloneFlags::CLONE_NEWPID)
-            .map_err(|error| format!("this agent may not keep the processes of a container apart: {error}")),
+            .map_err(|error| format!("this agent may not create a PID namespace: {error}")),
     };
     // Who has chosen where its processes are born cannot start threads any more: a thread that does nothing else.
     std::thread::scope(|scope| {
@@ -187,7 +187,7 @@ fn converse(mut launcher: UnixStream, order: &Order, secrets: &[Vec<u8>]) -> Res
         Some((&READY, reason)) => Err(String::from_utf8_lossy(reason).into_owned()),
         Some(_) => Err(String::from_utf8_lossy(&answer).into_owned()),
         None => match told.and(heard) {
-            Ok(_) => Err("the launcher ended without a word".into()),
+            Ok(_) => Err("the launcher exited without reporting a status".into()),
             Err(error) => Err(format!("lost the launcher: {error}")),
         },
     }
@@ -220,12 +220,12 @@ fn prepare(supervisor: &UnixStream) -> Result<Command, String> {
     let mut input = BufReader::new(supervisor);
     let mut text = Vec::new();
     let read = input.read_until(b'\n', &mut text);
-    read.map_err(|error| format!("cannot read what to launch: {error}"))?;
+    read.map_err(|error| format!("cannot read the launch request: {error}"))?;
     let Order {
         spec,
         surroundings,
         mask,
-    } = serde_json::from_slice(&text).map_err(|error| format!("cannot decode what to launch: {error}"))?;
+    } = serde_json::from_slice(&text).map_err(|error| format!("cannot decode the launch request: {error}"))?;
     if let Some(mask) = mask {
         MASK.get_or_init(|| Mode::from_bits_truncate(mask));
     }
@@ -259,7 +259,7 @@ fn input_of_parent(input: Input, identity: Option<&Identity>) -> Result<Stdio, S
     };
     if is_terminal {
         // The terminal that a leader without one opens first is its own from then on.
-        nix::unistd::setsid().map_err(|error| format!("cannot begin a session: {error}"))?;
+        nix::unistd::setsid().map_err(|error| format!("cannot create a session: {error}"))?;
     }
     // By the host's count: where processes are kept apart, the first one has no parent by its own.
     let stat = std::fs::read_to_string("/proc/self/stat").map_err(|error| format!("cannot read /proc: {error}"))?;
@@ -273,7 +273,7 @@ fn input_of_parent(input: Input, identity: Option<&Identity>) -> Result<Stdio, S
     if let Some(identity) = identity.filter(|_| is_terminal) {
         // Programs open it again by its name.
         std::os::unix::fs::fchown(&opened, Some(identity.uid), None)
-            .map_err(|error| format!("cannot give the terminal away: {error}"))?;
+            .map_err(|error| format!("cannot change the owner of the terminal: {error}"))?;
     }
     Ok(opened.into())
 }

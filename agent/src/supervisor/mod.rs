@@ -73,7 +73,7 @@ pub fn executor_main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode 
 fn supervise_assigned() -> Result<(), String> {
     let mut told = Vec::new();
     let heard = std::io::stdin().lock().read_until(0, &mut told);
-    heard.map_err(|error| format!("cannot hear the agent: {error}"))?;
+    heard.map_err(|error| format!("cannot read from the agent: {error}"))?;
     let Some(directory) = told.strip_suffix(&[0]) else {
         return Ok(());
     };
@@ -112,7 +112,7 @@ fn supervise(directory: &Path) -> Result<(), String> {
     shelter::enter(&spec.supervisors);
     launcher::widen_mask();
     if ProcessStatus::read(directory)?.is_some() {
-        return Err(format!("{} was started before", directory.display()));
+        return Err(format!("{} was already started", directory.display()));
     }
     let reporter = Reporter {
         directory: directory.to_path_buf(),

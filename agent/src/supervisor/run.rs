@@ -74,9 +74,9 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     };
     if let Some(spec) = &with_image {
         // For sessions, which are to have the same.
-        let text = serde_json::to_vec(spec).map_err(|error| format!("cannot encode the work order: {error}"))?;
+        let text = serde_json::to_vec(spec).map_err(|error| format!("cannot encode the process spec: {error}"))?;
         atomic::write(&directory.join(names::SPEC), &text)
-            .map_err(|error| format!("cannot keep the work order: {error}"))?;
+            .map_err(|error| format!("cannot store the process spec: {error}"))?;
     }
     let spec = with_image.as_ref().unwrap_or(spec);
     let identity = launcher::identity_of(spec)?;
@@ -123,7 +123,7 @@ fn await_release(agent: &mut impl Read) -> Result<(), String> {
     let mut said = [0];
     match agent.read_exact(&mut said) {
         Ok(()) if said == [RELEASE] => Ok(()),
-        _ => Err("the agent ended before it had the process started".to_owned()),
+        _ => Err("the agent exited before it confirmed the launch".to_owned()),
     }
 }
 
@@ -165,7 +165,7 @@ pub(super) fn pass_orders_on(pipe: File, events: &SyncSender<Event>) {
     for line in BufReader::new(pipe).lines() {
         let Ok(line) = line else { return };
         let Some(order) = order(&line) else {
-            eprintln!("unknown order {line:?}");
+            eprintln!("unknown command {line:?}");
             continue;
         };
         if events.send(order).is_err() {
@@ -207,14 +207,14 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Lo
     let sandbox = &spec.sandbox;
     if let Some(identity) = identity {
         std::os::unix::fs::chown(sandbox, Some(identity.uid), Some(identity.gid))
-            .map_err(|error| format!("cannot give {} to uid {}: {error}", sandbox.display(), identity.uid))?;
+            .map_err(|error| format!("cannot chown {} to uid {}: {error}", sandbox.display(), identity.uid))?;
     }
     // They are there also when a fetch fails.
     let logs = Logs::open(sandbox, identity)?;
     for (name, target) in &spec.links {
         if let Some(identity) = identity {
             std::os::unix::fs::chown(target, Some(identity.uid), Some(identity.gid))
-                .map_err(|error| format!("cannot give {} to uid {}: {error}", target.display(), identity.uid))?;
+                .map_err(|error| format!("cannot chown {} to uid {}: {error}", target.display(), identity.uid))?;
         }
         std::os::unix::fs::symlink(target, sandbox.join(name))
             .map_err(|error| format!("cannot link '{name}' to {}: {error}", target.display()))?;

@@ -24,10 +24,11 @@ pub(crate) fn prepare() -> Vec<PathBuf> {
             Err(error) if is_service(&own) => tracing::warn!(
                 %error,
                 path = %group.display(),
-                "cannot keep tasks apart from this service: they end when systemd stops it, unless its unit has KillMode=process"
+                "cannot move tasks out of this service's cgroup: stopping it kills them, unless its unit has \
+                 KillMode=process"
             ),
             Err(error) => {
-                tracing::debug!(%error, path = %group.display(), "tasks stay in the agent's own control group")
+                tracing::debug!(%error, path = %group.display(), "tasks stay in the agent's own cgroup")
             }
         }
     }

@@ -103,7 +103,7 @@ impl Terminal {
     /// Waits until everything that the task wrote is in its log.
     pub(super) fn finish(self) {
         if self.written.recv_timeout(END_PATIENCE).is_err() {
-            eprintln!("somebody still has the terminal open");
+            eprintln!("another process still has the terminal open");
         }
     }
 }
@@ -160,7 +160,7 @@ fn take_input(mut stream: UnixStream, mut own: &File) -> io::Result<()> {
         let [kind, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(io::Error::other(format!("a frame of {length} bytes")));
+            return Err(io::Error::other(format!("invalid frame length: {length} bytes")));
         }
         let mut content = vec![0; length];
         stream.read_exact(&mut content)?;
@@ -173,7 +173,7 @@ fn take_input(mut stream: UnixStream, mut own: &File) -> io::Result<()> {
                 };
                 terminal::resize(own, size)?;
             }
-            _ => return Err(io::Error::other(format!("a frame of kind {kind}"))),
+            _ => return Err(io::Error::other(format!("unknown frame kind {kind}"))),
         }
     }
 }

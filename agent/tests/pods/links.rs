@@ -220,7 +220,7 @@ async fn volumes_neither_show_nor_create_anything_through_a_link_of_a_task() {
     let own = |container_path: &str| host.of_host(container_path, "shared/own");
     let mut in_sandbox = shared("in/new");
     in_sandbox.sandbox_path.as_mut().unwrap().r#type = Some(source::sandbox_path::Type::Self_ as i32);
-    let foreign = Err("to something of another user");
+    let foreign = Err("to a file of another user");
     let cases = vec![
         (task("source", vec![host.of_host("in", "shared/to-private")]), foreign),
         (
@@ -249,7 +249,7 @@ async fn volumes_neither_show_nor_create_anything_through_a_link_of_a_task() {
         (linked("sandbox-target", own("in/new")), Err("is a symbolic link")),
         (
             linked("sandbox-source", volume("out", Mode::Rw, in_sandbox)),
-            Err("is a link"),
+            Err("is a symbolic link"),
         ),
     ];
     host.run_all(cases).await;
@@ -302,7 +302,7 @@ async fn an_image_reaches_nothing_of_the_host() {
         ),
         (
             images::using("manifest", with_volumes(of_nobody("manifest", "true"), Vec::new())),
-            Err("leads out"),
+            Err("escapes"),
         ),
     ];
     fs::write(host.agent.work_dir.join("image_dir/manifest:latest.tar"), manifest).unwrap();

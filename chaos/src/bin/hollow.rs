@@ -11,7 +11,7 @@ use master_core::resources::Resources;
 use seams::Seams;
 use tokio::time::{Instant, interval};
 
-/// Thousands of agents in one process that hold tasks but run nothing
+/// Simulate thousands of agents in one process; they accept tasks but run nothing
 #[derive(Debug, Parser)]
 #[command(name = "hollow", version)]
 struct Args {
@@ -31,7 +31,7 @@ struct Args {
     )]
     resources: String,
 
-    /// Address to listen at; ports are chosen
+    /// Address to listen on; ports are chosen automatically
     #[arg(long = "ip", value_name = "IP", default_value_t = Ipv4Addr::LOCALHOST)]
     ip: Ipv4Addr,
 

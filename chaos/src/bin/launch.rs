@@ -12,7 +12,7 @@ use master_core::resources::Resources;
 use seams::Seams;
 use tokio::time::{Instant, interval};
 
-/// Launch tasks as fast as a cluster takes them
+/// Launch tasks as fast as a cluster accepts them
 #[derive(Debug, Parser)]
 #[command(name = "launch", version)]
 struct Args {
@@ -20,7 +20,7 @@ struct Args {
     #[arg(long = "master", value_name = "MASTERS", default_value = "127.0.0.1:5050")]
     master: MasterList,
 
-    /// Tasks to launch in all
+    /// Total number of tasks to launch
     #[arg(long = "tasks", value_name = "N", default_value_t = 10_000)]
     tasks: u64,
 
@@ -28,11 +28,11 @@ struct Args {
     #[arg(long = "frameworks", value_name = "N", default_value_t = 4)]
     frameworks: usize,
 
-    /// Most tasks in one ACCEPT
+    /// Maximum number of tasks in one ACCEPT
     #[arg(long = "tasks_per_accept", value_name = "N", default_value_t = 10)]
     tasks_per_accept: usize,
 
-    /// What each task takes
+    /// Resources of each task
     #[arg(long = "resources", value_name = "RESOURCES", default_value = "cpus:0.01;mem:1")]
     resources: String,
 
@@ -40,11 +40,11 @@ struct Args {
     #[arg(long = "command", value_name = "COMMAND", default_value = "sleep 1000000")]
     command: String,
 
-    /// Seconds after which it is given up
+    /// Timeout in seconds
     #[arg(long = "limit_secs", value_name = "S", default_value_t = 600)]
     limit_secs: u64,
 
-    /// Remove the frameworks, and with them their tasks, at the end
+    /// Tear down the frameworks and their tasks at the end
     #[arg(long = "teardown")]
     teardown: bool,
 }
@@ -105,7 +105,7 @@ fn print(counts: &LaunchCounts, started: Instant) {
         format!("{:.1}/{:.1} ms", at(0.5), at(0.99))
     };
     println!(
-        "[{:6.1} s] {} accepted, {} running, {} ended, {} unknown, {} to repeat; accept p50/p99 {}, running {}",
+        "[{:6.1} s] {} accepted, {} running, {} ended, {} unknown, {} to retry; accept p50/p99 {}, running {}",
         started.elapsed().as_secs_f64(),
         read(&counts.accepted),
         read(&counts.running),

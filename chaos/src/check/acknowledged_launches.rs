@@ -25,7 +25,7 @@ use crate::history::{Call, Micros, Operation, Phase, Sight};
 
 pub(super) const RULE: Rule = Rule {
     name: "acknowledged-launches-kept",
-    what: "no acknowledged launch is lost, none happens before it is committed, and no refused one",
+    what: "no acknowledged launch is lost, and no uncommitted or rejected launch takes effect",
     judge,
 };
 
@@ -74,7 +74,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
         };
         if *at < read.call.called && !excuses.may_be_forgotten(read.task, read.call.latest()) {
             let (framework, task) = read.task;
-            let what = format!("task {task} of {framework} had been seen, and later there was no such task");
+            let what = format!("task {task} of {framework} was observed and later reported as unknown");
             findings.violated(what, [*line, read.line]);
         }
     }
@@ -85,11 +85,11 @@ fn judge(facts: &Facts<'_>) -> Finding {
         if let Some((_, line)) = committed.get(task_key)
             && calls.iter().all(|call| call.is.is_refused())
         {
-            let what = format!("task {task} of {framework} was launched, though that had been refused");
+            let what = format!("task {task} of {framework} was launched although the launch was rejected");
             findings.violated(what, calls.iter().map(|call| call.line).chain([*line]));
         }
         if let Some((call, read)) = vanished.get(task_key) {
-            let what = format!("the launch of task {task} of {framework} was acknowledged, and nobody knows the task");
+            let what = format!("the launch of task {task} of {framework} was acknowledged, but the task is unknown");
             findings.violated(what, [*call, *read]);
         }
     }
@@ -120,7 +120,7 @@ fn judge_lost_in_the_end(
         {
             let (framework, task) = key;
             let what = format!(
-                "task {task} of {framework} was launched and is {} in the end, though its agent lives",
+                "task {task} of {framework} was launched and is {} at the end, although its agent is alive",
                 read.state
             );
             findings.violated(what, [*line, read.line]);

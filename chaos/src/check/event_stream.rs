@@ -116,7 +116,7 @@ fn compare(stretches: &[Stretch<'_>], findings: &mut Findings) {
             let (first, known) = *all.entry(*position).or_insert((*line, *event));
             if known != *event {
                 let what = format!(
-                    "at position {position} one saw {} {} {}, another {} {} {}",
+                    "at position {position} one subscriber saw {} {} {}, another {} {} {}",
                     known.0, known.1, known.2, event.0, event.1, event.2
                 );
                 findings.violated(what, [first, *line]);
@@ -129,7 +129,7 @@ fn compare(stretches: &[Stretch<'_>], findings: &mut Findings) {
             while own.next_if(|next| next < position).is_some() {}
             if own.peek() != Some(position) {
                 let what = format!(
-                    "{} {} {} at position {position} is missing in a stream that goes from {} to {}",
+                    "{} {} {} at position {position} is missing from a stream that covers {} to {}",
                     event.0, event.1, event.2, stretch.from, stretch.to
                 );
                 findings.violated(what, [stretch.begun, *line]);
@@ -168,7 +168,7 @@ fn compare_states(stretches: &[Stretch<'_>], findings: &mut Findings) {
             let forgotten = found.is_none() && !matches!(class(state), Some(Class::Step(_)));
             if found != Some(state) && !forgotten && !excused(task) {
                 let what = format!(
-                    "the state at position {} has task {task} as {}, the events until there as {state}",
+                    "the state at position {} has task {task} as {}, the preceding events as {state}",
                     fresh.from,
                     found.unwrap_or("unknown")
                 );
@@ -184,7 +184,7 @@ fn compare_states(stretches: &[Stretch<'_>], findings: &mut Findings) {
                     .is_some_and(|state| class(state) != Some(Class::Final))
             {
                 let what = format!(
-                    "the state at position {} has task {task}, of which no event until there tells",
+                    "the state at position {} has task {task}, which is in no preceding event",
                     fresh.from
                 );
                 findings.violated(what, [other.begun, fresh.begun]);
@@ -248,8 +248,8 @@ fn compare_with_frameworks(facts: &Facts<'_>, stretches: &[Stretch<'_>], finding
             if known.first().is_some_and(|(at, _)| at <= position) && shown < Some(reached) {
                 let (framework, task) = update.task;
                 let what = format!(
-                    "a framework saw {} of task {task} of {framework}, and the stream had not shown it when it came to \
-                     what was asked for later",
+                    "a framework saw {} of task {task} of {framework}, but the stream showed a later request without \
+                     having shown that update",
                     update.state
                 );
                 findings.violated(what, [update.line, *line]);

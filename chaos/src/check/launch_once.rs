@@ -57,7 +57,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
                 {
                     let what = format!(
                         "master {master} launched task {task} of {framework} again on {agent}, which had reported it \
-                         and got the acknowledgement before it registered"
+                         and received the acknowledgement before it registered"
                     );
                     findings.violated(what, [*report, *at_line, line]);
                 }
@@ -67,7 +67,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
                 findings.look();
                 let key = (framework.as_str(), task.as_str());
                 if let Some((other, other_line)) = started.get(&key) {
-                    let what = format!("task {task} of {framework} began on agent {other} and again on {agent}");
+                    let what = format!("task {task} of {framework} started on agent {other} and again on {agent}");
                     findings.violated(what, [*other_line, line]);
                 }
                 started.entry(key).or_insert((agent, line));
@@ -78,7 +78,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
                 executor,
                 master,
             } => {
-                let what = format!("master {master} had executor {executor} of {framework} started again on {agent}");
+                let what = format!("master {master} launched executor {executor} of {framework} again on {agent}");
                 findings.violated(what, [line]);
             }
             Sight::Registered { agent, master, .. } => {

@@ -99,7 +99,7 @@ pub fn check(history: &History) -> Vec<Verdict> {
 
 fn cut_off(missing: u64) -> Finding {
     Finding::Undecided {
-        why: format!("the history was cut off: {missing} calls that were open are not in it"),
+        why: format!("the history is truncated: {missing} in-flight calls are missing"),
     }
 }
 

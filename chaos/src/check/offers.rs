@@ -136,7 +136,7 @@ fn judge_launch(
             findings.violated(what, [offer.line, line, call.line, seen]);
         } else if offer.framework != framework || offer.agent != agent {
             let what = format!(
-                "task {task} of {framework} was launched on {agent} with offer {id} to {} of {}",
+                "task {task} of {framework} was launched on {agent} with offer {id}, made to {} for agent {}",
                 offer.framework, offer.agent
             );
             findings.violated(what, [offer.line, call.line, seen]);

@@ -29,7 +29,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub enum PorcupineError {
     /// There is no Go toolchain.
     #[error(
-        "there is no Go toolchain to build Porcupine with: install the package golang-go (Debian), or leave Porcupine out"
+        "building Porcupine needs a Go toolchain: install the package golang-go (Debian), or run without Porcupine"
     )]
     NoGo,
     /// The Go program does not build.

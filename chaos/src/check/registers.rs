@@ -14,7 +14,7 @@ use crate::history::{Call, Micros, Operation};
 
 pub(super) const RULE: Rule = Rule {
     name: "acknowledged-registers-kept",
-    what: "a value that was acknowledged is read until another one is written; one that was refused never",
+    what: "reads return an acknowledged value until it is overwritten, and never a rejected one",
     judge,
 };
 
@@ -94,9 +94,9 @@ fn explain(object: &str, value: &str, writers: &[At<'_, Call>], newest: Option<&
         return format!("{read} after the write of '{value}' had been acknowledged");
     }
     if writers.iter().any(|write| write.is.is_refused()) {
-        return format!("{read}, which was refused");
+        return format!("{read}, which was rejected");
     }
-    format!("{read}, which nobody had written by then")
+    format!("{read}, which no client had written by then")
 }
 
 fn written(call: &Call) -> &str {
@@ -160,6 +160,6 @@ mod tests {
         let Finding::Violated { violations, .. } = finding else {
             panic!("held")
         };
-        assert!(violations[0].what.contains("refused") && violations[1].what.contains("nobody"));
+        assert!(violations[0].what.contains("rejected") && violations[1].what.contains("no client"));
     }
 }

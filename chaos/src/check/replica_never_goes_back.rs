@@ -15,7 +15,7 @@ use crate::history::{Micros, ReplicaSample};
 
 pub(super) const RULE: Rule = Rule {
     name: "replica-never-goes-back",
-    what: "term, commit and applied index of a replica never go back",
+    what: "the term, commit index and applied index of a replica never decrease",
     judge,
 };
 
@@ -60,7 +60,7 @@ impl Disk {
         if restarted && sample.is.term < promised {
             findings.violated(
                 format!(
-                    "node {} was in term {promised} and came back on the same disk in term {}",
+                    "node {} was in term {promised} and restarted on the same disk in term {}",
                     sample.is.node, sample.is.term
                 ),
                 [line, sample.line],

@@ -13,7 +13,7 @@ use crate::history::{Phase, ReplicaSample};
 
 pub(super) const RULE: Rule = Rule {
     name: "memory-and-descriptors-return",
-    what: "memory and file descriptors of replicas are back to their baseline in the end",
+    what: "memory and file descriptors of replicas return to their baseline by the end",
     judge,
 };
 
@@ -51,7 +51,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
             findings.look();
             if now > baseline + above_max {
                 let what = format!(
-                    "node {} has {now} {name} in the end: at the beginning no replica had more than {baseline}",
+                    "node {} has {now} {name} at the end: at the start no replica had more than {baseline}",
                     sample.is.node
                 );
                 findings.violated(what, [line, sample.line]);

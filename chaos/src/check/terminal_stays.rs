@@ -18,7 +18,7 @@ use crate::history::{Micros, Sight};
 
 pub(super) const RULE: Rule = Rule {
     name: "terminal-stays-terminal",
-    what: "a task that ended stays as it ended, in updates, reads and the event stream",
+    what: "a terminal task state never changes, in updates, reads and the event stream",
     judge,
 };
 

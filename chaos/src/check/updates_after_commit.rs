@@ -45,7 +45,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
         if made.get(update.uuid).is_none_or(|called| *called > update.at) && is_written(&update.task) {
             let (framework, task) = update.task;
             let what = format!(
-                "{} of task {task} of {framework} was seen before an agent made it",
+                "{} of task {task} of {framework} was seen before an agent generated it",
                 update.state
             );
             findings.violated(what, [update.line]);

@@ -18,7 +18,7 @@ const DENIED: &str = "TASK_DROPPED";
 
 pub(super) const RULE: Rule = Rule {
     name: "updates-in-order",
-    what: "status updates of a task reach the framework in the order in which its agent made them",
+    what: "status updates of a task reach the framework in the order in which its agent generated them",
     judge,
 };
 
@@ -53,7 +53,7 @@ fn judge(facts: &Facts<'_>) -> Finding {
             && seen.insert(update.uuid)
         {
             let what = format!(
-                "{} of task {task} of {framework} was seen before {}, which its agent had made earlier",
+                "{} of task {task} of {framework} was seen before {}, which its agent generated earlier",
                 update.state, before.state
             );
             findings.violated(what, [before.line, update.line]);
@@ -68,8 +68,8 @@ fn judge(facts: &Facts<'_>) -> Finding {
             });
             if settled {
                 let what = format!(
-                    "{} of task {task} of {framework} was seen again after a later update, though it had been \
-                     acknowledged before that was made",
+                    "{} of task {task} of {framework} was seen again after a later update, although it was \
+                     acknowledged before that update was generated",
                     update.state
                 );
                 findings.violated(what, [last.1, update.line]);

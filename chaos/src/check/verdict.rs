@@ -158,14 +158,14 @@ impl Verdicts {
         let mut not_valid = history.remarks(RemarkKind::NotValid);
         if acknowledged < ACKNOWLEDGED_MIN {
             not_valid.push(format!(
-                "too short a run: {acknowledged} acknowledged calls, at least {ACKNOWLEDGED_MIN} are needed"
+                "run too short: {acknowledged} acknowledged calls, at least {ACKNOWLEDGED_MIN} are needed"
             ));
         }
         if verdicts
             .iter()
             .all(|verdict| verdict.finding == Finding::NothingToCheck)
         {
-            not_valid.push("no check had anything to look at".to_owned());
+            not_valid.push("no check had any data".to_owned());
         }
         Verdicts {
             verdicts,
@@ -181,8 +181,7 @@ impl Verdicts {
         for name in expected {
             let found = self.verdicts.iter().find(|verdict| verdict.check == name);
             if found.is_none_or(|verdict| verdict.finding == Finding::NothingToCheck) {
-                self.not_valid
-                    .push(format!("the check '{name}' had nothing to look at"));
+                self.not_valid.push(format!("the check '{name}' had no data"));
             }
         }
         self
@@ -279,7 +278,7 @@ mod tests {
     #[test]
     fn a_run_that_its_harness_does_not_count_is_no_pass_for_whoever_reads_its_history() {
         let mut history = acknowledged_calls(ACKNOWLEDGED_MIN);
-        let text = "too short a run: fault 'kill' never came to its end";
+        let text = "run too short: fault 'kill' never completed";
         history.records.push(Record::Remark(Remark {
             kind: RemarkKind::NotValid,
             text: text.to_owned(),

@@ -26,7 +26,7 @@ pub enum HistoryError {
         problem: serde_json::Error,
     },
     /// It does not begin with the run.
-    #[error("the history does not begin with a line that says what was run")]
+    #[error("the history does not begin with a run record")]
     NoRun,
     /// It is of another version.
     #[error("the history has format {found}: expected {FORMAT}")]

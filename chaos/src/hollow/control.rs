@@ -124,7 +124,7 @@ impl Host {
         if let State::Up(running) = &self.state
             && running.controls.send(command).await.is_err()
         {
-            tracing::warn!("a host of the fleet has ended");
+            tracing::warn!("a host of the fleet has stopped");
         }
     }
 
@@ -132,7 +132,7 @@ impl Host {
         if let State::Up(running) = &self.state
             && running.mailbox.send(mail).await.is_err()
         {
-            tracing::warn!("a host of the fleet has ended");
+            tracing::warn!("a host of the fleet has stopped");
         }
     }
 

@@ -219,7 +219,7 @@ async fn follow_leader(
             None => {
                 sleep(RETRY_PAUSE).await;
                 if suspicion.try_send(address).is_err() {
-                    info!("others have the same suspicion");
+                    info!("leader detection is already pending");
                 }
             }
         }

@@ -65,7 +65,7 @@ impl Service for ShardService {
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.mailbox.send(Mail::Message(message)).await.is_err() {
-                debug!("a message came for a fleet that has ended");
+                debug!("received a message for a stopped fleet");
             }
         })
     }
@@ -323,9 +323,9 @@ impl Shard {
     fn exited(&mut self, exited: Exited) {
         let Some(leader) = &self.leader else { return };
         if leader.pid.address == exited.address && exited.generation == self.link_generation {
-            info!(address = %exited.address, "the connection to the master is gone");
+            info!(address = %exited.address, "lost the connection to the master");
             if self.suspicion.try_send(leader.address.clone()).is_err() {
-                debug!("other shards have the same suspicion");
+                debug!("leader detection is already pending");
             }
         }
     }

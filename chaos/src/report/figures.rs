@@ -102,7 +102,7 @@ fn kind(call: &Call) -> &'static str {
         Operation::Acknowledge { .. } => "acknowledge",
         Operation::Reconcile { .. } => "reconcile",
         Operation::ReadTask { .. } => "read task",
-        Operation::Report { .. } => "report of an agent",
+        Operation::Report { .. } => "agent report",
         Operation::Teardown { .. } => "teardown",
         Operation::Membership { .. } => "membership",
     }

@@ -59,7 +59,7 @@ pub(super) fn page(report: &Report, availability: Option<&Availability>) -> Stri
         format!("<p class='soft'>{}</p>", escape(&subtitle(report))),
         banner(report),
         facts(report, availability),
-        "<h2>What happened</h2>".to_owned(),
+        "<h2>Timeline</h2>".to_owned(),
         picture(report, availability),
         "<p class='soft'>Shaded: no write was acknowledged for half a second or longer. Point at a bar for details.</p>".to_owned(),
         checks(report),
@@ -195,7 +195,7 @@ fn checks(report: &Report) -> String {
     let mut rows = String::new();
     for checked in &report.checks {
         let (class, word, details) = match &checked.verdict.finding {
-            Finding::Held { looked_at } => ("good", "held", format!("{looked_at} looked at")),
+            Finding::Held { looked_at } => ("good", "held", format!("{looked_at} checked")),
             Finding::NothingToCheck => ("odd", "nothing to check", String::new()),
             Finding::Undecided { why } => ("odd", "undecided", escape(why)),
             Finding::Violated { count, violations } => {
@@ -221,7 +221,7 @@ fn checks(report: &Report) -> String {
             escape(&checked.rule)
         ));
     }
-    format!("<h2>What was checked</h2><table><tr><th>check</th><th>verdict</th><th></th></tr>{rows}</table>")
+    format!("<h2>Checks</h2><table><tr><th>check</th><th>verdict</th><th></th></tr>{rows}</table>")
 }
 
 fn gaps(report: &Report) -> String {
@@ -239,8 +239,8 @@ fn gaps(report: &Report) -> String {
         ));
     }
     format!(
-        "<h2>Longest times without an acknowledged write</h2><table><tr><th class='n'>length</th><th class='n'>from</th>\
-         <th>faults at that time or until 2 s before</th></tr>{rows}</table>"
+        "<h2>Longest periods without an acknowledged write</h2><table><tr><th class='n'>length</th><th class='n'>from</th>\
+         <th>faults at that time or up to 2 s before</th></tr>{rows}</table>"
     )
 }
 
@@ -261,7 +261,7 @@ fn kinds(report: &Report) -> String {
         ));
     }
     format!(
-        "<h2>Calls</h2><table><tr><th>kind</th><th class='n'>acknowledged</th><th class='n'>refused</th><th class='n'>unknown</th>\
+        "<h2>Calls</h2><table><tr><th>kind</th><th class='n'>acknowledged</th><th class='n'>rejected</th><th class='n'>unknown</th>\
          <th class='n'>p50</th><th class='n'>p90</th><th class='n'>p99</th><th class='n'>worst</th></tr>{rows}</table>"
     )
 }
@@ -301,5 +301,5 @@ fn coverage(report: &Report) -> String {
             escape(name)
         ));
     }
-    format!("<h2>What was reached</h2><div class='columns'>{rows}</div>")
+    format!("<h2>Coverage</h2><div class='columns'>{rows}</div>")
 }

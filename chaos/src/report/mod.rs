@@ -133,7 +133,7 @@ impl Page {
 
 fn checked(verdict: &Verdict) -> Checked {
     let rule = RULES.iter().find(|rule| rule.name == verdict.check);
-    let porcupine = "Porcupine finds an order of the calls that explains every answer";
+    let porcupine = "the history is linearizable according to Porcupine";
     Checked {
         rule: rule.map_or(porcupine, |rule| rule.what).to_owned(),
         verdict: verdict.clone(),

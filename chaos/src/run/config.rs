@@ -95,7 +95,7 @@ impl Config {
             return fail(format!("--hook={}: there is no such file", hook.display()));
         }
         if self.hook.is_some() && self.cluster.is_none() {
-            return fail("--hook is for a cluster that is there: --cluster names it".to_owned());
+            return fail("--hook needs an existing cluster: set --cluster".to_owned());
         }
         if self.cluster.is_none() && !MASTERS.contains(&self.masters) {
             let (low, high) = MASTERS.into_inner();
@@ -108,10 +108,10 @@ impl Config {
             ));
         }
         if self.cluster.is_some() && self.network != NetworkKind::Proxies {
-            return fail("--network: a cluster that is there has its own".to_owned());
+            return fail("--network cannot be used with an existing cluster".to_owned());
         }
         if self.cluster.is_some() && self.real_agents > 0 {
-            return fail("--real_agents: agents of a cluster that is there are its own".to_owned());
+            return fail("--real_agents cannot be used with an existing cluster".to_owned());
         }
         if self.hollow_agents + self.real_agents == 0 && self.cluster.is_none() {
             return fail("--agents=0 without --real_agents: nothing could be launched".to_owned());
@@ -123,16 +123,18 @@ impl Config {
             ));
         }
         if self.leader_kills > 0 && self.cluster.is_some() {
-            return fail("--leader_kills: the hook of a cluster that is there does not say whom it killed".to_owned());
+            return fail(
+                "--leader_kills cannot be used with an existing cluster: a hook does not report its target".to_owned(),
+            );
         }
         if self.leader_kills > 0 && !self.faults.is_empty() && !self.faults.contains(&FaultKind::Kill) {
             return fail(format!(
-                "--leader_kills={}: the faults that are drawn do not include 'kill'",
+                "--leader_kills={}: the selected faults do not include 'kill'",
                 self.leader_kills
             ));
         }
         if self.duration.is_zero() {
-            return fail("--seconds=0: there is no run without time".to_owned());
+            return fail("--seconds=0: expected at least 1".to_owned());
         }
         if self.duration > DURATION_MAX {
             return fail(format!(

@@ -82,16 +82,16 @@ impl Volume {
         let mut server = self.process.lock().await;
         let name = self.mount.display();
         let exchange = async {
-            let orders = server.orders.as_mut().context("it has been ended")?;
+            let orders = server.orders.as_mut().context("its server was stopped")?;
             orders.write_all(format!("{order}\n").as_bytes()).await?;
             orders.flush().await?;
-            server.answers.next_line().await?.context("it has ended")
+            server.answers.next_line().await?.context("its server has exited")
         };
         match timeout(ORDER_LIMIT, exchange).await {
             Ok(Ok(answer)) if answer == DONE => Ok(()),
-            Ok(Ok(answer)) => bail!("volume {name} does not {order}: {answer}"),
-            Ok(Err(error)) => Err(error).with_context(|| format!("volume {name} does not {order}")),
-            Err(_) => bail!("volume {name} does not {order} within {ORDER_LIMIT:?}"),
+            Ok(Ok(answer)) => bail!("volume {name}: '{order}' failed: {answer}"),
+            Ok(Err(error)) => Err(error).with_context(|| format!("volume {name}: '{order}' failed")),
+            Err(_) => bail!("volume {name}: '{order}' timed out after {ORDER_LIMIT:?}"),
         }
     }
 
@@ -102,7 +102,7 @@ impl Volume {
         let ended = timeout(ORDER_LIMIT, server.child.wait()).await;
         match ended {
             Ok(status) => status.map(drop).context("cannot wait for the server of a volume"),
-            Err(_) => bail!("volume {} does not end", self.mount.display()),
+            Err(_) => bail!("the server of volume {} did not exit", self.mount.display()),
         }
     }
 }
@@ -153,7 +153,7 @@ impl Small {
     pub(crate) fn free(&self) -> Result<()> {
         match fs::remove_file(self.mount.join(FILLER)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(error).context("cannot remove what fills a disk")
+                Err(error).context("cannot remove the filler file of a disk")
             }
             _ => Ok(()),
         }

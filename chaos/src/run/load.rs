@@ -121,7 +121,7 @@ impl Load {
         self.stop.cancel();
         self.probe.shutdown().await;
         while let Some(ended) = self.workloads.join_next().await {
-            let summary = ended.context("a workload broke down")??;
+            let summary = ended.context("a workload failed")??;
             tracing::info!(workload = summary.workload, counts = ?summary.counts, "workload ended");
         }
         Ok(())
@@ -130,7 +130,7 @@ impl Load {
     /// Waits until a workload ends before it was told to, which it never does in order.
     pub(crate) async fn failed(&mut self) -> anyhow::Error {
         match self.workloads.join_next().await {
-            Some(Ok(Ok(summary))) => anyhow::anyhow!("workload '{}' ended by itself", summary.workload),
+            Some(Ok(Ok(summary))) => anyhow::anyhow!("workload '{}' ended unexpectedly", summary.workload),
             Some(Ok(Err(error))) => error.into(),
             Some(Err(error)) => error.into(),
             None => std::future::pending().await,

@@ -39,7 +39,7 @@ impl Home {
     /// The system refused.
     pub fn come_back(self) -> Result<()> {
         match self.0 {
-            Some(home) => setns(home, CloneFlags::CLONE_NEWNET).context("cannot come back to the machine's network"),
+            Some(home) => setns(home, CloneFlags::CLONE_NEWNET).context("cannot return to the host network namespace"),
             None => Ok(()),
         }
     }
@@ -55,8 +55,8 @@ pub fn enter_name_spaces(network: NetworkKind) -> Result<Home> {
     if network == NetworkKind::Proxies {
         return Ok(Home(None));
     }
-    let home = File::open("/proc/thread-self/ns/net").context("cannot hold the machine's network")?;
-    unshare(CloneFlags::CLONE_NEWNET).context("no network name space of its own")?;
+    let home = File::open("/proc/thread-self/ns/net").context("cannot open the host network namespace")?;
+    unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace")?;
     Ok(Home(Some(home)))
 }
 
@@ -70,7 +70,7 @@ fn enter_mounts() {
         .and_then(|()| mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none));
     if let Err(error) = entered {
         // In a container without the right to: what is mounted is unmounted at the end as well.
-        tracing::info!(%error, "no name space of its own for mounts");
+        tracing::info!(%error, "cannot create a mount namespace");
     }
 }
 

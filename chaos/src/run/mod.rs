@@ -108,13 +108,15 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
     if config.cluster.is_some() {
         let kinds = match config.hook {
             Some(_) if config.faults.is_empty() => {
-                return Err(UsageError("--hook: --faults says which it can do".into()));
+                return Err(UsageError(
+                    "--hook needs --faults to list the faults that it supports".into(),
+                ));
             }
             Some(_) => config.faults.clone(),
             None if config.faults.is_empty() => Vec::new(),
             None => {
                 return Err(UsageError(
-                    "--faults: a cluster that is there is hurt only by a --hook".to_owned(),
+                    "--faults: injecting faults into an existing cluster needs --hook".to_owned(),
                 ));
             }
         };
@@ -126,7 +128,9 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
     let around = look(config.network)?;
     for kind in &config.faults {
         if let Some(reason) = faults::unavailable(*kind, &around) {
-            return Err(UsageError(format!("--faults={kind}: not on this machine: {reason}")));
+            return Err(UsageError(format!(
+                "--faults={kind}: not available on this machine: {reason}"
+            )));
         }
     }
     let mut deck = Deck::default();
@@ -213,7 +217,7 @@ async fn tell_progress(recorder: &Recorder, tell: impl Fn(Progress)) {
 async fn dropped_by(wires: &Arc<Wires>) -> Result<u64> {
     let wires = Arc::clone(wires);
     let dropped = tokio::task::spawn_blocking(move || wires.dropped());
-    dropped.await.context("the dropped packets were not counted")?
+    dropped.await.context("cannot count the dropped packets")?
 }
 
 fn recorder(config: &Config) -> Result<Recorder> {
@@ -291,7 +295,7 @@ async fn hurt_and_heal(arena: &Arc<Arena>, kinds: Vec<FaultKind>, stop: &mut wat
     begin_phase(arena, Phase::Healed);
     let is_equal = tokio::join!(await_equal(arena), pause(HEALED, stop)).0;
     if !is_equal {
-        let sentence = format!("the replicas are not equal {EQUAL_LIMIT:?} after everything was repaired");
+        let sentence = format!("the replicas have not converged {EQUAL_LIMIT:?} after all faults ended");
         tally.defects.push(sentence);
     }
     tally

@@ -115,7 +115,9 @@ impl Nemesis {
                 Ok(number) => {
                     self.busy.remove(&number);
                 }
-                Err(error) => lock(&self.tally).failures.push(format!("a fault ended badly: {error}")),
+                Err(error) => lock(&self.tally)
+                    .failures
+                    .push(format!("a fault injection failed: {error}")),
             }
         }
     }
@@ -153,7 +155,7 @@ impl Nemesis {
             match faults::begin(kind, &self.arena, dice).await {
                 Ok(begun) => return self.hold(kind, lane, begun, hold_no_more.clone()),
                 Err(FaultError::NotNow(reason)) => {
-                    tracing::debug!(%kind, reason, "not now");
+                    tracing::debug!(%kind, reason, "fault postponed");
                     lock(&self.tally).not_possible.insert(kind, reason);
                     self.deck.push_back(kind);
                 }
@@ -206,7 +208,7 @@ impl Nemesis {
                 Err(_) => note(
                     &tally,
                     kind,
-                    FaultError::Harness(anyhow::anyhow!("does not end within {END_LIMIT:?}")),
+                    FaultError::Harness(anyhow::anyhow!("did not end within {END_LIMIT:?}")),
                 ),
             }
             let ended = FaultRecord {

@@ -44,7 +44,7 @@ pub(super) async fn wires(config: &Config) -> Result<Option<Arc<Wires>>> {
     }
     let (masters, agents) = (places(config), config.real_agents);
     let built = tokio::task::spawn_blocking(move || Wires::build(masters, agents));
-    let wires = built.await.context("the network was not built")??;
+    let wires = built.await.context("the network was not set up")??;
     Ok(Some(Arc::new(wires)))
 }
 

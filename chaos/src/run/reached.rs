@@ -92,14 +92,14 @@ pub(super) fn missing(
         .map(|kind| {
             let reason = tally.not_possible.get(kind).map(|reason| format!(": {reason}"));
             format!(
-                "too short a run: fault '{kind}' never came to its end{}",
+                "run too short: fault '{kind}' never completed{}",
                 reason.unwrap_or_default()
             )
         })
         .collect();
     let drops_packets = |kind: &FaultKind| kind.name().starts_with("partition") || *kind == FaultKind::Loss;
     if counted.get(PACKETS_DROPPED) == Some(&0) && tally.done.keys().any(drops_packets) {
-        missing.push("the network was cut, and no packet was ever dropped".to_owned());
+        missing.push("network faults were injected, but no packet was dropped".to_owned());
     }
     if duration >= LONG {
         let expected = EXPECTED
@@ -114,7 +114,7 @@ pub(super) fn missing(
 /// Why the run does not count if the leader was to be killed more often than it was.
 pub(super) fn missing_kills(wanted: u64, tally: &Tally) -> Option<String> {
     let killed = tally.leader_kills;
-    (killed < wanted).then(|| format!("too short a run: the leader was killed {killed} times, expected {wanted}"))
+    (killed < wanted).then(|| format!("run too short: the leader was killed {killed} times, expected {wanted}"))
 }
 
 #[cfg(test)]

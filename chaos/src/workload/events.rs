@@ -129,7 +129,7 @@ impl Subscriber {
                 }
                 EventNotice::Disconnected { .. } => self.scribe.count("stream-broke"),
                 EventNotice::Refused { reason } => {
-                    tracing::info!(%reason, "a subscriber of events was refused");
+                    tracing::info!(%reason, "an event subscription was rejected");
                     self.scribe.count("stream-refused");
                     return;
                 }

@@ -180,7 +180,7 @@ pub enum HarnessError {
     #[error("agents cannot start")]
     Agents(#[source] io::Error),
     /// A client of the workload panicked.
-    #[error("a client of workload '{workload}' broke down: {problem}")]
+    #[error("a client of workload '{workload}' failed: {problem}")]
     Broken {
         /// Which workload.
         workload: &'static str,
@@ -226,14 +226,14 @@ macro_rules! workloads {
 }
 
 workloads! {
-    Tasks = "tasks", tasks::run, "frameworks launch, acknowledge, kill, reconcile and read tasks, also on offers that are gone";
-    Frameworks = "frameworks", frameworks::run, "frameworks register, fail over, fight over their id, change their info and are torn down";
-    Agents = "agents", agents::run, "hollow agents die and come back, with their tasks or as new ones, and stand still";
-    Events = "events", events::run, "subscribers of operator events reconnect and go on where they were, or anew";
+    Tasks = "tasks", tasks::run, "frameworks launch, acknowledge, kill, reconcile and read tasks, also with stale offers";
+    Frameworks = "frameworks", frameworks::run, "frameworks register, fail over, compete for their id, update their info and are torn down";
+    Agents = "agents", agents::run, "hollow agents are paused, killed and restarted, with their tasks or as new agents";
+    Events = "events", events::run, "operator event subscribers reconnect and resume, or start from scratch";
     Registers = "registers", registers::run, "quotas and weights are written and read, at the leader and at followers";
-    Reservations = "reservations", reservations::run, "operators reserve disk of agents for roles, give it back and read it";
-    Volumes = "volumes", volumes::run, "frameworks reserve disk of offers, make volumes of it, resize and destroy them";
-    Upkeep = "upkeep", upkeep::run, "operators deactivate and drain agents, take machines down, and let them be used again";
+    Reservations = "reservations", reservations::run, "operators reserve, unreserve and read the disk resources of agents";
+    Volumes = "volumes", volumes::run, "frameworks reserve offered disk, and create, resize and destroy volumes";
+    Upkeep = "upkeep", upkeep::run, "operators deactivate, drain and reactivate agents, and take machines down and up";
 }
 
 impl Workload {
@@ -275,7 +275,7 @@ impl Display for Workload {
 
 /// A name that no workload has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no workload '{name}'; there are: {}", names())]
+#[error("unknown workload '{name}'; expected one of: {}", names())]
 pub struct UnknownWorkload {
     /// What was asked for.
     pub name: String,

@@ -477,7 +477,7 @@ impl Life<'_> {
             self.calls.spawn(async move {
                 let asked = vec![(OperationId { value: id }, None)];
                 let outcome = scheduler.reconcile_operations(asked).await;
-                tracing::trace!(%outcome, "asked for the status of an operation");
+                tracing::trace!(%outcome, "requested the status of an operation");
                 None
             });
         }

@@ -68,9 +68,9 @@ impl std::fmt::Display for Unfit {
             Unfit::Cordoned => write!(f, "cordoned"),
             Unfit::Tainted(taint) => write!(f, "with the taint {taint} that it does not tolerate"),
             Unfit::NodeSelector => write!(f, "without the labels of its node selector or affinity"),
-            Unfit::Affinity => write!(f, "without the pods that it wants to be near"),
-            Unfit::AntiAffinity => write!(f, "with pods that it wants to be apart from"),
-            Unfit::TopologySpread => write!(f, "where its topology spread allows no more"),
+            Unfit::Affinity => write!(f, "not matching its pod affinity"),
+            Unfit::AntiAffinity => write!(f, "not matching its pod anti-affinity"),
+            Unfit::TopologySpread => write!(f, "not matching its topology spread constraints"),
             Unfit::Lacks(Missing::Amount(name)) => write!(f, "without enough {name}"),
             Unfit::Lacks(Missing::Port(port)) => write!(f, "without the free port {port}"),
             Unfit::Lacks(Missing::Ports) => write!(f, "without enough free ports"),
@@ -156,7 +156,7 @@ pub(crate) fn is_better_elsewhere(
     here > 0 && (elsewhere.is_growing || elsewhere.free.iter().any(has_fewer))
 }
 
-/// Why no node takes the pod, for its condition: `0/5 agents fit: 2 cordoned, 3 without enough cpus (2.5 wanted, 1 free at most)`.
+/// Why no node takes the pod, for its condition: `0/5 agents fit: 2 cordoned, 3 without enough cpus (2.5 requested, 1 free at most)`.
 pub(crate) fn explain(pod: &Pod, wish: &Wish, free: &BTreeMap<String, Pool>, around: Surroundings<'_>) -> String {
     if around.nodes.is_empty() {
         return "there are no agents".to_owned();
@@ -182,7 +182,7 @@ pub(crate) fn explain(pod: &Pod, wish: &Wish, free: &BTreeMap<String, Pool>, aro
     let most = |name: &str| free.values().map(|pool| pool.amount(name)).fold(0.0, f64::max);
     let reasons = counts.iter().map(|(unfit, count)| match unfit {
         Unfit::Lacks(Missing::Amount(name)) => format!(
-            "{count} {unfit} ({} wanted, {} free at most)",
+            "{count} {unfit} ({} requested, {} free at most)",
             short(wanted(name)),
             short(most(name))
         ),

@@ -157,7 +157,7 @@ fn a_pod_goes_where_fewest_of_its_kind_are_and_a_reason_counts_the_rest() {
     assert_eq!(
         explain(&pod, &demand(9.0), &free, around),
         "0/5 agents fit: 1 not ready, 1 cordoned, 1 with the taint gpu that it does not tolerate, \
-         2 without enough cpus (9 wanted, 8 free at most)"
+         2 without enough cpus (9 requested, 8 free at most)"
     );
     assert!(explain(&pod, &demand(1.0), &free, around).starts_with("2/5 agents fit; waiting for their offers"));
     let mut with_port = demand(1.0);

@@ -92,7 +92,7 @@ impl Variables {
 fn text(value: &[u8], origin: Origin<'_>, key: &str) -> Result<String, String> {
     let text = std::str::from_utf8(value);
     text.map(str::to_owned)
-        .map_err(|_| format!("the value of '{key}' in {origin} is no text and cannot be an environment variable"))
+        .map_err(|_| format!("the value of '{key}' in {origin} is not text and cannot be an environment variable"))
 }
 
 /// `None` for an optional value that is not there.
@@ -155,7 +155,7 @@ pub(crate) fn field_of(pod: &Pod, field: &ObjectFieldSelector, host: &Host) -> R
             Ok(account.unwrap_or_else(|| "default".to_owned()))
         }
         "status.hostIP" | "status.hostIPs" | "status.podIP" | "status.podIPs" => Ok(host.ip.clone()),
-        _ => Err(format!("the field '{path}' of a pod is not known")),
+        _ => Err(format!("unknown pod field '{path}'")),
     }
 }
 
@@ -268,7 +268,7 @@ mod tests {
         );
         assert_eq!(
             refused(json!({"fieldRef": {"fieldPath": "spec.color"}})),
-            "the field 'spec.color' of a pod is not known"
+            "unknown pod field 'spec.color'"
         );
     }
 }

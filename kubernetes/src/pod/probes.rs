@@ -100,13 +100,13 @@ fn action(container: &Container, probe: &Probe, given: &Assigned) -> Result<Acti
     let name = &container.name;
     if let Some(exec) = &probe.exec {
         let command = exec.command.clone().unwrap_or_default();
-        let command = direct(command).ok_or_else(|| format!("a probe of container '{name}' names no command"))?;
+        let command = direct(command).ok_or_else(|| format!("a probe of container '{name}' has no command"))?;
         return Ok(Action::Command(command));
     }
     if let Some(http) = &probe.http_get {
         if http.host.is_some() {
             return Err(format!(
-                "a probe of container '{name}' asks another host, which agents do not"
+                "a probe of container '{name}' targets another host, which is not supported"
             ));
         }
         let HTTPGetAction { path, scheme, .. } = http;
@@ -121,9 +121,7 @@ fn action(container: &Container, probe: &Probe, given: &Assigned) -> Result<Acti
             port: port(container, &tcp.port, given)?,
         });
     }
-    Err(format!(
-        "a probe of container '{name}' has no action that agents can do"
-    ))
+    Err(format!("a probe of container '{name}' has no supported action"))
 }
 
 /// A port by number, or by the name it has in the container; the one that the pod was given for it, if it was.

@@ -152,7 +152,7 @@ pub(crate) fn judge(pod: &Pod, known: &Known<'_>) -> (PodStatus, Outlook) {
     let why = match () {
         () if is_unreachable => (
             "AgentUnreachable",
-            "the agent does not answer; its containers may still run",
+            "the agent is unreachable; its containers may still be running",
         ),
         () if matches!(end, End::Final { is_success: true, .. }) => ("PodCompleted", ""),
         () => ("ContainersNotReady", "not every container is ready"),
@@ -177,7 +177,7 @@ fn set_conditions(status: &mut PodStatus, pod: &Pod, why_not: Option<(&str, &str
     };
     let why_not_pod = match gates.all(|gate| holds(&gate.condition_type)) {
         true => why_not,
-        false => why_not.or(Some(("ReadinessGatesNotReady", "a readiness gate does not hold"))),
+        false => why_not.or(Some(("ReadinessGatesNotReady", "a readiness gate is not satisfied"))),
     };
     let readiness = |kind, why_not: Option<(&str, &str)>| match why_not {
         None => Condition::yes(kind),

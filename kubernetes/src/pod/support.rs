@@ -31,7 +31,7 @@ pub(crate) fn problems(pod: &Pod, ignores_security: bool) -> Vec<String> {
     );
     refuse(
         spec.resources.is_some(),
-        "resources of the pod as a whole are not supported: give them to its containers",
+        "pod-level resources are not supported: set them on the containers",
     );
     refuse(spec.runtime_class_name.is_some(), "runtime classes are not supported");
     refuse(
@@ -57,7 +57,7 @@ pub(crate) fn problems(pod: &Pod, ignores_security: bool) -> Vec<String> {
         problems.extend(of_container(container));
         if user::runs_as_root(pod, container) && user::must_not_be_root(pod, container) {
             problems.push(format!(
-                "container '{}' is not to run as root (runAsNonRoot) but names no other user: set runAsUser",
+                "container '{}' sets runAsNonRoot but specifies no non-root user: set runAsUser",
                 container.name
             ));
         }
@@ -71,7 +71,7 @@ pub(crate) fn problems(pod: &Pod, ignores_security: bool) -> Vec<String> {
     };
     if !missing.is_empty() {
         problems.push(format!(
-            "agents do not confine containers by {}: leave it out, or start the framework with --ignore_security_context",
+            "agents do not enforce {}: remove it, or start the framework with --ignore_security_context",
             missing.join(", ")
         ));
     }
@@ -125,16 +125,18 @@ fn of_container(container: &Container) -> Vec<String> {
     let words = container.command.iter().chain(&container.args).flatten();
     if image == HOST_IMAGE && words.count() == 0 {
         problems.push(format!(
-            "container '{name}' names no command, and the image '{HOST_IMAGE}' has none"
+            "container '{name}' specifies no command, and the image '{HOST_IMAGE}' has none"
         ));
     }
     if container.stdin == Some(true) && container.tty != Some(true) {
         problems.push(format!(
-            "container '{name}' wants standard input without a terminal, which agents do not have for it: set tty, too"
+            "container '{name}' sets stdin without a terminal, which is not supported: also set tty"
         ));
     }
     if container.volume_devices.as_ref().is_some_and(|list| !list.is_empty()) {
-        problems.push(format!("container '{name}' wants block devices"));
+        problems.push(format!(
+            "container '{name}' requests block devices, which are not supported"
+        ));
     }
     let probes = [
         &container.liveness_probe,
@@ -159,9 +161,7 @@ fn of_volume(volume: &Volume) -> Option<String> {
     let medium = volume.empty_dir.as_ref().and_then(|volume| volume.medium.as_deref());
     if medium.is_some_and(|medium| !medium.is_empty()) {
         let name = &volume.name;
-        return Some(format!(
-            "volume '{name}' is to be in memory: agents have directories on disk only"
-        ));
+        return Some(format!("volume '{name}' is memory-backed, which is not supported"));
     }
     let is_supported = volume.empty_dir.is_some()
         || volume.host_path.is_some()
@@ -210,12 +210,12 @@ mod tests {
         let named = [
             "init containers",
             "no command",
-            "standard input",
+            "stdin without",
             "gRPC",
             "lifecycle",
             "runAsNonRoot",
             "volume 'v'",
-            "by capabilities",
+            "enforce capabilities",
         ];
         assert_eq!(problems.len(), named.len(), "{problems:?}");
         for (problem, name) in problems.iter().zip(named) {

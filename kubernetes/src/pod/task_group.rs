@@ -41,7 +41,7 @@ pub(crate) fn group(
     sources: &Sources,
     host: &Host,
 ) -> Result<Group, String> {
-    let too_little = || "the offer does not hold what the pod takes".to_owned();
+    let too_little = || "the offer lacks resources that the pod requests".to_owned();
     let resources = pool.take(&demand::EXECUTOR).ok_or_else(too_little)?;
     let executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Default as i32),
@@ -128,7 +128,7 @@ fn command(pod: &Pod, container: &Container, sources: &Sources, host: &Host) -> 
     if let Some(directory) = container.working_dir.as_ref().filter(|directory| !directory.is_empty()) {
         if words.is_empty() {
             return Err(format!(
-                "container '{}' sets workingDir without a command: the image's own cannot be combined with it",
+                "container '{}' sets workingDir without a command: it cannot be combined with the image's command",
                 container.name
             ));
         }
@@ -355,6 +355,6 @@ mod tests {
     #[test]
     fn a_pod_that_does_not_fit_is_refused() {
         let big = json!({"containers": [{"name": "a", "image": "host", "command": ["x"], "resources": {"requests": {"cpu": "5"}}}]});
-        assert!(built(big).unwrap_err().contains("does not hold"));
+        assert!(built(big).unwrap_err().contains("lacks resources"));
     }
 }

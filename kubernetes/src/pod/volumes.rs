@@ -48,7 +48,7 @@ pub(crate) fn mounts(
         let volume = by_name.get(mount.name.as_str());
         let volume = volume.ok_or_else(|| {
             format!(
-                "container '{}' mounts '{}', which is no volume",
+                "container '{}' mounts '{}', which is not a volume",
                 container.name, mount.name
             )
         })?;
@@ -222,7 +222,7 @@ fn project(
     }
     if let Some(it) = &source.service_account_token {
         let token = sources.tokens.get(&it.audience);
-        let token = token.ok_or("the token of its service account could not be had")?;
+        let token = token.ok_or("cannot obtain its service account token")?;
         let content = token.clone().into_bytes();
         files.insert(it.path.clone(), File { content, mode: None });
     }
@@ -306,7 +306,7 @@ pub(crate) fn resource_field(
         "requests.memory" => bytes(demand.mem),
         "limits.cpu" => limits.get("cpus").copied().unwrap_or(demand.cpus),
         "limits.memory" => bytes(limits.get("mem").copied().unwrap_or(demand.mem)),
-        other => return Err(format!("the resource '{other}' of a container is not known")),
+        other => return Err(format!("unknown container resource '{other}'")),
     };
     let divisor = field.divisor.as_ref().and_then(quantity::parse).filter(|it| *it > 0.0);
     Ok(format!("{}", (value / divisor.unwrap_or(1.0)).ceil()))

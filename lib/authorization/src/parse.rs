@@ -115,7 +115,7 @@ impl Parser {
         self.ignore(&fields, &place);
         if (kind == "ANY" || kind == "NONE") && !values.is_empty() {
             self.warnings
-                .push(format!("{place}.values is ignored beside the type {kind}"));
+                .push(format!("{place}.values is ignored with the type {kind}"));
         }
         match kind.as_str() {
             Some("ANY") => return Ok(Entity::Any),

@@ -172,7 +172,7 @@ fn what_has_no_effect_is_named() {
         parse(&acls).1,
         [
             r#"run_tasks[0].principals.type is ignored: "any" is neither ANY nor NONE"#,
-            r#"run_tasks[0].users.values is ignored beside the type "ANY""#,
+            r#"run_tasks[0].users.values is ignored with the type "ANY""#,
             r#"unknown field "roles" of run_tasks[0] is ignored"#,
             r#"unknown entry "set_quotas" is ignored; use "update_quotas""#,
         ]

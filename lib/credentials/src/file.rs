@@ -122,7 +122,10 @@ fn read(path: &Path) -> Result<SecretString, CredentialsError> {
     let file = File::open(path).map_err(unreadable)?;
     let mode = file.metadata().map_err(unreadable)?.permissions().mode();
     if mode & OTHERS != 0 {
-        tracing::warn!(path = %path.display(), mode = format!("{:o}", mode & 0o777), "the credentials file is open to others; chmod o-rwx");
+        tracing::warn!(
+            path = %path.display(), mode = format!("{:o}", mode & 0o777),
+            "the credentials file is accessible to other users; run chmod o-rwx"
+        );
     }
     let mut text = String::new();
     file.take(FILE_BYTES_MAX)
@@ -170,7 +173,7 @@ fn parse(text: &str) -> Result<Vec<Credential>, Problem> {
         parse_lines(text)?
     };
     if credentials.is_empty() {
-        return Err((1, "the file holds no credential".to_owned()));
+        return Err((1, "the file contains no credential".to_owned()));
     }
     Ok(credentials)
 }

@@ -178,7 +178,7 @@ impl Sessions {
                 step
             }
             cram_md5::Verdict::Refused => self.ends(number, Answer::Failed),
-            cram_md5::Verdict::Malformed => self.ends(number, Answer::Error("The answer has no principal")),
+            cram_md5::Verdict::Malformed => self.ends(number, Answer::Error("The response has no principal")),
         })
     }
 

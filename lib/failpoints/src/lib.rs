@@ -48,40 +48,40 @@ bugs! {
     AcknowledgeBeforeSync = "acknowledge-before-sync", "an append counts as durable before it is synced";
     LargeRecordsApart = "large-records-apart", "a large record goes into a file of its own, which is never synced";
     ForgetVote = "forget-vote", "a vote is answered before it is synced";
-    SnapshotNotSynced = "snapshot-not-synced", "a snapshot counts before it is synced";
-    CutDamagedLog = "cut-damaged-log", "a damaged record ends the log instead of stopping the start";
+    SnapshotNotSynced = "snapshot-not-synced", "a snapshot counts as durable before it is synced";
+    CutDamagedLog = "cut-damaged-log", "a corrupt record truncates the log instead of failing startup";
     TruncateTooMuch = "truncate-too-much", "a truncation drops one entry more than it should";
     TruncateTooLittle = "truncate-too-little", "a truncation is not written to the disk";
-    PurgeTooMuch = "purge-too-much", "a purge takes three entries more than it should";
-    ApplyTwice = "apply-twice", "a restarted replica applies the last entry it had again";
+    PurgeTooMuch = "purge-too-much", "a purge removes three entries more than it should";
+    ApplyTwice = "apply-twice", "a restarted replica applies its last entry again";
     SnapshotClaimsLess = "snapshot-claims-less", "a snapshot claims the index before its own";
     SnapshotSkipsTask = "snapshot-skips-task", "a snapshot leaves out the last task";
     // Raft.
-    SkipTermCheck = "skip-term-check", "entries of a deposed leader are taken";
-    WipedVotes = "wiped-votes", "a replica with an emptied directory comes back under its old id";
-    StaleRead = "stale-read", "a read is answered without asking a quorum";
-    UnknownAsDone = "unknown-as-done", "a call whose command may be lost is answered as carried out";
+    SkipTermCheck = "skip-term-check", "entries of a deposed leader are accepted";
+    WipedVotes = "wiped-votes", "a replica with a wiped directory rejoins under its old id";
+    StaleRead = "stale-read", "a read is served without confirmation by a quorum";
+    UnknownAsDone = "unknown-as-done", "a call whose command may be lost is reported as successful";
     // The registry.
     NondeterministicApply = "nondeterministic-apply", "one of the replicas applies a kill differently";
     TerminalRevives = "terminal-revives", "an update of a task that has ended changes its state";
-    KillForgotten = "kill-forgotten", "a kill is sent but not remembered";
-    RefusedSilently = "refused-silently", "nobody is told of a task refused when its launch was applied";
-    UnreachableForever = "unreachable-forever", "tasks of an agent that was unreachable are not taken up when it comes back";
-    ExecutorForgotten = "executor-forgotten", "an executor that a report lacks leaves the books though it may be starting";
+    KillForgotten = "kill-forgotten", "a kill is sent but not persisted";
+    RefusedSilently = "refused-silently", "a task rejected when its launch is applied is not reported";
+    UnreachableForever = "unreachable-forever", "tasks of an unreachable agent are not restored when it reregisters";
+    ExecutorForgotten = "executor-forgotten", "an executor missing from a report is removed although it may be starting";
     // The leading master.
     SendBeforeCommit = "send-before-commit", "a task is sent to its agent when it is proposed";
     UpdateBeforeCommit = "update-before-commit", "an update reaches the framework when it is proposed";
-    AcknowledgeForFramework = "acknowledge-for-framework", "an update is acknowledged before the framework has";
-    LosePendingKill = "lose-pending-kill", "a new leader does not send the kills that were under way";
-    LoseLaunch = "lose-launch", "a new leader does not send again the launches that their agents lack";
-    LaunchSentTwice = "launch-sent-twice", "a master sends a launch again to an agent that does not know it again";
+    AcknowledgeForFramework = "acknowledge-for-framework", "an update is acknowledged before the framework acknowledges it";
+    LosePendingKill = "lose-pending-kill", "a new leader does not resend in-flight kills";
+    LoseLaunch = "lose-launch", "a new leader does not resend launches that their agents lack";
+    LaunchSentTwice = "launch-sent-twice", "a master resends a launch to an agent that does not deduplicate launches";
     KillOvertakesLaunch = "kill-overtakes-launch", "a kill is sent to an agent that may have lost the launch with its connection";
-    ReuseOfferId = "reuse-offer-id", "each leadership gives its offers the ids of the one before";
-    OldOfferHonoured = "old-offer-honoured", "an ACCEPT that names an offer of another leadership launches all the same";
-    FrameworkForgotten = "framework-forgotten", "the failover timeout runs on after the framework has come back";
-    ReplyToWrongCaller = "reply-to-wrong-caller", "the answer to a command goes to the caller of the next one";
-    TaskUpdateDropped = "task-update-dropped", "an update that comes while its framework is away is taken for acknowledged";
-    DescriptorLeak = "descriptor-leak", "streams of frameworks that went away are never closed";
+    ReuseOfferId = "reuse-offer-id", "each leader reuses the offer ids of the previous one";
+    OldOfferHonoured = "old-offer-honoured", "an ACCEPT with an offer of another leadership still launches";
+    FrameworkForgotten = "framework-forgotten", "the failover timeout keeps running after the framework resubscribes";
+    ReplyToWrongCaller = "reply-to-wrong-caller", "the response to a command goes to the caller of the next one";
+    TaskUpdateDropped = "task-update-dropped", "an update for a disconnected framework is treated as acknowledged";
+    DescriptorLeak = "descriptor-leak", "streams of disconnected frameworks are never closed";
 }
 
 impl Display for Bug {
@@ -92,7 +92,7 @@ impl Display for Bug {
 
 /// A name that no defect has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no planted bug '{name}'; there are: {}", names())]
+#[error("unknown injected bug '{name}'; expected one of: {}", names())]
 pub struct UnknownBug {
     /// What was asked for.
     pub name: String,

@@ -97,7 +97,7 @@ pub struct BodyStream(mpsc::Receiver<Result<Bytes, BodyBroken>>);
 
 /// A body that is malformed, or whose peer has gone before its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the body of the request broke off")]
+#[error("the request body is incomplete")]
 pub struct BodyBroken;
 
 impl BodyStream {

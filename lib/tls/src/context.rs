@@ -47,11 +47,11 @@ fn protocols(settings: &Settings) -> Result<SslContextBuilder, Error> {
         (true, true) => (SslVersion::TLS1_2, SslVersion::TLS1_3),
         (true, false) => (SslVersion::TLS1_2, SslVersion::TLS1_2),
         (false, true) => (SslVersion::TLS1_3, SslVersion::TLS1_3),
-        (false, false) => return Err(Error::Setting("TLS 1.2 and 1.3 are both switched off".to_owned())),
+        (false, false) => return Err(Error::Setting("TLS 1.2 and 1.3 are both disabled".to_owned())),
     };
     builder.set_min_proto_version(Some(oldest))?;
     builder.set_max_proto_version(Some(newest))?;
-    let unknown = |what, list| Error::Setting(format!("OpenSSL does not know the {what} '{list}'"));
+    let unknown = |what, list| Error::Setting(format!("OpenSSL does not support the {what} '{list}'"));
     let ciphers = &settings.ciphers;
     builder
         .set_cipher_list(ciphers)
@@ -130,8 +130,8 @@ fn check_kept_apart(purpose: &Purpose, authorities: &[X509]) -> Result<(), Error
             .iter()
             .any(|ours| theirs.contains(ours) || has_issued(ours, &theirs))
         {
-            let problem = "the APIs and the Raft port share an authority, so that an agent's certificate would make a member: \
-                           use two authorities, or name masters and operators with --raft_allowed_names";
+            let problem = "the APIs and the Raft port share a CA, so an agent's certificate would be accepted as a \
+                 member's: use two CAs, or list masters and operators in --raft_allowed_names";
             return Err(Error::file(file, problem));
         }
     }
@@ -159,11 +159,11 @@ pub(crate) fn read_identity(Identity { cert_file, key_file }: &Identity) -> Resu
 /// At least one.
 fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
     match X509::stack_from_pem(&read(file)?) {
-        Ok(certificates) if certificates.is_empty() => Err(Error::file(file, "holds no certificate in PEM")),
+        Ok(certificates) if certificates.is_empty() => Err(Error::file(file, "contains no certificate in PEM format")),
         Ok(certificates) => Ok(certificates),
         Err(error) => Err(Error::file(
             file,
-            format!("holds a damaged certificate: {}", reason(&error)),
+            format!("contains a damaged certificate: {}", reason(&error)),
         )),
     }
 }

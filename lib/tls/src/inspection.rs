@@ -91,7 +91,7 @@ impl Inspection {
         let (path, distrust) = verify(context.ssl.cert_store(), own)?;
         let file = identity.cert_file.display().to_string();
         let authorities = settings.ca_file.as_ref().or(settings.ca_dir.as_ref());
-        let authorities = authorities.map_or("the system's authorities".to_owned(), |path| path.display().to_string());
+        let authorities = authorities.map_or("the system's CAs".to_owned(), |path| path.display().to_string());
         for certificate in &path {
             self.check_dates(
                 certificate,

@@ -149,7 +149,7 @@ impl TlsListener {
     fn report(&mut self, peer: SocketAddr, error: &io::Error) {
         if error.kind() == ErrorKind::InvalidData && self.refused.is_due_at_once(&(peer.ip(), error.to_string())) {
             let port = self.below.local_addr().ok().map(|address| address.port());
-            warn!(%peer, port, %error, "refused a connection");
+            warn!(%peer, port, %error, "rejected a connection");
         } else {
             debug!(%peer, %error, "a handshake failed");
         }
@@ -204,13 +204,13 @@ async fn open(
         let answer =
             format!("HTTP/1.1 426 Upgrade Required\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{TLS_ONLY}");
         close(&mut stream, answer.as_bytes()).await;
-        Err(refusal("the peer speaks plain text"))
+        Err(refusal("the peer uses plain text"))
     };
     tokio::select! {
         biased;
         ended = ended => Err(match ended {
-            Ok(_) => refusal("too many handshakes are under way, and this was the oldest"),
-            Err(_) => refusal(format!("the handshake did not end within {HANDSHAKE_TIMEOUT:?}")),
+            Ok(_) => refusal("too many handshakes are in progress, and this was the oldest"),
+            Err(_) => refusal(format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")),
         }),
         opened = opening => opened,
     }
@@ -237,6 +237,6 @@ async fn close(stream: &mut impl Stream, last_words: &[u8]) {
         tokio::io::copy(stream, &mut tokio::io::sink()).await
     };
     if !matches!(timeout(LINGER, closing).await, Ok(Ok(_))) {
-        debug!("a refused peer may not have heard why");
+        debug!("cannot send the reason to a rejected peer");
     }
 }

@@ -77,7 +77,7 @@ impl TlsNetwork {
     fn note_downgrade(&self, address: &str, error: &io::Error) {
         let mut downgraded = self.downgraded.lock().unwrap_or_else(PoisonError::into_inner);
         if error.kind() == ErrorKind::InvalidData && downgraded.is_due_at_once(&address.to_owned()) {
-            tracing::warn!(address, %error, "going on in plain text");
+            tracing::warn!(address, %error, "falling back to plain text");
         }
     }
 }

@@ -125,7 +125,7 @@ fn watch(current: &Weak<Current>, loaded: u64) {
             loaded = rejected.is_none().then_some(found);
         }
         current
-            .inspect(rejected.map(|reason| format!("the former certificates stay in use until a restart: {reason}")));
+            .inspect(rejected.map(|reason| format!("the previous certificates stay in use until a restart: {reason}")));
         let warnings = current.warnings();
         for warning in warnings.iter().filter(|warning| !said.contains(*warning)) {
             warn!("{warning}");

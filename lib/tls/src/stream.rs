@@ -73,7 +73,7 @@ pub(crate) fn refusal(why: impl Display) -> io::Error {
 pub(crate) fn explain_handshake(error: &ssl::Error, session: &SslRef) -> io::Error {
     let verdict = session.verify_result();
     if verdict != X509VerifyResult::OK && !session.verify_mode().is_empty() {
-        return refusal(format!("the peer's certificate is refused ({verdict})"));
+        return refusal(format!("the peer's certificate was rejected ({verdict})"));
     }
     explain(error)
 }
@@ -86,7 +86,7 @@ fn explain(error: &ssl::Error) -> io::Error {
         }
         Some("wrong version number" | "packet length too long") => broken("TLS: the peer does not speak TLS"),
         Some(reason) => match reason.split_once("alert ") {
-            Some((_, alert)) => refusal(format!("the peer refuses the handshake ({alert})")),
+            Some((_, alert)) => refusal(format!("the peer rejected the handshake ({alert})")),
             None => refusal(reason),
         },
     }

@@ -184,7 +184,7 @@ async fn an_authority_that_signs_for_agents_too_needs_the_names_of_the_members()
         ..Settings::raft(master.identity.clone().unwrap(), master.ca_file.clone().unwrap())
     };
     let error = TlsNetwork::new(Arc::new(TokioNetwork), allowing(Vec::new())).unwrap_err();
-    assert!(error.to_string().contains("share an authority"), "{error}");
+    assert!(error.to_string().contains("share a CA"), "{error}");
     let (member, agent) = (network(&allowing(vec!["master".to_owned()])), network(&agent));
     assert!(speak(&member, &member).await);
     assert!(!speak(&agent, &member).await && !speak(&member, &agent).await);
@@ -202,7 +202,7 @@ fn what_cannot_work_is_refused_with_its_cause() {
         (key("ca-key.pem"), "ca-key.pem: not the key of"),
         (key("raft-ca-key.pem"), "raft-ca-key.pem: not the key of"),
         (key("ca.pem"), "ca.pem: not a private key"),
-        (ca("ca-key.pem"), "holds no certificate"),
+        (ca("ca-key.pem"), "contains no certificate"),
         (ca("absent"), "absent: No such file"),
         (ca("large"), "larger than 4 MiB"),
         (changed(&good, |own| own.ciphers = "x".to_owned()), "ciphers 'x'"),
@@ -240,6 +240,6 @@ fn no_certificate_is_made_for_what_is_no_name_and_no_authority_is_overwritten() 
         pki::init(pki.0.path(), 10)
             .unwrap_err()
             .to_string()
-            .contains("exists already")
+            .contains("already exists")
     );
 }

@@ -104,11 +104,11 @@ impl Variables {
         };
         for name in OLD_PROTOCOLS {
             if self.boolean(name)? == Some(true) {
-                tracing::warn!("not heeded: {PREFIX}{name}: only TLS 1.2 and 1.3 are spoken");
+                tracing::warn!("ignored setting: {PREFIX}{name}: only TLS 1.2 and 1.3 are supported");
             }
         }
         for unknown in self.values.values().filter(|value| value.origin.starts_with(PREFIX)) {
-            tracing::warn!("not heeded: {}: Mesos has no such setting either", unknown.origin);
+            tracing::warn!("ignored setting: {}: Mesos has no such setting either", unknown.origin);
         }
         Ok(Some(settings))
     }

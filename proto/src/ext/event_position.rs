@@ -32,7 +32,7 @@ impl fmt::Display for NotAPosition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "'{}' is not a position of an event, <index>.<number>",
+            "'{}' is not an event position of the form <index>.<number>",
             self.0
         )
     }

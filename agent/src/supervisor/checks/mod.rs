@@ -56,7 +56,7 @@ pub(super) fn examine(checks: &[Check]) -> Result<(), String> {
     };
     let needs_curl = checks.iter().any(|check| matches!(check.probe, Probe::Https { .. }));
     if needs_curl && !is_there("curl") {
-        return Err("a check over https takes the program 'curl', which this agent's host does not have".into());
+        return Err("HTTPS checks need 'curl', which is not installed on this agent's host".into());
     }
     Ok(())
 }
@@ -193,7 +193,7 @@ impl Subject {
         if let Err(error) = killpg(started.pid, Signal::SIGKILL)
             && error != nix::errno::Errno::ESRCH
         {
-            eprintln!("cannot kill what a check left behind: {error}");
+            eprintln!("cannot kill the remaining processes of a check: {error}");
         }
         Ok(Some(match exit {
             Ok(Exit::Code(code)) => CheckResult::ExitCode(code),

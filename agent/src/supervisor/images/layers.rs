@@ -36,7 +36,7 @@ fn decompressed(file: File) -> Result<Box<dyn Read>, String> {
     let mut file = BufReader::new(file);
     match file.fill_buf().map_err(failed)? {
         [0x1f, 0x8b, ..] => Ok(Box::new(MultiGzDecoder::new(file))),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Err("a layer is compressed by zstd, which this agent does not read".into()),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Err("a layer is compressed with zstd, which is not supported".into()),
         _ => Ok(Box::new(file)),
     }
 }

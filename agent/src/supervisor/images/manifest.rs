@@ -80,10 +80,10 @@ impl Parts {
             }
             let suits = |descriptor: &&Descriptor| descriptor.platform.as_ref().is_none_or(Platform::is_own);
             let next = content.manifests.iter().find(suits);
-            let next = next.ok_or("its index has nothing for this agent's platform")?;
+            let next = next.ok_or("its index has no manifest for this agent's platform")?;
             content = decode(directory, &blob(next))?;
         }
-        Err("its index does not lead to a manifest".into())
+        Err("its index does not resolve to a manifest".into())
     }
 }
 
@@ -100,7 +100,7 @@ impl Platform {
 
 fn decode<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<T, String> {
     let file = BufReader::new(inside(directory, name)?);
-    serde_json::from_reader(file).map_err(|error| format!("its '{name}' does not decode: {error}"))
+    serde_json::from_reader(file).map_err(|error| format!("cannot decode its '{name}': {error}"))
 }
 
 fn blob(descriptor: &Descriptor) -> String {

@@ -102,7 +102,11 @@ fn with_defaults(mut spec: ProcessSpec, defaults: &Defaults, image: &ImageSpec) 
     };
     spec.arguments = [fixed, given].concat();
     let program = spec.arguments.first();
-    spec.value = Some(program.ok_or("neither it nor the task names a command")?.clone());
+    spec.value = Some(
+        program
+            .ok_or("neither the image nor the task specifies a command")?
+            .clone(),
+    );
     Ok(spec)
 }
 
@@ -136,7 +140,7 @@ fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<(PathBuf, Def
     let mut text = Vec::new();
     parts.configuration.read_to_end(&mut text).map_err(failed)?;
     let configuration: Configuration =
-        serde_json::from_slice(&text).map_err(|error| format!("its configuration does not decode: {error}"))?;
+        serde_json::from_slice(&text).map_err(|error| format!("cannot decode its configuration: {error}"))?;
     let diff_ids = &configuration.rootfs.diff_ids;
     if diff_ids.len() != parts.layers.len() {
         return Err(format!("{} layers, expected {}", parts.layers.len(), diff_ids.len()));
@@ -165,7 +169,7 @@ fn find(directory: &Path, name: &str) -> Result<PathBuf, String> {
     };
     let parts = Path::new(&tagged).components();
     if !parts.clone().all(|part| matches!(part, Component::Normal(_))) {
-        return Err("not a name of an image".into());
+        return Err("invalid image name".into());
     }
     let layout = directory.join(&tagged);
     let archive = directory.join(format!("{tagged}.tar"));

@@ -21,7 +21,7 @@ const ENTRIES_MAX: usize = 4_096;
 
 /// Puts a mirror of an open directory over it, built at `stage`; answers its device.
 pub(super) fn replace(directory: &OwnedFd, stage: &Path) -> Result<u64, String> {
-    fs::create_dir(stage).map_err(|error| format!("cannot make {}: {error}", stage.display()))?;
+    fs::create_dir(stage).map_err(|error| format!("cannot create {}: {error}", stage.display()))?;
     mount_memory(stage, SCRATCH_BYTES_MAX)?;
     fill(directory, stage)?;
     let device = fs::metadata(stage).map_err(|error| error.to_string())?.dev();
@@ -39,12 +39,13 @@ pub(super) fn replace_root(stage: &Path) -> Result<(), String> {
     change(MsFlags::MS_UNBINDABLE, stage)?;
     fill(&open_path(Path::new("/"))?, stage)?;
     let name = ".former-root";
-    fs::create_dir(stage.join(name)).map_err(|error| format!("cannot make a place for the former root: {error}"))?;
+    fs::create_dir(stage.join(name))
+        .map_err(|error| format!("cannot create a mount point for the old root: {error}"))?;
     pivot_root(stage, &stage.join(name)).map_err(|error| format!("cannot change the root: {error}"))?;
     std::env::set_current_dir("/").map_err(|error| format!("cannot enter the new root: {error}"))?;
     let former = Path::new("/").join(name);
-    umount2(&former, MntFlags::MNT_DETACH).map_err(|error| format!("cannot leave the former root: {error}"))?;
-    fs::remove_dir(&former).map_err(|error| format!("cannot remove the place of the former root: {error}"))?;
+    umount2(&former, MntFlags::MNT_DETACH).map_err(|error| format!("cannot unmount the old root: {error}"))?;
+    fs::remove_dir(&former).map_err(|error| format!("cannot remove the old root's mount point: {error}"))?;
     change(MsFlags::MS_PRIVATE, Path::new("/"))
 }
 

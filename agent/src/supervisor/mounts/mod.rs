@@ -184,7 +184,7 @@ impl<'a> View<'a> {
     }
 
     fn note_device(&mut self, path: &Path) -> Result<(), String> {
-        let found = fs::metadata(path).map_err(|error| format!("cannot look at {}: {error}", path.display()))?;
+        let found = fs::metadata(path).map_err(|error| format!("cannot stat {}: {error}", path.display()))?;
         self.own_devices.push(found.dev());
         Ok(())
     }
@@ -247,7 +247,7 @@ impl<'a> View<'a> {
         } else {
             File::create_new(&stage).map(|_| ())
         };
-        made.map_err(|error| format!("cannot make {}: {error}", stage.display()))?;
+        made.map_err(|error| format!("cannot create {}: {error}", stage.display()))?;
         bind(&path_of(source), &stage)?;
         if is_read_only {
             table::make_read_only(&stage)?;
@@ -313,7 +313,7 @@ fn mount_memory(at: &Path, bytes: usize) -> Result<(), String> {
     let options = format!("mode=755,size={bytes}");
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("tmpfs"), at, Some("tmpfs"), flags, Some(options.as_str()))
-        .map_err(|error| format!("cannot mount a file system in memory: {error}"))
+        .map_err(|error| format!("cannot mount a tmpfs: {error}"))
 }
 
 /// Shows `source`, with what is mounted below it, at `target` too.
@@ -325,7 +325,7 @@ fn bind(source: &Path, target: &Path) -> Result<(), String> {
 /// Moves a mount, with what is mounted below it.
 fn move_mount(from: &Path, to: &Path) -> Result<(), String> {
     mount(Some(from), to, NONE, MsFlags::MS_MOVE, NONE)
-        .map_err(|error| format!("cannot move it into its place: {error}"))
+        .map_err(|error| format!("cannot move it to its mount point: {error}"))
 }
 
 /// Gives a directory the mode and, where that is allowed, the owner of another one.
@@ -333,7 +333,7 @@ fn take_after(directory: &Path, model: &fs::Metadata) -> Result<(), String> {
     let result = fs::set_permissions(directory, fs::Permissions::from_mode(model.mode() & 0o7777));
     if geteuid().is_root() {
         std::os::unix::fs::chown(directory, Some(model.uid()), Some(model.gid()))
-            .map_err(|error| format!("cannot give {} away: {error}", directory.display()))?;
+            .map_err(|error| format!("cannot change the owner of {}: {error}", directory.display()))?;
     }
     result.map_err(|error| format!("cannot change the mode of {}: {error}", directory.display()))
 }

@@ -86,7 +86,7 @@ impl View<'_> {
             let leaf = if names.peek().is_some() { Leaf::Directory } else { leaf };
             parent = beneath::make_in(parent, Path::new(name), leaf, self.owner)?;
             if mount_id(&parent)? != mount {
-                return Err(format!("'{}' has become another mount", name.display()));
+                return Err(format!("'{}' is now on a different mount", name.display()));
             }
         }
         Ok(parent)

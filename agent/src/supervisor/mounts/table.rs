@@ -30,7 +30,7 @@ pub(super) fn mount_id(handle: &OwnedFd) -> Result<u64, String> {
     let id = text
         .lines()
         .find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
-    id.ok_or_else(|| format!("{path} names no mount"))
+    id.ok_or_else(|| format!("{path} has no mount id"))
 }
 
 /// Forbids writing through the mount at `path` and everything mounted below it.
@@ -42,7 +42,7 @@ pub(super) fn make_read_only(path: &Path) -> Result<(), String> {
     let (path, text) = table.map_err(|error| format!("cannot read the mounts: {error}"))?;
     let mounts = below(&text, &path);
     if mounts.is_empty() {
-        return Err("cannot make it read-only: it is not in the table of mounts".into());
+        return Err("cannot make it read-only: it is not in the mount table".into());
     }
     for (at, flags) in mounts {
         let flags = flags | MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;

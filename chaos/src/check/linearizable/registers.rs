@@ -14,7 +14,7 @@ use crate::history::{Call, Operation as Asked};
 
 pub(crate) const RULE: Rule = Rule {
     name: "linearizable-registers",
-    what: "the reads and writes of each register have an order that explains every answer",
+    what: "the reads and writes of each register are linearizable",
     judge,
 };
 
@@ -75,11 +75,11 @@ fn judge(facts: &Facts<'_>) -> Finding {
         match search(&Register, &operations, super::STEPS_MAX) {
             Searched::Linearizable => {}
             Searched::Not { stuck, among } => {
-                let what = format!("no order of the calls on {object} explains the answer in line {stuck}");
+                let what = format!("no order of the calls on {object} explains the response in line {stuck}");
                 findings.violated(what, among.into_iter().chain([stuck]));
             }
             Searched::Undecided => findings.undecided(format!(
-                "gave up on {object} after {} steps with {} calls",
+                "abandoned the search for {object} after {} steps with {} calls",
                 super::STEPS_MAX,
                 operations.len()
             )),

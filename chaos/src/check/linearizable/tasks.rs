@@ -29,7 +29,7 @@ use crate::history::{Micros, Operation as Asked, Sight};
 
 pub(crate) const RULE: Rule = Rule {
     name: "linearizable-tasks",
-    what: "launches, reports, updates and reads of each task have an order that explains every answer",
+    what: "the launches, reports, updates and reads of each task are linearizable",
     judge,
 };
 
@@ -174,13 +174,12 @@ fn judge(facts: &Facts<'_>) -> Finding {
         match search(&model, &operations, super::STEPS_MAX) {
             Searched::Linearizable => {}
             Searched::Not { stuck, among } => {
-                let what =
-                    format!("nothing that may have happened to task {task} of {framework} explains line {stuck}");
+                let what = format!("no order of the operations on task {task} of {framework} explains line {stuck}");
                 findings.violated(what, among.into_iter().chain([stuck]));
             }
             Searched::Undecided => {
                 findings.undecided(format!(
-                    "gave up on task {task} of {framework} after {} steps",
+                    "abandoned the search for task {task} of {framework} after {} steps",
                     super::STEPS_MAX
                 ));
             }

@@ -126,7 +126,7 @@ impl Master {
     pub(crate) async fn start(&self, launch: &Launch) -> Result<()> {
         let mut process = self.process.lock().await;
         if process.is_some() {
-            bail!("{} runs already", self.name());
+            bail!("{} is already running", self.name());
         }
         let data = self.data();
         fs::create_dir_all(&data)
@@ -179,7 +179,10 @@ impl Master {
         self.switchboard.identities.ended(pid);
         match well? {
             true => Ok(()),
-            false => bail!("{} did not stop in order within {STOP_LIMIT:?} of SIGTERM", self.name()),
+            false => bail!(
+                "{} did not shut down cleanly within {STOP_LIMIT:?} of SIGTERM",
+                self.name()
+            ),
         }
     }
 
@@ -188,7 +191,7 @@ impl Master {
         let process = self.process.lock().await;
         let process = process
             .as_ref()
-            .with_context(|| format!("{} does not run", self.name()))?;
+            .with_context(|| format!("{} is not running", self.name()))?;
         process.signal(Signal::SIGSTOP)?;
         self.paused.store(true, Ordering::Relaxed);
         Ok(())

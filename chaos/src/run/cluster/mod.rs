@@ -217,7 +217,7 @@ impl Cluster {
             .context("cannot start 'mesoraft members'")?
             .wait_with_output();
         let Ok(output) = timeout(COMMAND_LIMIT, running).await else {
-            bail!("'mesoraft members {}' does not end", arguments.join(" "));
+            bail!("'mesoraft members {}' timed out", arguments.join(" "));
         };
         let output = output.context("cannot wait for 'mesoraft members'")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
@@ -239,7 +239,7 @@ impl Cluster {
             sleep(KEEP_INTERVAL).await;
             for master in self.masters.iter().filter(|master| master.is_kept()) {
                 if let Some((status, words)) = master.take_ended().await {
-                    let sentence = format!("{} ended by itself with {status}: {words}", master.name());
+                    let sentence = format!("{} exited unexpectedly with {status}: {words}", master.name());
                     tracing::warn!("{sentence}");
                     lock(&self.deaths).push(sentence);
                     if let Err(error) = self.start_master(master).await {

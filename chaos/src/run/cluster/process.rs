@@ -71,7 +71,7 @@ impl Launch {
             name: self.name.clone(),
             log: self.log.clone(),
             child,
-            pid: pid.with_context(|| format!("{} ended while it was started", self.name))?,
+            pid: pid.with_context(|| format!("{} exited during startup", self.name))?,
         })
     }
 }
@@ -110,7 +110,7 @@ impl Process {
             Ok(ended) => ended
                 .map(drop)
                 .with_context(|| format!("cannot wait for {}", self.name)),
-            Err(_) => bail!("{} (process {}) does not die", self.name, self.pid),
+            Err(_) => bail!("{} (process {}) did not exit", self.name, self.pid),
         }
     }
 

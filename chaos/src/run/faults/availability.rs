@@ -56,8 +56,8 @@ pub(crate) fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'st
         match kind {
             K::Duplicate | K::Reorder => return Some("needs --network=proxies"),
             K::Delay if !wires.delay => return Some("this kernel has no netem"),
-            K::Loss if !wires.loss => return Some("nftables draws no random numbers here"),
-            K::Reset if !wires.reset => return Some("this kernel lets nobody end a connection ('ss -K')"),
+            K::Loss if !wires.loss => return Some("nftables does not support 'numgen random' here"),
+            K::Reset if !wires.reset => return Some("this kernel does not support killing connections ('ss -K')"),
             _ => {}
         }
     }

@@ -65,7 +65,7 @@ async fn turn(arena: &Arc<Arena>, mut dice: Dice, choices: &[&str]) -> Result<Be
     let (master, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let file = file(&arena.config.directory, master.place);
     let to = dice.pick(choices).unwrap_or(TRUE);
     set(&file, to)?;

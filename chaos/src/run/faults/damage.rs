@@ -30,7 +30,7 @@ pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let (place, name) = (victim.place, victim.name());
     victim.keep(false);
     victim.kill().await?;
@@ -59,7 +59,7 @@ async fn meet_damage(arena: &Arc<Arena>, place: usize, what: &str) -> Result<(),
             return match !status.success() && says_why {
                 true => Ok(()),
                 false => Err(FaultError::Defect(format!(
-                    "{} met {what}, and ended with {status} without a sentence about it: {words}",
+                    "{} found {what}, and exited with {status} without reporting it: {words}",
                     victim.name()
                 ))),
             };
@@ -73,7 +73,7 @@ async fn meet_damage(arena: &Arc<Arena>, place: usize, what: &str) -> Result<(),
             victim.kill().await?;
             let name = victim.name();
             return Err(FaultError::Defect(format!(
-                "{name} met {what}, and neither refuses it nor takes part after {BACK_LIMIT:?}"
+                "{name} found {what}, and has neither rejected it nor rejoined after {BACK_LIMIT:?}"
             )));
         }
         sleep(LOOK_INTERVAL).await;
@@ -89,7 +89,7 @@ fn damage(directory: &Path, dice: &mut Dice) -> Result<String, FaultError> {
     let name = path.strip_prefix(directory).unwrap_or(&path).display().to_string();
     let file = fs::OpenOptions::new().read(true).write(true).open(&path);
     let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-    let length = file.metadata().context("cannot look at a file")?.len();
+    let length = file.metadata().context("cannot stat a file")?.len();
     let failed = || format!("cannot damage {}", path.display());
     if dice.coin() {
         let lost = 1 + dice.next() % length.clamp(1, CUT_BYTES_MAX);
@@ -120,23 +120,23 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
 
 /// A master is away until the log that it would need is purged; it has to come back by a snapshot.
 pub(super) async fn snapshot(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let leader = arena.leader().await.ok_or_else(|| not_now("nobody leads"))?;
+    let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let followers: Vec<usize> = arena
         .cluster
         .members()
         .map(|member| member.place)
         .filter(|place| *place != leader.place)
         .collect();
-    let place = dice.pick(&followers).ok_or_else(|| not_now("nobody follows"))?;
+    let place = dice.pick(&followers).ok_or_else(|| not_now("there is no follower"))?;
     let victim = arena
         .cluster
         .masters
         .get(place)
-        .ok_or_else(|| not_now("there is no such place"))?;
+        .ok_or_else(|| not_now("no such master slot"))?;
     let status = arena
         .status(victim)
         .await
-        .ok_or_else(|| not_now("a follower does not answer"))?;
+        .ok_or_else(|| not_now("a follower does not respond"))?;
     let last = status.last_log.unwrap_or(0);
     victim.keep(false);
     victim.kill().await?;

@@ -41,7 +41,7 @@ async fn pick<'a>(
             .ok_or_else(|| not_now("no master runs on such a disk"))?,
     };
     let master = arena.cluster.masters.get(place);
-    let master = master.ok_or_else(|| not_now("there is no such place"))?;
+    let master = master.ok_or_else(|| not_now("no such master slot"))?;
     Ok((master, Some(place) == leader))
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn fail(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
             return Ok(());
         };
         if let Some((status, words)) = master.take_ended().await {
-            tracing::info!(master = master.name(), %status, words, "ended by its failing disk");
+            tracing::info!(master = master.name(), %status, words, "exited because its disk failed");
         }
         // One that lives may hold in its memory what its disk does not have; it must not matter.
         master.kill().await?;

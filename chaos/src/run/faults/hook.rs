@@ -20,7 +20,7 @@ const HOOK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Calls the program; the target is the address of a master, in half of the cases of the leader.
 pub(super) async fn begin(kind: FaultKind, arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let hook = arena.config.hook.clone().ok_or_else(|| not_now("there is no --hook"))?;
+    let hook = arena.config.hook.clone().ok_or_else(|| not_now("--hook is not set"))?;
     let leader = arena.given_leader().await;
     let target = match leader {
         Some(leader) if dice.coin() => leader,
@@ -42,8 +42,8 @@ async fn call(hook: &Path, kind: FaultKind, target: &str, what: &str) -> anyhow:
         .with_context(|| format!("cannot start '{line}'"))?;
     match timeout(HOOK_LIMIT, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => anyhow::bail!("'{line}' ended with {status}"),
+        Ok(Ok(status)) => anyhow::bail!("'{line}' exited with {status}"),
         Ok(Err(error)) => Err(error).with_context(|| format!("cannot wait for '{line}'")),
-        Err(_) => anyhow::bail!("'{line}' does not end within {HOOK_LIMIT:?}"),
+        Err(_) => anyhow::bail!("'{line}' timed out after {HOOK_LIMIT:?}"),
     }
 }

@@ -15,7 +15,7 @@ pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
     let (master, leads) = arena
         .pick_victim(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let place = master.place;
     master.keep(false);
     master.kill().await?;
@@ -47,7 +47,7 @@ pub(super) async fn stop(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
     let (master, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let place = master.place;
     master.keep(false);
     let stopped = master.stop().await;
@@ -82,7 +82,7 @@ pub(super) async fn restart(arena: Arc<Arena>, places: Vec<usize>) -> Result<(),
                 .get(place)
                 .map(|master| master.name())
                 .unwrap_or_default();
-            let sentence = format!("{name} knows no leader {BACK_LIMIT:?} after it was started again");
+            let sentence = format!("{name} knows no leader {BACK_LIMIT:?} after its restart");
             return Err(FaultError::Defect(sentence));
         }
     }

@@ -44,7 +44,10 @@ impl Scope {
         if dice.below(4) == 0 {
             return Ok(Scope::Masters);
         }
-        let (master, _) = arena.pick_master(dice).await.ok_or_else(|| not_now("no master runs"))?;
+        let (master, _) = arena
+            .pick_master(dice)
+            .await
+            .ok_or_else(|| not_now("no master is running"))?;
         Ok(Scope::Of(Host::Master(master.place)))
     }
 
@@ -196,7 +199,7 @@ async fn say_again(to: SocketAddr, bytes: &[u8]) -> anyhow::Result<()> {
         std::io::Result::Ok(())
     };
     match timeout(REPLAY_LIMIT, replay).await {
-        Ok(said) => said.with_context(|| format!("cannot say things again to {to}")),
+        Ok(said) => said.with_context(|| format!("cannot replay traffic to {to}")),
         // It still listens, as it may.
         Err(_) => Ok(()),
     }

@@ -47,7 +47,7 @@ fn master(arena: &Arena, place: usize) -> Result<&Master, FaultError> {
         .cluster
         .masters
         .get(place)
-        .ok_or_else(|| not_now("there is no such place"))
+        .ok_or_else(|| not_now("no such master slot"))
 }
 
 /// Whether the leader counts this node among the voters; `None` without a leader.
@@ -73,7 +73,7 @@ async fn remove_until_gone(arena: &Arena, node_id: u64) -> Result<(), FaultError
         sleep(PAUSE).await;
     }
     Err(FaultError::Defect(format!(
-        "node {node_id} cannot be removed from a calm cluster: {last}"
+        "node {node_id} cannot be removed from a fault-free cluster: {last}"
     )))
 }
 
@@ -106,7 +106,7 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
                 reason: format!("it does not vote after {BACK_LIMIT:?}"),
             },
         );
-        let sentence = format!("node {node_id} has joined a calm cluster and does not vote after {BACK_LIMIT:?}");
+        let sentence = format!("node {node_id} joined a fault-free cluster and is not a voter after {BACK_LIMIT:?}");
         return Err(FaultError::Defect(sentence));
     }
     arena.recorder.end(call, Outcome::Ok { value: String::new() });
@@ -115,14 +115,14 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
 
 /// Leadership is handed to another master.
 pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let leader = arena.leader().await.ok_or_else(|| not_now("nobody leads"))?;
+    let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let others: Vec<u64> = arena
         .cluster
         .members()
         .filter(|member| member.place != leader.place)
         .map(Master::node_id)
         .collect();
-    let to = dice.pick(&others).ok_or_else(|| not_now("there is one member only"))?;
+    let to = dice.pick(&others).ok_or_else(|| not_now("there is only one member"))?;
     let said = match dice.coin() {
         true => command(arena, "transfer", to, &["transfer-leader", &to.to_string()]).await?,
         false => command(arena, "transfer", 0, &["transfer-leader"]).await?,
@@ -139,9 +139,9 @@ pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
 /// One master more, as long as there is a place and only one more than at the beginning.
 pub(super) async fn add(arena: &Arc<Arena>, _dice: Dice) -> Result<Begun, FaultError> {
     if arena.cluster.members().count() > arena.config.masters {
-        return Err(not_now("a member was added already"));
+        return Err(not_now("a member was already added"));
     }
-    let spare = arena.cluster.spare().ok_or_else(|| not_now("there is no place left"))?;
+    let spare = arena.cluster.spare().ok_or_else(|| not_now("no free master slot"))?;
     let (place, name) = (spare.place, spare.name());
     spare.wipe()?;
     let arena = Arc::clone(arena);
@@ -157,7 +157,7 @@ pub(super) async fn remove(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, 
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let (place, name) = (victim.place, victim.name());
     let arena = Arc::clone(arena);
     let end = async move {
@@ -177,7 +177,7 @@ pub(super) async fn replace(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let (place, name) = (victim.place, victim.name());
     victim.keep(false);
     victim.kill().await?;
@@ -199,7 +199,7 @@ pub(super) async fn wipe(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, Fa
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let (place, name) = (victim.place, victim.name());
     victim.keep(false);
     victim.kill().await?;
@@ -223,14 +223,14 @@ pub(super) async fn expect_refusal(arena: &Arena, place: usize, sentences: &[&st
             Ok(())
         }
         Some((status, words)) => defect(format!(
-            "{} must refuse its directory with '{}', and ended with {status}: {words}",
+            "{} must reject its directory with '{}', but exited with {status}: {words}",
             victim.name(),
             sentences.join("' or '")
         )),
         None => {
             victim.kill().await?;
             defect(format!(
-                "{} must refuse its directory and runs {REFUSAL_LIMIT:?} after its start",
+                "{} must reject its directory, but is still running after {REFUSAL_LIMIT:?}",
                 victim.name()
             ))
         }

@@ -152,7 +152,7 @@ fn distance(a: usize, b: usize, count: usize, is_closed: bool) -> usize {
 
 /// The leader, or another master, reaches no agent, no framework and no operator.
 pub(super) async fn clients(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let leader = arena.leader().await.ok_or_else(|| not_now("nobody leads"))?;
+    let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let victim = Host::Master(leader.place);
     let rule = arena.switchboard.add(Effect::Block, move |from: Host, to: Host| {
         (from == victim || to == victim) && from.is_master() != to.is_master()

@@ -14,7 +14,7 @@ pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
     let (victim, leads) = arena
         .pick_master(&mut dice)
         .await
-        .ok_or_else(|| not_now("no master runs"))?;
+        .ok_or_else(|| not_now("no master is running"))?;
     let hits_all = dice.below(ALL_ONE_IN) == 0;
     let (mut places, mut targets) = (Vec::new(), Vec::new());
     for master in arena.cluster.members() {

@@ -51,7 +51,7 @@ impl Identities {
             Ok(Some(inode)) => inode,
             Ok(None) => return Host::Clients,
             Err(error) => {
-                tracing::warn!(%peer, %error, "cannot find out who connects, and take it for a client");
+                tracing::warn!(%peer, %error, "cannot identify a peer; treating it as a client");
                 return Host::Clients;
             }
         };

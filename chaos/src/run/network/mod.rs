@@ -54,7 +54,7 @@ impl FromStr for NetworkKind {
     fn from_str(name: &str) -> Result<Self, String> {
         let all = [NetworkKind::Proxies, NetworkKind::NameSpaces];
         let found = all.into_iter().find(|kind| kind.name() == name);
-        found.ok_or_else(|| format!("there is no network '{name}'; there are: proxies, namespaces"))
+        found.ok_or_else(|| format!("unknown network '{name}'; expected one of: proxies, namespaces"))
     }
 }
 

@@ -130,7 +130,7 @@ async fn accept(
             }
             // The connection is gone already, or descriptors are short: neither ends the proxy.
             Err(error) => {
-                tracing::debug!(%error, %host, "a connection could not be taken");
+                tracing::debug!(%error, %host, "cannot accept a connection");
                 sleep(Duration::from_millis(1)).await;
             }
         }
@@ -155,7 +155,7 @@ async fn connection(switchboard: Arc<Switchboard>, inbound: TcpStream, from: Hos
     let outbound = match outbound {
         Ok(outbound) => outbound,
         Err(error) => {
-            tracing::trace!(%error, %from, %to, "no connection");
+            tracing::trace!(%error, %from, %to, "cannot connect");
             reset_on_close(&inbound);
             return switchboard.disconnected(id);
         }
@@ -191,6 +191,6 @@ async fn connection(switchboard: Arc<Switchboard>, inbound: TcpStream, from: Hos
 /// Makes the coming close a reset. Fails for a socket that its peer has closed, which needs none.
 fn reset_on_close(stream: &TcpStream) {
     if let Err(error) = SockRef::from(stream).set_linger(Some(Duration::ZERO)) {
-        tracing::trace!(%error, "no reset");
+        tracing::trace!(%error, "cannot reset a connection");
     }
 }

@@ -231,7 +231,7 @@ impl Lane {
         if self.options.teardown
             && let Err(error) = self.teardown().await
         {
-            tracing::warn!(%error, "a framework is not torn down");
+            tracing::warn!(%error, "cannot tear down a framework");
         }
     }
 }

@@ -120,7 +120,7 @@ pub(super) async fn acknowledge(
 
 /// How a call ended is in the history; nothing else depends on it.
 fn note(outcome: CallOutcome) {
-    tracing::trace!(%outcome, "a call of a workload");
+    tracing::trace!(%outcome, "workload call");
 }
 
 /// After the stop: all tasks are killed, their ends acknowledged and read, as far as there is time.

@@ -134,13 +134,13 @@ impl Effects {
                 let bound = self.bind(&pod, &node, with).await;
                 // kube-scheduler sees the pod's node also if it has given up waiting.
                 reply
-                    .send(bound.map_err(|error| format!("the Binding was not written: {error}")))
+                    .send(bound.map_err(|error| format!("cannot write the Binding: {error}")))
                     .ok();
             }
             Action::Verify { pod, task } => match limited(self.pods(&pod).get(&pod.name)).await {
                 Ok(stored) if uid(&stored) == pod.uid && node(&stored).is_some() => {}
                 Ok(_) | Err(WriteError::Gone) => return Some(Input::Unbound(task)),
-                Err(error) => tracing::info!(task_id = task, %error, "a task is kept until its pod can be read"),
+                Err(error) => tracing::info!(task_id = task, %error, "cannot read a pod; keeping its task"),
             },
             Action::Remove { pod, how, why } => self.remove(pod, how, why).await,
             Action::Publish {
@@ -150,13 +150,13 @@ impl Effects {
                 standing,
             } => {
                 if let Err(error) = self.publish(&node, &agent, labels, &standing).await {
-                    tracing::warn!(node, %error, "a Node was not written");
+                    tracing::warn!(node, %error, "cannot write a Node");
                 }
             }
             Action::Nudge(node) => {
                 let patch = json!({"metadata": {"annotations": {NUDGED: Timestamp::now().to_string()}}});
                 if let Err(error) = self.patch_node(&node, &patch).await {
-                    tracing::warn!(node, %error, "kube-scheduler was not told of new offers");
+                    tracing::warn!(node, %error, "cannot notify kube-scheduler of new offers");
                 }
             }
         }
@@ -169,7 +169,7 @@ impl Effects {
         let outcome = call.await;
         match &outcome {
             CallOutcome::Accepted => {}
-            CallOutcome::Refused { .. } => tracing::warn!(call = name, %outcome, "the master refuses a call"),
+            CallOutcome::Refused { .. } => tracing::warn!(call = name, %outcome, "the master rejected a call"),
             _ => tracing::debug!(call = name, %outcome, "a call may not have arrived"),
         }
         outcome.is_accepted()

@@ -115,7 +115,7 @@ impl Extender {
         );
         beside.spawn(async move {
             if let Err(error) = tokio::try_join!(plain.into_future(), secure.into_future()) {
-                tracing::error!(%error, "the port of the scheduler extender ended");
+                tracing::error!(%error, "the scheduler extender stopped");
             }
         });
         Ok(extender)
@@ -134,7 +134,7 @@ impl Extender {
     }
 
     async fn answer(&self, verb: &str, body: &[u8]) -> Result<Value, String> {
-        let malformed = |error| format!("the arguments of {verb} are not understood: {error}");
+        let malformed = |error| format!("invalid arguments for {verb}: {error}");
         match verb {
             "filter" => {
                 let FilterArgs { pod, node_names } = serde_json::from_slice(body).map_err(malformed)?;
@@ -173,22 +173,23 @@ impl Extender {
                 Ok(json!({}))
             }
             _ => Err(format!(
-                "the Mesos extender knows the verbs filter and bind, not '{verb}'"
+                "the Mesos extender supports the verbs filter and bind, not '{verb}'"
             )),
         }
     }
 
     async fn forward(&self, verb: &str, body: Bytes) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
         let mut leader = self.leader.clone();
-        let text = leader.peek_and_update().clone().ok_or("none leads at the moment")?;
+        let text = leader.peek_and_update().clone().ok_or("there is currently no leader")?;
         let client = match &mut *self.client.lock().await {
             Some((made_of, client)) if *made_of == text => client.clone(),
             outdated => {
                 let contact: Contact = serde_json::from_str(&text)?;
                 if contact.address == self.address {
                     return Err(
-                        "it has this process's address: it has died and its Lease is running out, or --ip is not set"
-                            .into(),
+                        "it has this process's address: it has died and its Lease has not expired yet, or --ip is not \
+                         set"
+                        .into(),
                     );
                 }
                 let mut settings = kube::Config::new(format!("https://{}", contact.address).parse()?);
@@ -200,7 +201,7 @@ impl Extender {
         let request = Request::post(format!("/{verb}")).body(body.to_vec())?;
         tokio::select! {
             answer = timeout(FORWARD_TIMEOUT, client.request(request)) => Ok(answer??),
-            _ = leader.changed() => Err("another one has taken over".into()),
+            _ = leader.changed() => Err("another process has taken over".into()),
         }
     }
 }
@@ -217,7 +218,7 @@ async fn from_scheduler(State(extender): State<Arc<Extender>>, Path(verb): Path<
     let answer = extender.forward(&verb, body).await;
     respond(answer.map_err(|error| {
         format!(
-            "cannot ask the leading process of the Mesos framework: {}",
+            "cannot reach the leading process of the Mesos framework: {}",
             with_causes(&*error)
         )
     }))

@@ -180,7 +180,7 @@ async fn heard(notice: Option<Notice>, identity: &mut Identity, metrics: &Metric
             Ok(Input::Subscribed)
         }
         Notice::Disconnected { master, reason } => {
-            tracing::info!(master, reason, "the master is gone; pods run on");
+            tracing::info!(master, reason, "disconnected from the master; pods keep running");
             metrics.subscribed.set(0);
             Ok(Input::Disconnected)
         }
@@ -210,8 +210,8 @@ async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::S
             Ok(watcher::Event::InitDone) => input = Some(Input::Pods(std::mem::take(&mut listed))),
             Ok(watcher::Event::Apply(pod)) => input = Some(Input::Pod(Box::new(facts(pod)))),
             Ok(watcher::Event::Delete(pod)) => input = pod.uid().map(Input::PodGone),
-            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot watch pods; trying on"),
-            Err(error) => tracing::debug!(%error, "the watch of pods starts again"),
+            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot watch pods; retrying"),
+            Err(error) => tracing::debug!(%error, "restarting the pod watch"),
         }
         if let Some(input) = input
             && inputs.send(input).await.is_err()
@@ -232,8 +232,8 @@ async fn follow_agents(config: Config, seams: Seams, stored: Store<Node>, inputs
                 }
                 nodes::give_up_dead(&stored, &agents, &operator, &mut given_up).await;
             }
-            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot list the agents; trying on"),
-            Err(error) => tracing::debug!(%error, "the agents are not known anew"),
+            Err(error) if trouble.is_due(Instant::now()) => tracing::warn!(%error, "cannot list the agents; retrying"),
+            Err(error) => tracing::debug!(%error, "cannot refresh the agent list"),
         }
         sleep(config.agents_interval).await;
     }

@@ -72,7 +72,7 @@ pub(super) async fn examine(programs: &NodePrograms, bootstrap: Option<&str>, is
         problems.extend(program(name, path).await.err());
         problems.extend(ports.into_iter().filter_map(|port| {
             let error = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).err()?;
-            Some(format!("{name} needs port {port}, which is taken: {error}"))
+            Some(format!("{name} needs port {port}, which is in use: {error}"))
         }));
     }
     findings
@@ -86,11 +86,11 @@ async fn program(name: &str, path: &str) -> Result<(), String> {
     .await;
     let flag = name.replace('-', "_");
     let output = asked
-        .map_err(|_| format!("'{path} --version' does not end within {ANSWER_TIMEOUT:?}"))?
+        .map_err(|_| format!("'{path} --version' timed out after {ANSWER_TIMEOUT:?}"))?
         .map_err(|error| format!("cannot start '{path}' ({error}): install {name}, or give its path with --{flag}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);
     let version = printed.trim().strip_prefix("Kubernetes ");
-    let version = version.ok_or_else(|| format!("'{path}' is not {name}: --version names no release of Kubernetes"))?;
+    let version = version.ok_or_else(|| format!("'{path}' is not {name}: --version prints no Kubernetes version"))?;
     too_old(name, version, KUBERNETES_MIN).map_or(Ok(()), Err)
 }
 
@@ -116,10 +116,13 @@ fn judge_runtime(socket: &str, answer: Result<(Version, Health), tonic::Status>)
             let (major, minor) = CONTAINERD_MIN;
             findings.problems.push(match status.code() {
                 tonic::Code::Unimplemented => format!(
-                    "the runtime at {socket} does not serve CRI v1: install containerd {major}.{minor} or newer, and take \
-                     \"cri\" out of its disabled_plugins"
+                    "the runtime at {socket} does not serve CRI v1: install containerd {major}.{minor} or newer, and \
+                     remove \"cri\" from its disabled_plugins"
                 ),
-                _ => format!("no container runtime answers at {socket} ({}): install containerd and start it", status.message()),
+                _ => format!(
+                    "no container runtime responds at {socket} ({}): install containerd and start it",
+                    status.message()
+                ),
             });
             return findings;
         }
@@ -144,7 +147,8 @@ fn judge_runtime(socket: &str, answer: Result<(Version, Health), tonic::Status>)
         .is_some_and(|config| config.contains("\"SystemdCgroup\":true"))
     {
         findings.problems.push(format!(
-            "{name} leaves control groups to systemd, which cannot put pods inside a Mesos container: set SystemdCgroup = false"
+            "{name} uses the systemd cgroup driver, which cannot put pods inside a Mesos container: set SystemdCgroup \
+             = false"
         ));
     }
     findings
@@ -164,11 +168,13 @@ async fn api_server(bootstrap: &str) -> Result<Vec<String>, String> {
         .map_err(|error| unusable(&error))?;
     let response = timeout(ANSWER_TIMEOUT, client.send(request))
         .await
-        .map_err(|_| format!("the API server at {url} does not answer within {ANSWER_TIMEOUT:?}"))?
+        .map_err(|_| format!("the API server at {url} did not respond within {ANSWER_TIMEOUT:?}"))?
         .map_err(|error| format!("cannot reach the API server at {url}: {}", with_causes(&error)))?;
     let is_refused = response.status() == StatusCode::UNAUTHORIZED && !has_certificate();
     let token = is_refused.then(|| {
-        "the API server refuses the bootstrap token: it has expired or was deleted; put a new one into --bootstrap_kubeconfig".to_owned()
+        "the API server rejected the bootstrap token: it has expired or was deleted; put a new one into \
+         --bootstrap_kubeconfig"
+            .to_owned()
     });
     let date = response.headers().get(header::DATE);
     let clock = date.and_then(|date| clock(date.as_bytes(), Timestamp::now()));

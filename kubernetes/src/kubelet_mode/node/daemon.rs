@@ -70,7 +70,7 @@ impl Daemon {
                 .chars()
                 .take(QUOTE_CHARS_MAX)
                 .collect();
-            self.problem = Some(format!("{} ended ({status}); its log ends with: {last}", self.name));
+            self.problem = Some(format!("{} exited ({status}); its log ends with: {last}", self.name));
         }
         if !is_settled {
             return Ok(());

@@ -24,8 +24,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) async fn empty(node: &str) {
     match timeout(PATIENCE, evict_all(node)).await {
         Ok(Ok(())) => tracing::info!("all pods were evicted"),
-        Ok(Err(error)) => tracing::warn!(%error, "pods cannot be evicted; they end regardless of their budgets"),
-        Err(_) => tracing::warn!("pods are left after {PATIENCE:?}; they end regardless of their budgets"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot evict pods; stopping them despite their disruption budgets"),
+        Err(_) => tracing::warn!("pods remain after {PATIENCE:?}; stopping them despite their disruption budgets"),
     }
 }
 

@@ -33,7 +33,7 @@ const KUBELET_PATIENCE: Duration = Duration::from_secs(10);
 /// How long the agent has to take the last updates.
 const LAST_UPDATES: Duration = Duration::from_secs(5);
 const NO_GROUP: &str =
-    "the agent gives executors no control group of their own: run it as root with --isolation=cgroups/cpu,cgroups/mem";
+    "the agent gives executors no cgroup of their own: run it as root with --isolation=cgroups/cpu,cgroups/mem";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Checkpoint {
@@ -162,7 +162,7 @@ impl Node {
         match notice {
             Some(ExecutorNotice::Event(event)) => self.event(*event),
             Some(ExecutorNotice::Disconnected(reason)) => {
-                tracing::info!(reason, "the agent is gone; pods run on");
+                tracing::info!(reason, "disconnected from the agent; pods keep running");
                 self.is_subscribed = false;
             }
             Some(ExecutorNotice::Ended(reason)) => self.shut_down(&reason),
@@ -172,7 +172,7 @@ impl Node {
 
     fn event(&mut self, event: Event) {
         if event.r#type() == event::Type::Shutdown {
-            self.shut_down("the agent shuts the executor down");
+            self.shut_down("the agent is shutting down the executor");
         } else if let Some(subscribed) = event.subscribed {
             self.is_subscribed = true;
             let own = fs::read_to_string("/proc/self/cgroup")
@@ -187,7 +187,7 @@ impl Node {
         } else if let Some(message) = event.message {
             match serde_json::from_slice(&message.data) {
                 Ok(order) => self.obey(order),
-                Err(error) => tracing::warn!(%error, "an order of the framework is not understood"),
+                Err(error) => tracing::warn!(%error, "cannot decode a framework message"),
             }
         }
     }
@@ -205,8 +205,8 @@ impl Node {
             }
             refused => {
                 let reason = match refused {
-                    Ok(_) => "the node had ended when the task arrived".to_owned(),
-                    Err(error) => format!("the executor does not understand the task: {error}"),
+                    Ok(_) => "the node had stopped when the task arrived".to_owned(),
+                    Err(error) => format!("the executor cannot decode the task: {error}"),
                 };
                 if self.known.node.is_none() {
                     self.stop(&reason, Duration::ZERO);
@@ -252,7 +252,7 @@ impl Node {
                     task.released_at.get_or_insert_with(SystemTime::now);
                 }
             }
-            Order::Stop => self.stop("the node was emptied", STOP_GRACE),
+            Order::Stop => self.stop("the node was drained", STOP_GRACE),
         }
     }
 
@@ -325,7 +325,8 @@ impl Node {
             // Memory goes back to Mesos only when pods cannot use it any more.
             groups.limit(megabytes).map_err(|error| match error.kind() {
                 io::ErrorKind::ResourceBusy => io::Error::other(format!(
-                    "pods use more than the {megabytes} MB that they ask for, so ended pods keep their tasks: set memory limits"
+                    "pods use more than the {megabytes} MB that they request, so terminated pods keep their tasks: set \
+                     memory limits"
                 )),
                 _ => error,
             })?;
@@ -397,8 +398,8 @@ impl Node {
         while let Some(status) = self.updates.front().filter(|_| self.is_subscribed) {
             match self.agent.update(status.clone()).await {
                 CallOutcome::Accepted => {}
-                CallOutcome::Refused { status: 400, text } => tracing::warn!(text, "the agent refuses an update"),
-                outcome => return tracing::info!(%outcome, "an update is sent again later"),
+                CallOutcome::Refused { status: 400, text } => tracing::warn!(text, "the agent rejected an update"),
+                outcome => return tracing::info!(%outcome, "cannot send an update; will retry"),
             }
             self.updates.pop_front();
         }
@@ -437,7 +438,7 @@ impl Node {
 
     /// Evictions first; then the kubelet, which would start pods again; then the pods; then their tasks.
     async fn end(&mut self, reason: &str, grace: Duration, events: &mut ExecutorEvents) -> io::Result<()> {
-        tracing::info!(reason, "the node ends");
+        tracing::info!(reason, "stopping the node");
         if let Some((_, settings)) = &self.known.node
             && self.is_shut_down
             && self.services.has_joined()
@@ -464,14 +465,14 @@ impl Node {
             if let Err(status) = stopped.await {
                 tracing::warn!(
                     error = status.message(),
-                    "the runtime does not stop all pods; they are killed"
+                    "the runtime did not stop all pods; killing them"
                 );
             }
             while !groups.kill_all()? {
                 sleep(TICK).await;
             }
             if let Err(error) = groups.remove() {
-                tracing::warn!(%error, "control groups are left for the next node of this machine to remove");
+                tracing::warn!(%error, "cgroups remain; the next node on this machine will remove them");
             }
         }
         for id in self.task_ids() {
@@ -482,7 +483,7 @@ impl Node {
             while !self.agent.all_acknowledged() && events.next().await.is_some() {}
         };
         if timeout(LAST_UPDATES, taken).await.is_err() {
-            tracing::info!("the agent has not taken the last updates; it ends the tasks itself");
+            tracing::info!("the agent has not acknowledged the last updates; it will terminate the tasks itself");
         }
         Ok(())
     }

@@ -143,7 +143,7 @@ impl Runtime {
             grpc.unary(tonic::Request::new(request), path, tonic_prost::ProstCodec::default())
                 .await
         };
-        let late = |_| Status::deadline_exceeded(format!("no answer within {limit:?}"));
+        let late = |_| Status::deadline_exceeded(format!("no response within {limit:?}"));
         timeout(limit, call)
             .await
             .map_err(late)?

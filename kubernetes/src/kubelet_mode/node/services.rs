@@ -55,8 +55,8 @@ impl Bootstrap {
             .cluster
             .as_ref()
             .and_then(|it| STANDARD.decode(it.certificate_authority_data.as_ref()?).ok());
-        let authority =
-            authority.ok_or("the bootstrap kubeconfig lacks certificate-authority-data: make it with --embed-certs")?;
+        let authority = authority
+            .ok_or("the bootstrap kubeconfig lacks certificate-authority-data: create it with --embed-certs")?;
         Ok(Bootstrap { authority })
     }
 }
@@ -89,7 +89,7 @@ impl Services {
             .and_then(|()| File::create(&path))
             .map_err(at(&path))?;
         file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => io::Error::other("another executor has made this machine a node already"),
+            TryLockError::WouldBlock => io::Error::other("another executor already runs a node on this machine"),
             TryLockError::Error(error) => at(&path)(error),
         })?;
         self.lock = Some(file);

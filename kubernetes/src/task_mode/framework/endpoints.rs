@@ -221,7 +221,7 @@ async fn write(cluster: &Cluster, (namespace, name): Key, slice: Option<Endpoint
         // Removed by somebody else.
         Ok(()) | Err(WriteError::Gone) => {}
         // Looked at again soon.
-        Err(error) => tracing::warn!(namespace, name, %error, "an EndpointSlice was not written"),
+        Err(error) => tracing::warn!(namespace, name, %error, "cannot write an EndpointSlice"),
     }
 }
 

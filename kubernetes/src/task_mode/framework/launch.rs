@@ -160,13 +160,13 @@ impl Framework {
             Launched::Unsure => {
                 tracing::info!(
                     pod = title(&entry.pod),
-                    "nobody knows whether a pod was launched: asking"
+                    "the outcome of a pod launch is unknown; reconciling"
                 );
                 let open = entry.open_tasks();
                 self.questions.add(open);
             }
             Launched::NotSent(why) => {
-                tracing::info!(pod = title(&entry.pod), why, "a launch came to nothing");
+                tracing::info!(pod = title(&entry.pod), why, "a launch failed");
                 for container in containers(&entry.pod) {
                     let dropped = TaskStatus {
                         state: TaskState::TaskDropped as i32,
@@ -182,7 +182,7 @@ impl Framework {
                 return;
             }
             Launched::NotWritten(before, error) => {
-                tracing::info!(pod = title(&entry.pod), %error, "a launch was not written down, and not made");
+                tracing::info!(pod = title(&entry.pod), %error, "cannot persist a launch; not launching");
                 entry.intent = before;
                 // The newest version of the pod is on its way, or the API server is away.
                 entry.look_in(super::TICK);

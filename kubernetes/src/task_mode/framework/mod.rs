@@ -134,7 +134,7 @@ pub(crate) async fn run(
                     break;
                 }
             }
-            Some(Err(error)) => tracing::warn!(%error, "the pods cannot be listed"),
+            Some(Err(error)) => tracing::warn!(%error, "cannot list the pods"),
             None => return Err(RunError::Watch),
         }
     }
@@ -171,7 +171,7 @@ pub(crate) async fn run(
         tokio::select! {
             event = pods.next() => match event {
                 Some(Ok(event)) => framework.pod_event(event),
-                Some(Err(error)) => tracing::warn!(%error, "the watch of pods broke and starts again"),
+                Some(Err(error)) => tracing::warn!(%error, "the pod watch failed; restarting it"),
                 None => return Err(RunError::Watch),
             },
             notice = notices.next() => match notice {
@@ -182,7 +182,7 @@ pub(crate) async fn run(
                     framework.subscribed(framework_id);
                 }
                 Some(Notice::Disconnected { master, reason }) => {
-                    tracing::info!(master, reason, "the master is gone; pods run on");
+                    tracing::info!(master, reason, "disconnected from the master; pods keep running");
                     framework.is_subscribed = false;
                     framework.metrics.subscribed.set(0);
                     framework.drop_offers();

@@ -198,7 +198,7 @@ impl Framework {
                 .await;
             if !outcome.is_accepted() {
                 // They die with the leader that made them.
-                tracing::debug!(%outcome, "offers were not declined");
+                tracing::debug!(%outcome, "cannot decline offers");
             }
         });
     }
@@ -236,7 +236,7 @@ impl Framework {
         let role = self.role_of(&pod);
         if !self.config.roles.contains(&role) {
             let message =
-                format!("its namespace asks for the Mesos role '{role}', which is not one of the framework's --roles");
+                format!("its namespace requests the Mesos role '{role}', which is not one of the framework's --roles");
             self.cannot_place(uid, "UnknownRole", &message);
             return false;
         }
@@ -361,7 +361,7 @@ impl Framework {
                 let wish = of_pod(pod);
                 let over_quota = agents.over_quota(&self.role_of(pod), &wish.amounts);
                 let reason = match (self.is_subscribed, over_quota) {
-                    (false, _) => "no Mesos master answers".to_owned(),
+                    (false, _) => "no Mesos master is reachable".to_owned(),
                     (true, Some(reason)) => reason,
                     (true, None) => explain(pod, &wish, &free, around),
                 };

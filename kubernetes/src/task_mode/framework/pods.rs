@@ -177,7 +177,7 @@ impl Framework {
             // Pods stay on their node for life, and this one takes no more: whoever made the pod makes another one elsewhere.
             entry.rejected = Some((
                 DRAINED.to_owned(),
-                "its agent is being emptied, and starts nothing more".to_owned(),
+                "its agent is being drained and accepts no new tasks".to_owned(),
             ));
             self.consider(uid);
             return;
@@ -228,10 +228,7 @@ impl Framework {
             return;
         }
         if entry.kill_is_due() {
-            tracing::info!(
-                pod = title(&entry.pod),
-                "ending the containers of a pod that was removed"
-            );
+            tracing::info!(pod = title(&entry.pod), "killing the containers of a removed pod");
             entry.kill_sent();
             kill(&self.scheduler, entry);
             let open = entry.open_tasks();
@@ -262,7 +259,7 @@ impl Framework {
                 return;
             }
             Err(error) => {
-                tracing::warn!(pod = title(&entry.pod), %error, "the status of a pod was not stored");
+                tracing::warn!(pod = title(&entry.pod), %error, "cannot write the status of a pod");
                 let is_refused = matches!(error, WriteError::Refused(_));
                 entry.look_in(if is_refused { RETRY_REFUSED } else { RETRY });
                 return;
@@ -278,7 +275,7 @@ impl Framework {
             // The watch tells that it is gone; if not, somebody's finalizer keeps it.
             Ok(()) => entry.look_in(RETRY_REFUSED),
             Err(error) => {
-                tracing::warn!(pod = title(&entry.pod), %error, "a deleted pod was not removed");
+                tracing::warn!(pod = title(&entry.pod), %error, "cannot remove a deleted pod");
                 entry.look_in(RETRY);
             }
         }
@@ -299,7 +296,7 @@ fn kill(scheduler: &Scheduler, entry: &Entry) {
                 .kill(task_id.as_str().into(), Some(agent_id.into()), Some(policy))
                 .await;
             if !outcome.is_accepted() {
-                tracing::info!(task_id, %outcome, "a kill was not accepted; it is repeated");
+                tracing::info!(task_id, %outcome, "a kill was not accepted; will retry");
             }
         });
     }

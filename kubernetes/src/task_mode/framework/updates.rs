@@ -35,7 +35,7 @@ impl Framework {
                 open.extend(entry.open_tasks());
             }
         }
-        tracing::info!(tasks = open.len(), "asking for the state of every task that may run");
+        tracing::info!(tasks = open.len(), "reconciling every task that may be running");
         self.questions.add(open);
         self.questions.everything();
         self.ask();
@@ -57,7 +57,7 @@ impl Framework {
             "update"
         );
         let Some(task) = ContainerTask::parse(&task_id) else {
-            tracing::warn!(task_id, "an update of a task that no pod can have");
+            tracing::warn!(task_id, "received an update for a task that is not a pod's");
             acknowledge(&self.scheduler, vec![status]);
             return;
         };
@@ -152,7 +152,7 @@ impl Framework {
                 self.strangers.remove(&task_id);
                 continue;
             }
-            tracing::warn!(task_id, "ending a task that has no pod");
+            tracing::warn!(task_id, "killing a task that has no pod");
             let scheduler = self.scheduler.clone();
             tokio::spawn(async move {
                 let outcome = scheduler.kill(task_id.as_str().into(), agent_id, None).await;

@@ -69,7 +69,7 @@ pub(super) async fn logs(
         .since()?
         .is_none_or(|since| found.created.is_some_and(|created| created >= since));
     if options.timestamps == Some(true) || !is_whole {
-        let text = "agents keep no times with what containers write: leave out --timestamps and --since";
+        let text = "container logs have no timestamps: omit --timestamps and --since";
         return Err(Refusal(StatusCode::BAD_REQUEST, text.to_owned()));
     }
     let framework_id = kubelet.framework_id.peek().clone();
@@ -123,7 +123,7 @@ fn refused(error: OperatorError) -> Refusal {
         OperatorError::Refused { status: 404, .. } => StatusCode::NOT_FOUND,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Refusal(status, format!("the agent does not give the log: {error}"))
+    Refusal(status, format!("cannot read the log from the agent: {error}"))
 }
 
 /// The name by which every agent knows the file, whatever its directories.

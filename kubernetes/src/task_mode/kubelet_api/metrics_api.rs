@@ -131,8 +131,8 @@ pub(crate) async fn be_found(cluster: Cluster, services: Store<Service>, config:
         }
         let patch = Patch::Merge(json!({"spec": {"externalName": address}}));
         match limited(api.patch(SERVICE, &PatchParams::default(), &patch)).await {
-            Ok(_) => tracing::info!(address, "metrics.k8s.io is served here"),
-            Err(error) => tracing::warn!(%error, "the API server cannot be told where metrics.k8s.io is served"),
+            Ok(_) => tracing::info!(address, "serving metrics.k8s.io"),
+            Err(error) => tracing::warn!(%error, "cannot register metrics.k8s.io with the API server"),
         }
     }
 }
@@ -175,7 +175,7 @@ impl Kubelet {
                 match tokio::time::timeout(AGENT_TIMEOUT, self.usage.of_agent(&id, &agent)).await {
                     Ok(Ok(measured)) => Some((id, measured)),
                     Ok(Err(error)) => {
-                        tracing::info!(agent_id = id, %error, "an agent does not say what its containers use");
+                        tracing::info!(agent_id = id, %error, "cannot read container usage from an agent");
                         None
                     }
                     Err(_) => None,
@@ -268,12 +268,16 @@ fn dated(kind: &str, measured: &Measured) -> Value {
 async fn summary(State(kubelet): State<Kubelet>, Query(named): Query<Named>) -> Result<Json<Value>, Refusal> {
     let refuse = |status, text: String| Refusal(status, text);
     let Some(node) = named.node else {
-        let text = "one process answers for all nodes: name one with ?node=NAME".to_owned();
+        let text = "one process serves all nodes: select one with ?node=NAME".to_owned();
         return Err(refuse(StatusCode::BAD_REQUEST, text));
     };
     let measured = kubelet.node_metrics().await.remove(&node).map(|(_, measured)| measured);
-    let measured =
-        measured.ok_or_else(|| refuse(StatusCode::NOT_FOUND, format!("no agent answers for the node '{node}'")))?;
+    let measured = measured.ok_or_else(|| {
+        refuse(
+            StatusCode::NOT_FOUND,
+            format!("no agent responds for the node '{node}'"),
+        )
+    })?;
     let selection = Selection {
         field_selector: Some(format!("spec.nodeName={node}")),
         ..Selection::default()

@@ -134,7 +134,7 @@ impl Kubelet {
             .with_state(self);
         Ok(async move {
             if let Err(error) = axum::serve(listener, routes).await {
-                tracing::error!(%error, "the kubelet API ended");
+                tracing::error!(%error, "the kubelet API stopped");
             }
         })
     }
@@ -158,9 +158,9 @@ impl Kubelet {
         };
         let attempt = crate::pod::task_of(&pod, &attempt, container).attempt;
         let number = attempt.number.checked_sub(back).filter(|number| *number > 0);
-        let number = number.ok_or_else(|| missing(format!("the pod {} was never started again", title(&pod))))?;
+        let number = number.ok_or_else(|| missing(format!("the pod {} was never restarted", title(&pod))))?;
         let agent = self.agent(&agent_id).ok_or_else(|| {
-            let text = format!("the agent {agent_id} of the pod {} does not answer", title(&pod));
+            let text = format!("the agent {agent_id} of the pod {} is unavailable", title(&pod));
             Refusal(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
         Ok(Found {

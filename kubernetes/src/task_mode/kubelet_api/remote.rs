@@ -163,14 +163,17 @@ fn container_of(kubelet: &Kubelet, task_id: &str) -> Result<ContainerId, Refusal
     let missing = || {
         Refusal(
             StatusCode::NOT_FOUND,
-            format!("the container of task {task_id} does not run"),
+            format!("the container of task {task_id} is not running"),
         )
     };
     kubelet.running.get(task_id).ok_or_else(missing)
 }
 
 fn refused(error: &OperatorError) -> Refusal {
-    Refusal(StatusCode::BAD_GATEWAY, format!("the agent refuses: {error}"))
+    Refusal(
+        StatusCode::BAD_GATEWAY,
+        format!("the request to the agent failed: {error}"),
+    )
 }
 
 /// Runs the command and carries its streams until it has ended or the caller has gone, which ends it.

@@ -124,7 +124,7 @@ impl ClientConnection {
             return self.read().await;
         };
         tokio::time::timeout(timeout, self.read()).await.unwrap_or_else(|_| {
-            let text = format!("nothing was heard for {timeout:?}");
+            let text = format!("no data received for {timeout:?}");
             Err(self.lost(io::Error::new(io::ErrorKind::TimedOut, text)))
         })
     }

@@ -145,13 +145,13 @@ pub enum ClientError {
         source: io::Error,
     },
     /// The peer closed the connection before the end of its answer; a process that was killed looks like this.
-    #[error("{address} closed the connection before the end of its answer")]
+    #[error("{address} closed the connection before the end of its response")]
     ClosedEarly {
         /// The address asked for.
         address: String,
     },
     /// What came is not HTTP.
-    #[error("answer of {address} is not HTTP: {reason}")]
+    #[error("response from {address} is not HTTP: {reason}")]
     Malformed {
         /// The address asked for.
         address: String,
@@ -159,7 +159,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The body is longer than the caller allowed.
-    #[error("answer of {address} exceeds the limit of {limit} bytes")]
+    #[error("response from {address} exceeds the limit of {limit} bytes")]
     TooLarge {
         /// The address asked for.
         address: String,

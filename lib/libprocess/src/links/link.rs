@@ -71,10 +71,10 @@ pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Resul
     };
     let mut unreachable = shared.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
     match &connected {
-        Ok(_) if unreachable.is_over(&address) => info!(%address, "connected again"),
+        Ok(_) if unreachable.is_over(&address) => info!(%address, "reconnected"),
         Ok(_) => {}
         Err(error) if unreachable.is_due(&address, began) => {
-            warn!(%address, %error, "cannot connect, so that nothing reaches who listens there");
+            warn!(%address, %error, "cannot connect; messages to this address are not delivered");
         }
         Err(_) => {}
     }

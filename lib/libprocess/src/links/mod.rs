@@ -166,7 +166,7 @@ impl Links {
             let queue = link.queue.clone();
             drop(table);
             if !queue.push(|out| encode_with_token(&from, to, name, &body, token, out)) {
-                warn!(%to, name, limit = QUEUE_BYTES_MAX, "breaking a link: its peer takes too little");
+                warn!(%to, name, limit = QUEUE_BYTES_MAX, "closing a link: its peer reads too slowly");
             }
             return;
         }
@@ -185,7 +185,7 @@ impl Links {
         };
         // Under the table's lock: a temporary connection retires under it, once its queue is empty.
         if !queue.push(|out| encode_with_token(&from, to, name, &body, token, out)) {
-            warn!(%to, name, limit = QUEUE_BYTES_MAX, "dropping the messages to a peer that takes too little");
+            warn!(%to, name, limit = QUEUE_BYTES_MAX, "dropping the messages to a peer that reads too slowly");
         }
     }
 }
@@ -227,7 +227,7 @@ impl Shared {
 
     async fn report(&self, exited: Exited) {
         if self.exited.send(exited).await.is_err() {
-            debug!(address = %exited.address, "nobody listens for the ends of links any more");
+            debug!(address = %exited.address, "the receiver of link events is closed");
         }
     }
 }

@@ -131,7 +131,7 @@ impl Connection {
             match self.taken.take().or_else(|| self.take_request()) {
                 Some(Err(error @ Malformed::HeadTooLong { .. })) => return self.refuse(431, error.to_string()).await,
                 Some(Err(error)) => {
-                    debug!(peer = %self.peer, %error, "closing a connection unanswered");
+                    debug!(peer = %self.peer, %error, "closing a connection without a response");
                     return Next::Abort;
                 }
                 Some(Ok(request)) => {
@@ -198,7 +198,7 @@ impl Connection {
         match tokio::time::timeout_at(began + limit, receiving).await {
             Ok(is_going_on) => is_going_on,
             Err(_) => {
-                debug!(peer = %self.peer, ?limit, "closing a connection: its request does not end");
+                debug!(peer = %self.peer, ?limit, "closing a connection: its request timed out");
                 false
             }
         }
@@ -206,7 +206,7 @@ impl Connection {
 
     /// Answers a request that is rejected half received.
     async fn refuse(&mut self, status: u16, reason: String) -> Next {
-        debug!(peer = %self.peer, reason, "refusing a request");
+        debug!(peer = %self.peer, reason, "rejecting a request");
         self.transport.input = bytes::BytesMut::new();
         self.decoder = RequestDecoder::new(self.limits.max_header_bytes, self.limits.max_body_bytes);
         self.share.release();
@@ -343,7 +343,7 @@ impl Connection {
                     Err(error) => {
                         let is_busy = error.kind() == std::io::ErrorKind::ResourceBusy;
                         response = HttpResponse::status(if is_busy { 503 } else { 500 });
-                        format!("the answer cannot be written: {error}").into()
+                        format!("cannot write the response: {error}").into()
                     }
                 }
             }

@@ -21,8 +21,8 @@ pub(crate) struct Budget {
 /// A body does not fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "body of {bytes} bytes or more finds no room: this port holds bodies of {held} bytes already, and at most {bytes_max} at once; try \
-     again later"
+    "no room for a body of {bytes} bytes or more: this port already buffers {held} bytes of request bodies, and the \
+     limit is {bytes_max}; try again later"
 )]
 pub(crate) struct NoRoom {
     bytes: usize,
@@ -137,8 +137,8 @@ mod tests {
         let refusal = second.grow_to(2 * FREE_BYTES).unwrap_err();
         assert_eq!(
             refusal.to_string(),
-            "body of 131072 bytes or more finds no room: this port holds bodies of 131072 bytes already, and at most 196608 at once; try \
-             again later"
+            "no room for a body of 131072 bytes or more: this port already buffers 131072 bytes of request bodies, \
+             and the limit is 196608; try again later"
         );
         let body = first.hold(Bytes::from(vec![1; 2 * FREE_BYTES])).unwrap();
         let part = body.slice(1..2);

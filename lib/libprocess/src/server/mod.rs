@@ -85,7 +85,7 @@ impl Server {
         if let (true, Some(accept_loop)) = (is_running, self.accept_loop.as_mut())
             && let Err(error) = accept_loop.await
         {
-            warn!(%error, "the accept loop ended badly");
+            warn!(%error, "the accept loop failed");
         }
     }
 }
@@ -139,7 +139,7 @@ impl Acceptor {
         if tokio::time::timeout(grace, ends).await.is_err() {
             info!(
                 connections = self.connections.len(),
-                "cutting connections off that did not end in time"
+                "aborting connections that did not close in time"
             );
         }
     }
@@ -147,7 +147,7 @@ impl Acceptor {
     fn accept(&mut self, stream: BoxStream, peer: SocketAddr) {
         let is_full = self.connections.len() >= self.limits.max_connections;
         if is_full && !std::mem::replace(&mut self.is_full, true) {
-            warn!(%peer, limit = self.limits.max_connections, "closing connections that ask nothing: too many are open");
+            warn!(%peer, limit = self.limits.max_connections, "closing idle connections: too many are open");
         }
         if is_full && !self.make_room() {
             return;
@@ -187,7 +187,7 @@ impl Acceptor {
                 if error.is_panic() {
                     warn!(%error, "a request handler panicked; its connection is closed");
                 } else {
-                    debug!(%error, "a connection was cut off");
+                    debug!(%error, "a connection was aborted");
                 }
                 error.id()
             }

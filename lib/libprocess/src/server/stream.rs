@@ -150,7 +150,7 @@ impl Connection {
             .as_mut()
             .is_some_and(|sleep| sleep.as_mut().poll(context).is_ready());
         if is_over {
-            debug!("giving a stream up: its reader takes nothing");
+            debug!("closing a stream: its client stopped reading");
             return Poll::Ready(false);
         }
         Poll::Pending

@@ -159,7 +159,7 @@ impl Transport {
                 }
             });
             if tokio::time::timeout(stall, step).await.is_err() {
-                debug!(?stall, "peer takes no answer");
+                debug!(?stall, "peer does not read the response");
                 self.is_broken = true;
                 self.closed.mark_closed();
                 self.drop_output();
@@ -183,7 +183,7 @@ impl Transport {
             }
         };
         if tokio::time::timeout(LINGER, closing).await.is_err() {
-            debug!("peer did not close after the last answer");
+            debug!("peer did not close after the last response");
         }
     }
 }

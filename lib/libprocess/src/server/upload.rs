@@ -23,7 +23,7 @@ impl Connection {
     /// Runs the handler to its end; also tells whether the whole body was received, so that another request can follow.
     pub(super) async fn handle_streamed(&mut self, head: RequestHead) -> (HttpResponse, bool) {
         if head.headers.contains("Content-Encoding") {
-            let text = "A body that is taken as it arrives must not be encoded";
+            let text = "A streamed request body must not be encoded";
             return (HttpResponse::text(415, text), false);
         }
         let mut pieces = BodyPieces::of_request(head.body_length);

@@ -64,7 +64,7 @@ pub(super) async fn begin(
         if let Err(error) = sink.finish(written)
             && error.kind() != io::ErrorKind::BrokenPipe
         {
-            error!(%error, "a long answer was broken off");
+            error!(%error, "a large response was aborted");
         }
     });
     outcome.await.map_err(io::Error::other)?
@@ -93,7 +93,7 @@ impl Sink {
 
     fn send_pending(&mut self) -> io::Result<()> {
         if self.turn.is_none() {
-            let busy = |_| io::Error::new(io::ErrorKind::ResourceBusy, "too many long answers are being read");
+            let busy = |_| io::Error::new(io::ErrorKind::ResourceBusy, "too many large responses are in flight");
             self.turn = Some(LONG_BODIES.try_acquire().map_err(busy)?);
         }
         if let Some(begun) = self.begun.take() {

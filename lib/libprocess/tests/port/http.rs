@@ -286,7 +286,7 @@ async fn large_bodies_of_all_connections_have_a_common_limit_and_small_ones_none
         let (status, body) = status_and_body(&answer);
         assert_eq!(status, "503 Service Unavailable");
         assert!(
-            body.contains("holds bodies of 1000000 bytes already, and at most 1500000"),
+            body.contains("buffers 1000000 bytes of request bodies, and the limit is 1500000"),
             "{body}"
         );
     }

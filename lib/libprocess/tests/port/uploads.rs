@@ -39,7 +39,7 @@ async fn a_body_that_breaks_off_is_told_apart_from_one_that_ends() {
         let answer = port.exchange(format!("{HEAD}{body}")).await;
         assert_eq!(
             status_and_body(&answer),
-            ("400 Bad Request", "the body of the request broke off"),
+            ("400 Bad Request", "the request body is incomplete"),
             "{body}"
         );
         assert!(answer.contains("\r\nConnection: close\r\n"), "{answer}");

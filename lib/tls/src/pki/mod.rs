@@ -72,7 +72,7 @@ pub fn init(folder: &Path, days: u32) -> Result<(), Error> {
     let files = authorities.map(|authority| authority.own(folder));
     let mut files = files.iter().flat_map(|own| [&own.cert_file, &own.key_file]);
     if let Some(file) = files.find(|file| file.exists()) {
-        return Err(Error::file(file, "exists already; an authority is never overwritten"));
+        return Err(Error::file(file, "already exists; a CA is never overwritten"));
     }
     for authority in authorities {
         save(&Signed::authority(authority, days)?, &authority.own(folder))?;

@@ -24,15 +24,15 @@ pub(super) enum Error {
     At { server: String, error: Box<Error> },
     #[error("connection lost: {0}")]
     Io(#[from] io::Error),
-    #[error("no answer in time")]
+    #[error("request timed out")]
     Silent,
     #[error("{0}")]
     Malformed(#[from] Malformed),
-    #[error("it does not open a session")]
+    #[error("the server did not open a session")]
     NoSession,
     #[error("the directory does not exist")]
     NoDirectory,
-    #[error("it refuses with error {0}")]
+    #[error("the server returned error {0}")]
     Refused(i32),
 }
 

@@ -104,7 +104,7 @@ impl Detector {
             self.zxid = self.zxid.max(connection.zxid());
             self.failures = 0;
             if self.trouble.is_over() {
-                info!(url = %self.url, "the servers of this URL answer again");
+                info!(url = %self.url, "the servers of this URL are responding again");
             }
             if let Some((sequence, name)) = leading(&names)
                 && Some(sequence) != self.told
@@ -151,7 +151,7 @@ impl Detector {
         }
         let round = u32::try_from(self.failures / servers).unwrap_or(u32::MAX);
         if self.trouble.is_due(self.lost_since) {
-            warn!(url = %self.url, %error, "no server of this URL names a leading master; trying on");
+            warn!(url = %self.url, %error, "no server of this URL reports a leading master; retrying");
         }
         let pause = PAUSE_MIN.saturating_mul(1 << round.min(10)).min(PAUSE_MAX) / 2;
         let micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX).max(1);

@@ -64,7 +64,7 @@ enum End {
 
 impl From<io::Error> for End {
     fn from(error: io::Error) -> Self {
-        debug!(%error, "a detection client has gone");
+        debug!(%error, "a detection client disconnected");
         End::Client
     }
 }
@@ -90,7 +90,7 @@ impl Connection {
         };
         match end {
             End::Client => {}
-            End::Silent => debug!("a detection client was silent for too long"),
+            End::Silent => debug!("a detection client timed out"),
             End::Closed => self.finish().await,
             End::Refused(refusal) => {
                 debug!(?refusal, "closing a detection client");
@@ -113,7 +113,7 @@ impl Connection {
                 Ok(Some(request)) => return Ok(request),
                 Ok(None) => self.transfer().await?,
                 Err(error) => {
-                    debug!(%error, "a detection client does not speak the protocol");
+                    debug!(%error, "a detection client violated the protocol");
                     return Err(End::Refused(Refusal::Malformed));
                 }
             }
@@ -242,7 +242,7 @@ impl Connection {
             self.stream.shutdown().await
         };
         if !matches!(timeout(LAST_ANSWER_TIMEOUT, last).await, Ok(Ok(()))) {
-            debug!("a detection client did not take its last answer");
+            debug!("a detection client did not read its last response");
         }
     }
 }

@@ -64,7 +64,7 @@ impl Wires {
     pub(crate) fn build(masters: usize, agents: usize) -> Result<Wires> {
         let name_space_of = |process: &str| fs::read_link(format!("/proc/{process}/ns/net"));
         if name_space_of("thread-self").ok() == name_space_of("1").ok() {
-            bail!("this process has no network of its own, and the machine's is not to be touched");
+            bail!("this process has no network namespace of its own and must not change the host's");
         }
         let own = [OBSERVER, address(Host::Hollow), address(Host::Clients)];
         let mut outside = "link set dev lo up\nlink add name bridge0 type bridge\n".to_owned();
@@ -114,8 +114,8 @@ impl Wires {
             changes.mark_unchanged();
             let (wires, switchboard) = (Arc::clone(self), Arc::clone(switchboard));
             let applied = spawn_blocking(move || wires.apply(&Rules::of(&switchboard, &wires.everybody())));
-            applied.await.context("the rules of the network were not applied")??;
-            changes.changed().await.context("the switchboard is gone")?;
+            applied.await.context("cannot apply the network rules")??;
+            changes.changed().await.context("the network controller has stopped")?;
         }
     }
 
@@ -161,7 +161,7 @@ impl Wires {
             }
             Ok(count)
         });
-        ended.await.context("connections were not reset")?
+        ended.await.context("cannot reset connections")?
     }
 
     /// How many packets the rules have dropped so far.
@@ -195,7 +195,7 @@ mod tests {
         let is_own = fs::read_link("/proc/self/ns/net").ok() != fs::read_link("/proc/1/ns/net").ok();
         if !is_own {
             let refused = Wires::build(3, 0).err().map(|error| error.to_string());
-            assert!(refused.is_some_and(|text| text.contains("not to be touched")));
+            assert!(refused.is_some_and(|text| text.contains("must not change")));
         }
     }
 }

@@ -106,7 +106,7 @@ pub(super) fn for_tc(device: &str, lateness: Option<&Lateness>) -> String {
 pub(super) fn dropped(said: &str) -> Result<u64> {
     let mut words = said.split_whitespace().skip_while(|word| *word != "packets").skip(1);
     let count = words.next().and_then(|word| word.parse().ok());
-    count.with_context(|| format!("nft names no count of packets: {said}"))
+    count.with_context(|| format!("no packet count in the output of nft: {said}"))
 }
 
 #[cfg(test)]

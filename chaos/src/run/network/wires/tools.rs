@@ -45,7 +45,7 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> Result<Stri
     }
     written
         .transpose()
-        .with_context(|| format!("'{program}' did not read what it was told"))?;
+        .with_context(|| format!("'{program}' did not read its input"))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -58,8 +58,8 @@ impl NameSpace {
     pub(super) fn new() -> Result<Self> {
         // A thread of its own, since a thread that has left its name space is of no other use.
         let made = std::thread::spawn(|| -> Result<File> {
-            unshare(CloneFlags::CLONE_NEWNET).context("cannot make a network name space")?;
-            File::open("/proc/thread-self/ns/net").context("cannot hold a network name space")
+            unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace")?;
+            File::open("/proc/thread-self/ns/net").context("cannot open a network namespace")
         });
         Ok(NameSpace(made.join().map_err(|_| anyhow!("a thread panicked"))??))
     }
@@ -68,7 +68,7 @@ impl NameSpace {
     pub(super) fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> Result<T> {
         std::thread::scope(|scope| {
             let entered = scope.spawn(|| -> Result<T> {
-                setns(&self.0, CloneFlags::CLONE_NEWNET).context("cannot enter a network name space")?;
+                setns(&self.0, CloneFlags::CLONE_NEWNET).context("cannot enter a network namespace")?;
                 Ok(act())
             });
             entered.join().map_err(|_| anyhow!("a thread panicked"))?
@@ -130,8 +130,8 @@ fn try_out() -> Result<Abilities> {
 
 /// Whether a connection can be ended from outside.
 fn can_reset() -> Result<bool> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen in a name space")?;
-    let mut stream = TcpStream::connect(listener.local_addr()?).context("cannot connect in a name space")?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen in a namespace")?;
+    let mut stream = TcpStream::connect(listener.local_addr()?).context("cannot connect in a namespace")?;
     if run("ss", &["-K", "-H", "-t", "-n", "dst 127.0.0.1"], "").is_err() {
         return Ok(false);
     }

@@ -361,7 +361,7 @@ impl State {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(agent_id = message.agent_id.value, %error, "a node's report is not understood")
+                    tracing::warn!(agent_id = message.agent_id.value, %error, "cannot decode a node's report")
                 }
             }
         } else if let Some(update) = event.update {

@@ -83,7 +83,7 @@ impl State {
         match self.nodes.get_mut(agent).filter(|node| node.id == *id) {
             Some(node) if task.is_over() => {
                 let mut why = format!(
-                    "the node's executor has ended ({} {})",
+                    "the node's executor has terminated ({} {})",
                     task.state.as_str_name(),
                     status.message()
                 );
@@ -194,10 +194,10 @@ impl State {
             _ if !report.problems.is_empty() => Standing::new(UNFIT, report.problems.join("; ")),
             _ if !report.has_joined => Standing::new(
                 "Joining",
-                "the kubelet is starting, or waits for its certificate (kubectl get csr)",
+                "the kubelet is starting, or waiting for its certificate (kubectl get csr)",
             ),
             Some(problem) => Standing::new(NO_NETWORK, problem),
-            None => Standing::new(READY, "the node takes pods as Mesos offers resources"),
+            None => Standing::new(READY, "the node accepts pods as Mesos offers resources"),
         }
     }
 
@@ -219,7 +219,7 @@ impl State {
                     tracing::warn!(
                         agent_id = id,
                         node = name,
-                        "another kubelet or agent has this name, so the agent becomes no node"
+                        "no Node is created for the agent: another kubelet or agent has this name"
                     );
                 }
                 continue;

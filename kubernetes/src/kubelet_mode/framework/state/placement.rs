@@ -22,7 +22,7 @@ const BIND_PATIENCE: Duration = Duration::from_secs(15);
 /// back-off is 10 s.
 const FORGET: Duration = Duration::from_secs(20);
 const NUDGE_INTERVAL: Duration = Duration::from_millis(500);
-const NO_MASTER: &str = "no Mesos master answers";
+const NO_MASTER: &str = "no Mesos master is reachable";
 
 /// For each node, why the pod cannot go there, if it cannot.
 pub(crate) type Verdicts = BTreeMap<String, Result<(), String>>;
@@ -145,7 +145,7 @@ impl State {
         let role = self.role_of(pod);
         if !self.roles.iter().any(|known| known == role) {
             return Err(format!(
-                "the namespace asks for the Mesos role '{role}', which is not one of the framework's --roles"
+                "the namespace requests the Mesos role '{role}', which is not one of the framework's --roles"
             ));
         }
         let standing = self.standing(node);
@@ -275,7 +275,7 @@ impl State {
             return wait(OFFER_PATIENCE, "the Mesos framework does not know the pod");
         };
         if pod.node.is_some() || pod.is_deleted {
-            return Err("the pod has a node already, or was deleted".to_owned());
+            return Err("the pod is already bound, or was deleted".to_owned());
         }
         let agent = match self.agent_for(pod, &bind.node) {
             Ok(Some(agent)) => agent,
@@ -289,7 +289,7 @@ impl State {
                 Ok(Progress::Ready(Some((id.clone(), agent.clone()))))
             }
             Some(_) => wait(BIND_PATIENCE, "the Mesos agent has not started the pod's task yet"),
-            None => wait(OFFER_PATIENCE, "Mesos no longer offers enough on the node"),
+            None => wait(OFFER_PATIENCE, "Mesos no longer offers enough resources on the node"),
         }
     }
 

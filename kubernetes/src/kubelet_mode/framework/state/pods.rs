@@ -59,9 +59,9 @@ impl State {
                 });
                 self.uncovered.insert(uid.clone(), since);
                 if self.now >= since + UNCOVERED_PATIENCE && pod.static_uid.is_none() {
-                    let why = self
-                        .over_quota(pod)
-                        .unwrap_or_else(|| "Mesos has not offered what the pod asks for on its node".to_owned());
+                    let why = self.over_quota(pod).unwrap_or_else(|| {
+                        "Mesos has not offered the pod's requested resources on its node".to_owned()
+                    });
                     removal = Some((Removal::Delete, why));
                 }
             }
@@ -113,7 +113,7 @@ impl State {
             // The machine may be alive, and then its pods serve until the executor has ended them.
             let may_run = self.now < task.used_at + SHUTDOWN_GRACE && self.is_started(agent) != Some(false);
             if task.state == TaskState::TaskGoneByOperator && may_run {
-                return (!pod.is_daemon).then(|| (Removal::Evict, "its Mesos agent was given up".to_owned()));
+                return (!pod.is_daemon).then(|| (Removal::Evict, "its Mesos agent was marked gone".to_owned()));
             }
             // A task finishes only when it was released, and then its kubelet lives to confirm.
             let how = if task.state == TaskState::TaskFinished {
@@ -130,9 +130,9 @@ impl State {
         } else if own.is_some_and(Task::is_over) {
             (Removal::Delete, "Mesos no longer knows its task")
         } else if self.is_leaving(agent) {
-            return (!pod.is_daemon).then(|| (Removal::Evict, "Mesos wants the machine back".to_owned()));
+            return (!pod.is_daemon).then(|| (Removal::Evict, "Mesos is reclaiming the machine".to_owned()));
         } else if self.tasks_of(&pod.id.uid).any(|(_, task)| is_killed_alone(task)) {
-            (Removal::Evict, "Mesos kills its task")
+            (Removal::Evict, "Mesos is killing its task")
         } else {
             return None;
         };
