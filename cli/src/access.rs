@@ -13,11 +13,11 @@ use authorization::{ACLS_BYTES_MAX, Acls};
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Authorization")]
 pub(crate) struct AccessFlags {
-    /// Access control lists in the JSON format of Mesos: a file, or the JSON itself; without them everybody may do everything
+    /// Access control lists in the Mesos JSON format, as a file or inline JSON [default: all actions are allowed]
     #[arg(long = "acls", env = "MESOS_ACLS", value_name = "FILE")]
     acls: Option<String>,
 
-    /// File that gets a JSON line for every change and every refusal; it can be rotated without a signal
+    /// Append a JSON line to this file for every change and every denied request. Rotating the file needs no signal
     #[arg(long = "audit_log", env = "MESOS_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<PathBuf>,
 }

@@ -12,8 +12,7 @@ use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 /// The same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CredentialFlag {
-    /// File with a principal and its secret, for masters that demand them: {"principal":"ops","secret":"…"} or the two words
-    /// on one line
+    /// File with the credential to authenticate with: {"principal":"ops","secret":"…"} or one line "principal secret"
     #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE", global = true)]
     credential: Option<PathBuf>,
 
@@ -36,7 +35,7 @@ impl CredentialFlag {
 /// The flags of commands that speak to the leader of the cluster, with subcommands or without.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct MasterFlags {
-    /// Masters, best all of them: host:port[,host:port…]
+    /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
     #[arg(
         long = "master",
         env = "MESOS_MASTER",

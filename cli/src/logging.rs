@@ -18,9 +18,9 @@ const FILTER_VARIABLE: &str = "RUST_LOG";
 
 /// Flags about the log, the same for every long-running subcommand.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Log")]
+#[command(next_help_heading = "Logging")]
 pub(crate) struct LogFlags {
-    /// Least severe messages that are logged. RUST_LOG, a tracing filter, is finer and wins
+    /// Minimum severity to log. RUST_LOG, a tracing filter, takes precedence
     #[arg(
         long = "logging_level",
         env = "MESOS_LOGGING_LEVEL",
@@ -30,7 +30,7 @@ pub(crate) struct LogFlags {
     )]
     pub(crate) logging_level: Level,
 
-    /// Form of the log on standard error
+    /// Format of the log on standard error
     #[arg(
         long = "log_format",
         env = "MESOS_LOG_FORMAT",
@@ -129,7 +129,7 @@ pub(crate) fn set_verbosity(level: u32) {
 pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
     let text = std::env::var(FILTER_VARIABLE).unwrap_or_else(|_| flags.logging_level.directive().to_owned());
     let filter = EnvFilter::try_new(&text)
-        .map_err(|error| anyhow::anyhow!("{FILTER_VARIABLE}='{text}' is no log filter: {error}"))?;
+        .map_err(|error| anyhow::anyhow!("{FILTER_VARIABLE}='{text}' is not a valid log filter: {error}"))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(OneLine(io::stderr.and(&RECENT)));

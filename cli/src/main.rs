@@ -40,7 +40,7 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// A highly available Mesos master, and what belongs to it.
+/// A highly available Mesos master, with an agent and tools to operate a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "mesoraft", version, about, max_term_width = 120, propagate_version = true)]
 struct Cli {
@@ -60,45 +60,45 @@ enum Command {
     Kubernetes(Box<commands::kubernetes::Args>),
     /// Run a command as tasks and follow them
     Run(commands::run::Args),
-    /// Show who leads, how the replicas stand, and what runs
+    /// Show cluster health: the leader, replicas, agents, frameworks and tasks
     Status(commands::status::Args),
     /// Watch the cluster, its tasks and their logs in the terminal
     Top(commands::top::Args),
     /// List tasks, read their logs and files, run commands in them, kill them
     Tasks(commands::tasks::Args),
-    /// List frameworks, show what they hold, tear them down
+    /// List, inspect and tear down frameworks
     Frameworks(commands::frameworks::Args),
-    /// Say for each agent why it is not offered to a role or framework
+    /// Explain why each agent is or is not offered to a role or framework
     Explain(commands::explain::Args),
-    /// Print what happens in the cluster as it happens
+    /// Stream cluster events
     Events(commands::events::Args),
-    /// Show and change the members of the replicated log
+    /// Manage Raft membership and transfer leadership
     Members(commands::members::Args),
-    /// Make authorities and certificates for TLS
+    /// Create certificate authorities and issue TLS certificates
     Certs(commands::certs::Args),
-    /// Show the agents, and drain, deactivate or give them up
+    /// List, drain, deactivate and reactivate agents, or mark them gone
     Agents(commands::agents::Args),
-    /// Plan when machines are taken down, take them down and up again
+    /// Schedule, start and stop machine maintenance
     Maintenance(commands::maintenance::Args),
-    /// Show and change what roles are guaranteed and limited to
+    /// Manage the resource guarantees and limits of roles
     Quota(commands::quota::Args),
-    /// Show and change how much more than others roles are offered
+    /// Manage the fair-share weights of roles
     Weights(commands::weights::Args),
-    /// Save the state of the whole cluster, and look into what was saved
+    /// Back up the cluster's state and inspect backups
     Snapshot(commands::snapshot::Args),
-    /// Read quotas, weights and agents of another master, for a new cluster to begin with
+    /// Import quotas, weights, maintenance schedules and agents from another cluster to bootstrap a new one
     Import(commands::import::Args),
     /// Rehearse a failover and measure it
     Drill(commands::drill::Args),
-    /// Collect what a bug report needs
+    /// Collect diagnostics for a bug report
     Debug(commands::debug::Args),
-    /// Hurt a cluster and check that nothing acknowledged is lost, duplicated or seen out of order
+    /// Inject faults into a cluster and check that nothing acknowledged is lost, duplicated or reordered
     Chaos(commands::chaos::Args),
-    /// Print the script with which a shell completes commands and flags
+    /// Print a shell completion script
     Completions(commands::completions::Args),
     /// Write a man page for each command
     Man(commands::man::Args),
-    /// What an agent starts for each process it runs; not for people
+    /// Internal: supervise a process for an agent
     #[command(name = agent::SUBCOMMAND, hide = true)]
     AgentExecutor(commands::agent_executor::Args),
 }
@@ -181,7 +181,7 @@ fn explain(unread: &Unread, bad_usage: u8) -> ExitCode {
                 return ExitCode::SUCCESS;
             }
             if let Some(variable) = variable {
-                output::complain(&format!("The value is that of the environment variable {variable}."));
+                output::complain(&format!("The value comes from the environment variable {variable}."));
             }
         }
         Unread::Refused(problem) => output::report_error(problem),

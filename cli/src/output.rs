@@ -21,9 +21,9 @@ const TEXT_CHARACTERS_MAX: usize = 1000;
 /// Form of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 

@@ -48,9 +48,9 @@ impl Network for PatientNetwork {
                 let holder = process::listener_of(address.port());
                 let is_dead = holder.as_ref().is_some_and(|(_, command)| command.is_empty());
                 let holder = match holder {
-                    Some((pid, _)) if is_dead => format!("process {pid}, which has ended and is being cleared away"),
+                    Some((pid, _)) if is_dead => format!("process {pid}, which is exiting"),
                     Some((pid, command)) => format!("process {pid} ({})", shortened(&command)),
-                    None => "a process that this user may not see".to_owned(),
+                    None => "a process that is not visible to this user".to_owned(),
                 };
                 if began.elapsed() >= if is_dead { PATIENCE_WITH_THE_DEAD } else { PATIENCE } {
                     return Err(io::Error::new(

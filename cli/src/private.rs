@@ -37,6 +37,6 @@ pub(crate) fn keep_state_in(directory: &Path) {
     if let Err(error) = closed
         && error.kind() != ErrorKind::NotFound
     {
-        tracing::warn!(%error, path = %directory.display(), "cannot close the directory to other users; chmod 700");
+        tracing::warn!(%error, path = %directory.display(), "cannot make the directory private; run chmod 700 on it");
     }
 }

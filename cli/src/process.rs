@@ -62,10 +62,10 @@ pub(crate) fn command_line(pid: i32) -> String {
 /// Raises the number of files this process may have open as far as it is allowed to, and returns it. Distributions start
 /// services with 1,024, which a few hundred agents use up; children inherit it, so that agents leave it alone.
 pub(crate) fn raise_open_files() -> anyhow::Result<u64> {
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the limit of open files")?;
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the open file limit")?;
     if soft < hard {
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)
-            .with_context(|| format!("cannot raise the limit of open files from {soft} to {hard}"))?;
+            .with_context(|| format!("cannot raise the open file limit from {soft} to {hard}"))?;
     }
     Ok(hard)
 }

@@ -30,7 +30,7 @@ pub(crate) async fn read<T: DeserializeOwned>(
             )
         }
         Err(error @ OperatorError::Refused { status: 401, .. }) => Err(error).context("a valid --credential is needed"),
-        body => serde_json::from_slice(&body?).with_context(|| format!("the answer to {page} cannot be read")),
+        body => serde_json::from_slice(&body?).with_context(|| format!("invalid response from {page}")),
     }
 }
 

@@ -15,11 +15,11 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// The flags of commands that show something that changes.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct ViewFlags {
-    /// Form of the answer
-    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
 
-    /// Show it again whenever it changes; with -o json, one line each time
+    /// Print the output again whenever it changes; with -o json, one line per change
     #[arg(short = 'w', long)]
     watch: bool,
 }
@@ -55,7 +55,7 @@ impl ViewFlags {
                 tokio::time::sleep(INTERVAL).await;
                 match read().await {
                     Err(error) if matches!(error.downcast_ref(), Some(OperatorError::Unavailable { .. })) => {
-                        complain(&format!("{error:#}; still trying"))
+                        complain(&format!("{error:#}; retrying"))
                     }
                     view => break view?,
                 }

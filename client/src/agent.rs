@@ -61,7 +61,7 @@ impl AgentClient {
         let answer = self.call(call).await?.read_file;
         answer
             .map(|file| (file.size, file.data))
-            .ok_or_else(|| self.bad_answer("it does not answer READ_FILE"))
+            .ok_or_else(|| self.bad_answer("no READ_FILE result"))
     }
 
     /// The agent's flags, name to value.
@@ -74,7 +74,7 @@ impl AgentClient {
             .call(call)
             .await?
             .get_flags
-            .ok_or_else(|| self.bad_answer("it does not answer GET_FLAGS"))?;
+            .ok_or_else(|| self.bad_answer("no GET_FLAGS result"))?;
         Ok(answer
             .flags
             .into_iter()
@@ -113,7 +113,7 @@ impl AgentClient {
             Ok(Ok(response)) if response.status == 200 => read_body(response, AGENT_TIMEOUT).await,
             Ok(Ok(response)) => return Err(self.refused(response.status, error_text(response).await)),
             Ok(Err(error)) => Err(error),
-            Err(_) => return Err(self.unavailable(format!("{} does not answer", self.address))),
+            Err(_) => return Err(self.unavailable(format!("{} does not respond", self.address))),
         };
         body.map_err(|error| self.lost(&error))
     }

@@ -67,14 +67,14 @@ async fn follow(mut detector: Detector, leader: watch::Sender<Option<String>>, l
         let node = detector.next().await;
         match address(&node) {
             Some(address) => {
-                tracing::debug!(address, sequence = node.sequence, "a master is named as the leader");
+                tracing::debug!(address, sequence = node.sequence, "detected a leader");
                 learn(&address);
                 leader.send_replace(Some(address));
             }
             None => tracing::warn!(
                 label = node.label,
                 sequence = node.sequence,
-                "the node of the leading master holds no address"
+                "the leader's znode contains no address"
             ),
         }
     }

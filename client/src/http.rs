@@ -64,7 +64,7 @@ pub(crate) enum HttpError {
 
 impl HttpError {
     fn late(limit: Duration) -> Self {
-        HttpError::Lost(format!("no answer within {limit:?}"))
+        HttpError::Lost(format!("no response within {limit:?}"))
     }
 }
 
@@ -251,10 +251,10 @@ fn outcome_of(address: &str, status: u16, text: String) -> CallOutcome {
     match status {
         200..=299 => CallOutcome::Accepted,
         307 => CallOutcome::NotSent {
-            reason: format!("{address} does not lead any more"),
+            reason: format!("{address} is no longer the leader"),
         },
         500 | 503 | 504 => {
-            let reason = format!("{address} answered {status}: {text}");
+            let reason = format!("{address} returned {status}: {text}");
             if is_without_effect(&text) {
                 CallOutcome::NotSent { reason }
             } else {
@@ -317,8 +317,8 @@ pub(crate) async fn read_body(mut response: Response, idle_timeout: Duration) ->
 pub(crate) async fn error_text(response: Response) -> String {
     match timeout(ERROR_TIMEOUT, response.body.collect(ERROR_BYTES_MAX)).await {
         Ok(Ok(body)) => String::from_utf8_lossy(&body).into_owned(),
-        Ok(Err(error)) => format!("(no text: {error})"),
-        Err(_) => "(no text in time)".to_owned(),
+        Ok(Err(error)) => format!("(cannot read the body: {error})"),
+        Err(_) => "(timed out reading the body)".to_owned(),
     }
 }
 

@@ -160,7 +160,7 @@ impl LeaderFinder {
             Ok(response) => {
                 response.map_err(|error| error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())?
             }
-            Err(_) => return Err("no answer".to_owned()),
+            Err(_) => return Err("no response".to_owned()),
         };
         if response.status == 426 {
             return Err("speaks TLS only".to_owned());
@@ -170,7 +170,7 @@ impl LeaderFinder {
         }
         let target = redirect_target(&response);
         let address = target
-            .ok_or_else(|| format!("names no leader ({})", response.status))?
+            .ok_or_else(|| format!("reports no leader ({})", response.status))?
             .address;
         self.learn(&address);
         let term = response.headers.get(TERM).and_then(|term| term.parse().ok());
@@ -248,7 +248,7 @@ impl LeaderFinder {
                     *self.found() = Some(leader.clone());
                     return leader;
                 }
-                Ok(leader) => format!("names {}, which is lost", leader.address),
+                Ok(leader) => format!("still reports the lost leader {}", leader.address),
                 Err(reason) => reason,
             };
             reasons.insert(master.clone(), reason);
@@ -272,16 +272,18 @@ impl LeaderFinder {
         let known = self.known();
         let masters: Vec<String> = known
             .iter()
-            .map(|master| format!("{master}: {}", reasons.get(master).map_or("no answer", String::as_str)))
+            .map(|master| {
+                format!(
+                    "{master}: {}",
+                    reasons.get(master).map_or("no response", String::as_str)
+                )
+            })
             .collect();
         match &self.directory {
             Some(directory) if masters.is_empty() => {
-                warn!(url = %directory.url(), "no leading master found: the directory names none")
+                warn!(url = %directory.url(), "no leading master found: none is published at this URL")
             }
-            _ => warn!(
-                masters = masters.join("; "),
-                "no leading master found; going on to look for one"
-            ),
+            _ => warn!(masters = masters.join("; "), "no leading master found; retrying"),
         }
     }
 

@@ -56,9 +56,7 @@ impl Eq for MasterList {}
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MasterListError {
     /// Nothing is named.
-    #[error(
-        "the list of masters '{0}' names no master: expected host:port[,host:port…], zk://host:port/path or file:///path"
-    )]
+    #[error("the list of masters '{0}' is empty: expected host:port[,host:port…], zk://host:port/path or file:///path")]
     Empty(String),
     /// A ZooKeeper URL that is none.
     #[error(transparent)]

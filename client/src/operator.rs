@@ -40,7 +40,7 @@ const OPERATOR_PATH: &str = "/api/v1";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorError {
     /// The leader answered with an error.
-    #[error("{peer} refused with {status}: {}", explained(text))]
+    #[error("{peer} rejected the request with {status}: {}", explained(text))]
     Refused {
         /// Who answered, `host:port`.
         peer: String,
@@ -50,7 +50,7 @@ pub enum OperatorError {
         text: String,
     },
     /// Nobody who leads was reached in time; a call that changes something has certainly not been carried out.
-    #[error("no answer within {waited:?}; the last attempt: {last}")]
+    #[error("no response within {waited:?}; the last attempt: {last}")]
     Unavailable {
         /// How long it was tried.
         waited: Duration,
@@ -58,7 +58,7 @@ pub enum OperatorError {
         last: String,
     },
     /// A call that changes something was sent and no answer came: it may have been carried out.
-    #[error("it is unknown whether {peer} has carried the call out: {reason}")]
+    #[error("it is unknown whether {peer} applied the call: {reason}")]
     Unknown {
         /// Whom it was sent to, `host:port`.
         peer: String,
@@ -66,7 +66,7 @@ pub enum OperatorError {
         reason: String,
     },
     /// The answer cannot be read.
-    #[error("the answer of {peer} cannot be read: {reason}")]
+    #[error("invalid response from {peer}: {reason}")]
     BadAnswer {
         /// Who answered, `host:port`.
         peer: String,
@@ -78,7 +78,7 @@ pub enum OperatorError {
 /// Masters and agents give no reason when their ACLs refuse something.
 fn explained(text: &str) -> &str {
     match text {
-        "403 Forbidden." => "its ACLs (--acls) do not allow this to your principal",
+        "403 Forbidden." => "its ACLs (--acls) do not allow this for your principal",
         _ => text,
     }
 }
@@ -264,7 +264,7 @@ impl Operator {
             .await?;
         pick(response).ok_or_else(|| OperatorError::BadAnswer {
             peer: self.cached_leader().unwrap_or_default(),
-            reason: format!("it does not answer {}", call_type.as_str_name()),
+            reason: format!("no {} result", call_type.as_str_name()),
         })
     }
 
@@ -273,7 +273,7 @@ impl Operator {
     async fn put(&self, first: Option<String>, question: &Question<'_>) -> Result<(String, Bytes), OperatorError> {
         let started = Instant::now();
         let deadline = started + self.limit;
-        let mut last = "no master names a leader".to_owned();
+        let mut last = "no master reports a leader".to_owned();
         let mut backoff = Backoff::new(self.seams.clone());
         let mut is_chosen = first.is_some();
         let mut next = first.or_else(|| self.cached_leader());
@@ -347,7 +347,7 @@ impl Operator {
             }
         };
         let response = timeout_at(deadline.min(Instant::now() + ATTEMPT_TIMEOUT), request).await;
-        let response = response.map_err(|_| HttpError::Lost(format!("{master} does not answer")))??;
+        let response = response.map_err(|_| HttpError::Lost(format!("{master} does not respond")))??;
         let status = response.status;
         if status == 307
             && let Some(target) = redirect_target(&response)
@@ -360,7 +360,7 @@ impl Operator {
         Ok(match status {
             200..=299 => Attempt::Answered(Ok((master, body))),
             503 if question.repeatable || is_without_effect(&String::from_utf8_lossy(&body)) => {
-                Attempt::Failed(format!("{master} answered 503"))
+                Attempt::Failed(format!("{master} returned 503"))
             }
             _ => {
                 let text = String::from_utf8_lossy(&body).into_owned();

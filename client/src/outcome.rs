@@ -40,7 +40,7 @@ impl fmt::Display for CallOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CallOutcome::Accepted => write!(f, "accepted"),
-            CallOutcome::Refused { status, text } => write!(f, "refused with {status}: {text}"),
+            CallOutcome::Refused { status, text } => write!(f, "rejected with {status}: {text}"),
             CallOutcome::NotSent { reason } => write!(f, "not sent: {reason}"),
             CallOutcome::Unknown { reason } => write!(f, "unknown: {reason}"),
         }

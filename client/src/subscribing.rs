@@ -64,13 +64,13 @@ where
         let response = match response {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(retry(error.to_string())),
-            Err(_) => return Err(retry(format!("no answer to SUBSCRIBE within {limit:?}"))),
+            Err(_) => return Err(retry(format!("no response to SUBSCRIBE within {limit:?}"))),
         };
         if response.status != 307 {
             return Ok((master, response));
         }
         let Some(target) = redirect_target(&response) else {
-            return Err(retry("redirected to nowhere"));
+            return Err(retry("redirect without a valid location"));
         };
         debug!(%master, leader = %target.address, "redirected");
         finder.learn(&target.address);

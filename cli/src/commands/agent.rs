@@ -25,37 +25,37 @@ use crate::tls_flags::{self, ServerTlsFlags};
 /// variable MESOS_NAME in capitals.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, best all of them: host:port[,host:port…], or where they are named: zk://[user:password@]host:port[,host:port…]/path,
-    /// file:///path
+    /// Masters to register with, preferably all: host:port[,host:port…],
+    /// zk://[user:password@]host:port[,host:port…]/path or file:///path
     #[arg(long = "master", env = "MESOS_MASTER", value_name = "MASTERS")]
     master: MasterList,
 
-    /// Address to listen on
+    /// IPv4 address to listen on
     #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
     ip: Ipv4Addr,
 
-    /// Port to listen on; 0 takes a free one
+    /// Port to listen on; 0 picks a free port
     #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5051)]
     port: u16,
 
-    /// Address told to masters and executors, when it is not the one listened on
+    /// IPv4 address advertised to masters and executors [default: --ip]
     #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
     advertise_ip: Option<Ipv4Addr>,
 
-    /// Port told to masters and executors, when it is not the one listened on: that of a port mapping, for example
+    /// Port advertised to masters and executors, for example behind a port mapping [default: --port]
     #[arg(long = "advertise_port", env = "MESOS_ADVERTISE_PORT", value_name = "PORT")]
     advertise_port: Option<u16>,
 
-    /// Name in offers [default: the advertised address]
+    /// Host name reported in offers [default: the advertised address]
     #[arg(long = "hostname", env = "MESOS_HOSTNAME", value_name = "NAME")]
     hostname: Option<String>,
 
-    /// Directory of sandboxes and checkpoints; belongs to one agent
+    /// Directory for sandboxes and checkpoints; each agent needs its own
     #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
     work_dir: PathBuf,
 
-    /// What is offered: cpus:4;mem:4096;disk:10000;ports:[31000-32000] (memory and disk in MB, roles as cpus(web):2), or the same
-    /// as JSON [default: what this host has]
+    /// Resources to offer, as JSON or as cpus:4;mem:4096;disk:10000;ports:[31000-32000]. Memory and disk are in MB;
+    /// cpus(web):2 reserves for a role. Any of these four that is omitted gets the default for this host
     #[arg(
         long = "resources",
         env = "MESOS_RESOURCES",
@@ -65,7 +65,7 @@ pub(crate) struct Args {
     )]
     resources: String,
 
-    /// Reserve for this role what --resources names without one
+    /// Reserve resources that name no role for this role; * leaves them unreserved
     #[arg(
         long = "default_role",
         env = "MESOS_DEFAULT_ROLE",
@@ -74,7 +74,7 @@ pub(crate) struct Args {
     )]
     default_role: String,
 
-    /// Told to frameworks: rack:r1;zone:z1
+    /// Attributes included in offers, such as rack:r1;zone:z1
     #[arg(
         long = "attributes",
         env = "MESOS_ATTRIBUTES",
@@ -84,35 +84,35 @@ pub(crate) struct Args {
     )]
     attributes: String,
 
-    /// File with this agent's principal and secret, proved to each leading master before registering:
-    /// {"principal":"agent1","secret":"…"} or the two words on one line
+    /// File with the credential that authenticates this agent to the masters: {"principal":"agent1","secret":"…"} or
+    /// one line "principal secret"
     #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE")]
     credential: Option<PathBuf>,
 
-    /// File with those who may use this agent's port, where a flag below asks for a proof: {"credentials":[{"principal":"ops","secret":"…"}]}
-    /// or lines of two words
+    /// File with the credentials accepted for HTTP authentication: {"credentials":[{"principal":"ops","secret":"…"}]}
+    /// or lines of "principal secret"
     #[arg(long = "http_credentials", env = "MESOS_HTTP_CREDENTIALS", value_name = "FILE")]
     http_credentials: Option<PathBuf>,
 
-    /// Readers of state, metrics and sandbox files have to prove a principal
+    /// Require authentication to read state, metrics and sandbox files
     #[arg(long = "authenticate_http_readonly", env = "MESOS_AUTHENTICATE_HTTP_READONLY",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_readonly: bool,
 
-    /// Callers of the operator API have to prove a principal: they can run commands beside the tasks
+    /// Require authentication for the operator API, which can run commands in task containers
     #[arg(long = "authenticate_http_readwrite", env = "MESOS_AUTHENTICATE_HTTP_READWRITE",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_readwrite: bool,
 
-    /// Custom executors have to show the token in their variable MESOS_EXECUTOR_AUTHENTICATION_TOKEN
+    /// Require custom executors to authenticate with the token in MESOS_EXECUTOR_AUTHENTICATION_TOKEN
     #[arg(long = "authenticate_http_executors", env = "MESOS_AUTHENTICATE_HTTP_EXECUTORS",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_executors: bool,
 
-    /// What may differ from the last start of this agent: nothing (equal), or resources and attributes may be added (additive)
+    /// Configuration changes allowed across a restart: none (equal), or added resources and attributes (additive)
     #[arg(
         long = "reconfiguration_policy",
         env = "MESOS_RECONFIGURATION_POLICY",
@@ -130,12 +130,12 @@ pub(crate) struct Args {
     #[command(flatten)]
     history: HistoryFlags,
 
-    /// Run tasks as the user their framework names (only when this agent runs as root)
+    /// Run tasks as the user that their framework specifies; applies only if the agent runs as root
     #[arg(long = "switch_user", env = "MESOS_SWITCH_USER", value_name = "BOOL", default_value_t = true,
           action = clap::ArgAction::Set)]
     switch_user: bool,
 
-    /// Where control groups are mounted; without usable ones tasks have no limits
+    /// Mount point of the cgroup file system; without usable cgroups, resource limits are not enforced
     #[arg(
         long = "cgroups_hierarchy",
         env = "MESOS_CGROUPS_HIERARCHY",
@@ -143,11 +143,13 @@ pub(crate) struct Args {
         default_value = "/sys/fs/cgroup"
     )]
     cgroups_hierarchy: PathBuf,
-    /// Isolators of Apache Mesos. With cgroups/mem or cgroups/all, tasks are limited on hosts with cgroups v1, too
+    /// Comma-separated Apache Mesos isolators. cgroups/mem or cgroups/all enables resource limits on hosts with cgroups
+    /// v1; other accepted names have no effect
     #[arg(long = "isolation", env = "MESOS_ISOLATION", value_name = "LIST", value_parser = isolation::parse)]
     isolation: Option<isolation::Isolation>,
 
-    /// Images for containers: NAME:TAG.tar (made by `docker save`) or NAME:TAG/ (an OCI image layout)
+    /// Directory of container images: NAME:TAG.tar (from `docker save`) or NAME:TAG/ (an OCI image layout). Without it,
+    /// containers with an image are rejected
     #[arg(long = "image_dir", env = "MESOS_IMAGE_DIR", value_name = "DIR")]
     image_dir: Option<PathBuf>,
 
@@ -160,9 +162,9 @@ pub(crate) struct Args {
 
 /// Times.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Times")]
+#[command(next_help_heading = "Timeouts")]
 struct TimerFlags {
-    /// Longest random time before the first registration; later pauses double from it
+    /// Maximum random delay before the first registration attempt; doubles with each retry, up to one minute
     #[arg(
         long = "registration_backoff_factor",
         env = "MESOS_REGISTRATION_BACKOFF_FACTOR",
@@ -171,7 +173,7 @@ struct TimerFlags {
     )]
     registration_backoff_factor: MesosDuration,
 
-    /// Longest random time before a registered agent speaks to a new leader
+    /// Maximum delay before the agent reregisters with a new leader; capped by --registration_backoff_factor
     #[arg(
         long = "failover_jitter",
         env = "MESOS_FAILOVER_JITTER",
@@ -180,7 +182,7 @@ struct TimerFlags {
     )]
     failover_jitter: MesosDuration,
 
-    /// How much longer than the shortest time an authentication may take; doubles with each attempt
+    /// Maximum random time added to --authentication_timeout_min; doubles with each retry
     #[arg(
         long = "authentication_backoff_factor",
         env = "MESOS_AUTHENTICATION_BACKOFF_FACTOR",
@@ -189,7 +191,7 @@ struct TimerFlags {
     )]
     authentication_backoff_factor: MesosDuration,
 
-    /// Shortest time after which an authentication is given up and tried again
+    /// Minimum timeout of an authentication attempt
     #[arg(
         long = "authentication_timeout_min",
         env = "MESOS_AUTHENTICATION_TIMEOUT_MIN",
@@ -198,7 +200,7 @@ struct TimerFlags {
     )]
     authentication_timeout_min: MesosDuration,
 
-    /// Longest time after which an authentication is given up and tried again
+    /// Maximum timeout of an authentication attempt
     #[arg(
         long = "authentication_timeout_max",
         env = "MESOS_AUTHENTICATION_TIMEOUT_MAX",
@@ -207,7 +209,7 @@ struct TimerFlags {
     )]
     authentication_timeout_max: MesosDuration,
 
-    /// Time within which a custom executor subscribes after its start
+    /// Timeout for a custom executor to subscribe after it starts
     #[arg(
         long = "executor_registration_timeout",
         env = "MESOS_EXECUTOR_REGISTRATION_TIMEOUT",
@@ -216,7 +218,7 @@ struct TimerFlags {
     )]
     executor_registration_timeout: MesosDuration,
 
-    /// Time within which a custom executor comes back after the agent was restarted
+    /// Timeout for a custom executor to resubscribe after an agent restart
     #[arg(
         long = "executor_reregistration_timeout",
         env = "MESOS_EXECUTOR_REREGISTRATION_TIMEOUT",
@@ -225,7 +227,7 @@ struct TimerFlags {
     )]
     executor_reregistration_timeout: MesosDuration,
 
-    /// Time between the order to end and the kill of a custom executor
+    /// Time that a custom executor gets to shut down before it is killed
     #[arg(
         long = "executor_shutdown_grace_period",
         env = "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
@@ -234,7 +236,7 @@ struct TimerFlags {
     )]
     executor_shutdown_grace_period: MesosDuration,
 
-    /// Time after which executors give up on a dead agent
+    /// How long custom executors wait for the agent to restart before they exit
     #[arg(
         long = "recovery_timeout",
         env = "MESOS_RECOVERY_TIMEOUT",
@@ -257,7 +259,7 @@ struct TimerFlags {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "History")]
 struct HistoryFlags {
-    /// Completed frameworks kept
+    /// Maximum number of completed frameworks to keep; older ones are removed with their sandboxes
     #[arg(
         long = "max_completed_frameworks",
         env = "MESOS_MAX_COMPLETED_FRAMEWORKS",
@@ -266,7 +268,7 @@ struct HistoryFlags {
     )]
     max_completed_frameworks: usize,
 
-    /// Completed executors kept of each framework
+    /// Maximum number of completed executors to keep per framework; older ones are removed with their sandboxes
     #[arg(
         long = "max_completed_executors_per_framework",
         env = "MESOS_MAX_COMPLETED_EXECUTORS_PER_FRAMEWORK",
@@ -275,7 +277,7 @@ struct HistoryFlags {
     )]
     max_completed_executors_per_framework: usize,
 
-    /// Completed tasks kept of each live executor
+    /// Maximum number of completed tasks to keep per running executor
     #[arg(
         long = "max_completed_tasks_per_executor",
         env = "MESOS_MAX_COMPLETED_TASKS_PER_EXECUTOR",
@@ -308,9 +310,9 @@ async fn serve(config: Config, authenticates_executors: bool, seams: Seams) -> a
     info!(pid = %agent.pid(), "agent started");
     let stopped = async {
         let signal = stop.next().await;
-        info!(signal, "stopping; tasks go on");
+        info!(signal, "stopping; tasks keep running");
     };
-    agent.run_until(stopped).await.context("the agent cannot go on")?;
+    agent.run_until(stopped).await.context("the agent failed")?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -9,7 +9,7 @@ use crate::process;
 /// Everything after the subcommand is for the agent's library.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Handed on as they are
+    /// Arguments, passed on unchanged
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) args: Vec<OsString>,
 }

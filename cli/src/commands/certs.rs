@@ -15,7 +15,7 @@ const DAYS_MAX: i64 = 36_500;
 /// Flags of `certs`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Folder of the authorities
+    /// Directory of the certificate authorities (CAs) and of issued certificates
     #[arg(long = "dir", value_name = "DIR", default_value = "pki", global = true)]
     dir: PathBuf,
 
@@ -25,22 +25,22 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Make two authorities, one for the APIs and one for the Raft port
+    /// Create two certificate authorities, one for the APIs and one for the Raft port
     Init {
-        /// For how long they are valid
+        /// Validity period in days
         #[arg(long = "days", value_name = "N", default_value_t = 3650, value_parser = value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
-    /// Write a folder for --tls_dir; run it again to renew the certificates in it
+    /// Issue certificates into a directory for --tls_dir; run it again to renew them
     Issue {
-        /// Whom it is for
+        /// Kind of certificate holder
         kind: Kind,
-        /// Name in the certificates, and of the folder below --dir
+        /// Subject name of the certificates, and name of their subdirectory in --dir
         name: String,
-        /// Of a master or an agent: its advertised IP address, and every name under which it is reached
+        /// Advertised IP address and all DNS names of the host, comma-separated; required for masters and agents
         #[arg(long = "hosts", value_name = "HOSTS", value_delimiter = ',')]
         hosts: Vec<String>,
-        /// For how long they are valid
+        /// Validity period in days
         #[arg(long = "days", value_name = "N", default_value_t = 730, value_parser = value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
@@ -64,7 +64,8 @@ pub(crate) fn main(Args { dir, action }: Args) -> anyhow::Result<ExitCode> {
         Action::Init { days } => {
             pki::init(&dir, days)?;
             say(&format!(
-                "{}: two authorities; keep ca-key.pem and raft-ca-key.pem off the cluster's machines",
+                "{}: created two certificate authorities; keep ca-key.pem and raft-ca-key.pem off the cluster's \
+                 machines",
                 dir.display()
             ));
         }
@@ -81,7 +82,7 @@ pub(crate) fn main(Args { dir, action }: Args) -> anyhow::Result<ExitCode> {
             }
             ensure!(
                 Authority::Api.ca_file(&dir).try_exists().unwrap_or(true),
-                "{} holds no authority: run `mesoraft certs init`, or name its folder with --dir",
+                "{} contains no certificate authority: run `mesoraft certs init`, or set --dir",
                 dir.display()
             );
             let has_raft_access = matches!(kind, Kind::Master | Kind::Operator);
@@ -95,7 +96,7 @@ pub(crate) fn main(Args { dir, action }: Args) -> anyhow::Result<ExitCode> {
                 days,
             )?;
             say(&format!(
-                "{}: valid for {days} days; copy the folder to its machine and name it with --tls_dir",
+                "{}: valid for {days} days; copy the directory to its machine and pass it as --tls_dir",
                 folder.display()
             ));
         }

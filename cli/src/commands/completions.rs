@@ -11,7 +11,7 @@ use crate::output::write;
 /// Flags of `completions`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Shell that reads the script
+    /// Shell to generate completions for
     shell: Shell,
 }
 

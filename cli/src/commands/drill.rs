@@ -42,7 +42,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Drill {
-    /// Hand the lead to another master and report how fast everybody is back
+    /// Transfer leadership to another master and measure how fast agents and frameworks reconnect
     Failover(FailoverArgs),
 }
 
@@ -51,14 +51,14 @@ struct FailoverArgs {
     /// Node id of the next leader [default: the most up-to-date voter]
     #[arg(long, value_name = "NODE")]
     to: Option<u64>,
-    /// How long agents and frameworks have to come back
+    /// Timeout for agents and frameworks to reconnect
     #[arg(long, value_name = "DURATION", default_value = "1mins")]
     timeout: MesosDuration,
-    /// Do not ask; without a terminal nobody is asked anyway
+    /// Skip the confirmation prompt, which only appears in a terminal
     #[arg(long)]
     yes: bool,
-    /// Form of the answer
-    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
 }
 
@@ -105,17 +105,21 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 
 /// The node that leads, if the drill is safe and wanted.
 fn leader_to_replace(masters: &Masters, args: &FailoverArgs) -> anyhow::Result<u64> {
-    let leader = masters.leader.as_ref().context("no drill: nobody leads")?;
+    let leader = masters.leader.as_ref().context("no drill: the cluster has no leader")?;
     let (quorum, node_id) = (&masters.quorum, leader.node_id);
     ensure!(
         quorum.failure_tolerance > 0,
-        "no drill: the cluster cannot spare a master ({} of {} are healthy)",
+        "no drill: the cluster cannot tolerate a master failure ({} of {} are healthy)",
         quorum.healthy,
         quorum.voters
     );
-    ensure!(args.to != Some(node_id), "no drill: node {node_id} leads already");
+    ensure!(
+        args.to != Some(node_id),
+        "no drill: node {node_id} is already the leader"
+    );
     let question = format!(
-        "Node {node_id} ({}) hands over the lead. Agents and frameworks reconnect, and open offers are void. Go on?",
+        "Node {node_id} ({}) will transfer leadership. Agents and frameworks reconnect, and outstanding offers become \
+         invalid. Continue?",
         leader.address
     );
     ensure!(args.yes || is_agreed(&question), "no drill: node {node_id} still leads");
@@ -217,7 +221,7 @@ impl Return {
         let time = self
             .within_ms
             .map_or("at the timeout".to_owned(), |ms| format!("within {ms} ms"));
-        format!("{} of {} back {time}", self.back, self.expected)
+        format!("{} of {} reconnected {time}", self.back, self.expected)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::output::{Form, complain, write_lines};
 /// Flags of `events`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, any one suffices: host:port[,host:port…]
+    /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
     #[arg(
         long = "master",
         env = "MESOS_MASTER",
@@ -28,12 +28,12 @@ pub(crate) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
-    /// Go on behind this event, if the master still has what followed it: the position printed with it
+    /// Resume after the event printed with this position, if the master still has the later events
     #[arg(long = "after", value_name = "POSITION")]
     after: Option<EventPosition>,
 
-    /// Form of the events; json is one event per line, as the operator API has it
-    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    /// Output format; json prints one operator API event per line
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
 }
 
@@ -50,7 +50,7 @@ async fn follow(args: Args) -> anyhow::Result<ExitCode> {
         let line = match (notice, args.output) {
             (EventNotice::Refused { reason }, _) => bail!("{reason}"),
             (EventNotice::Disconnected { master, reason }, _) => {
-                complain(&format!("left {master}: {reason}"));
+                complain(&format!("disconnected from {master}: {reason}"));
                 continue;
             }
             (notice, Form::Json) => json(notice),

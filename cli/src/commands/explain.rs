@@ -14,22 +14,22 @@ use crate::watch::ViewFlags;
 /// Flags of `explain`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Role that asks [default: the framework's only role, or *]
+    /// Role to explain offers for [default: the framework's only role, or *]
     #[arg(long)]
     role: Option<String>,
-    /// What one task needs, such as cpus:4;mem:8192 [default: anything]
+    /// Resources that one task needs, such as cpus:4;mem:8192 [default: any]
     #[arg(long)]
     resources: Option<String>,
-    /// What the agent must have, such as rack:r1;os:linux
+    /// Required agent attributes, such as rack:r1;os:linux
     #[arg(long)]
     attributes: Option<String>,
-    /// Framework that asks [default: any of the role]
+    /// Framework to explain offers for [default: any framework in the role]
     #[arg(long)]
     framework: Option<String>,
     /// List only agents with this reason, such as filtered
     #[arg(long)]
     reason: Option<String>,
-    /// List at most this many agents; all are counted
+    /// Maximum number of agents to list; the totals include all agents
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=views::PAGE_ROWS as i64))]
     limit: u16,
     #[command(flatten)]

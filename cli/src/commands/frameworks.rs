@@ -31,12 +31,12 @@ pub(crate) struct Args {
 enum Action {
     /// List frameworks, those that need attention first
     List {
-        /// Only frameworks with this in their id or name
+        /// Only frameworks whose id or name contains this text
         search: Option<String>,
-        /// Only those that are connected, disconnected, inactive or removed
+        /// Only frameworks in this state: connected, disconnected, inactive or removed
         #[arg(long)]
         state: Option<String>,
-        /// At most this many frameworks
+        /// Maximum number of frameworks to list
         #[arg(long, value_name = "N", default_value = "100")]
         limit: NonZeroUsize,
         #[command(flatten)]
@@ -49,11 +49,11 @@ enum Action {
         #[command(flatten)]
         view: ViewFlags,
     },
-    /// Remove a framework for good and kill all its tasks
+    /// Permanently remove a framework and kill all its tasks
     Teardown {
-        /// Id or name of the framework, or a unique part of either
+        /// Id or name of the framework; a unique part is accepted only with the confirmation prompt
         framework: String,
-        /// Do not ask; without a terminal nobody is asked anyway
+        /// Skip the confirmation prompt, which only appears in a terminal
         #[arg(long)]
         yes: bool,
     },

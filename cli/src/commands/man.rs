@@ -11,7 +11,7 @@ use crate::Cli;
 /// Flags of `man`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Where the pages go, such as ~/.local/share/man/man1
+    /// Output directory, such as ~/.local/share/man/man1
     directory: PathBuf,
 }
 

@@ -53,27 +53,27 @@ pub(crate) struct Args {
     #[arg(long = "node_id", env = "MESOS_NODE_ID", value_name = "N", default_value_t = 1)]
     node_id: u64,
 
-    /// Address to listen on
+    /// IPv4 address to listen on
     #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
     ip: Ipv4Addr,
 
-    /// Port of the HTTP APIs and of libprocess messages
+    /// Port for the HTTP APIs, the web UI and libprocess messages
     #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5050)]
     port: u16,
 
-    /// Address told to agents and frameworks, when it is not the one listened on
+    /// IPv4 address advertised to agents and frameworks [default: --ip]
     #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
     advertise_ip: Option<Ipv4Addr>,
 
-    /// Port told to agents and frameworks, when it is not the one listened on
+    /// Port advertised to agents and frameworks [default: --port]
     #[arg(long = "advertise_port", env = "MESOS_ADVERTISE_PORT", value_name = "PORT")]
     advertise_port: Option<u16>,
 
-    /// Name in redirects and user interfaces [default: the advertised address]
+    /// Host name used in redirects and the web UI [default: the advertised address]
     #[arg(long = "hostname", env = "MESOS_HOSTNAME", value_name = "NAME")]
     hostname: Option<String>,
 
-    /// Port of the Raft peers
+    /// Port for Raft traffic between masters and for `mesoraft members`
     #[arg(
         long = "raft_port",
         env = "MESOS_RAFT_PORT",
@@ -82,8 +82,8 @@ pub(crate) struct Args {
     )]
     raft_port: u16,
 
-    /// Address at which the other members reach this one [default: its entry in --initial_cluster, or else the advertised
-    /// address and --raft_port]
+    /// Raft address advertised to the other members [default: this master's entry in --initial_cluster, otherwise the
+    /// advertised address and --raft_port]
     #[arg(long = "raft_advertise", env = "MESOS_RAFT_ADVERTISE", value_name = "HOST:PORT", value_parser = super::raft_address)]
     raft_advertise: Option<String>,
 
@@ -91,7 +91,7 @@ pub(crate) struct Args {
     #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
     work_dir: PathBuf,
 
-    /// Name of the cluster, for people; members of another cluster are refused
+    /// Cluster name; must be the same on all masters
     #[arg(
         long = "cluster",
         env = "MESOS_CLUSTER",
@@ -100,7 +100,7 @@ pub(crate) struct Args {
     )]
     cluster: String,
 
-    /// All members with their Raft addresses: 1=host1:5150,2=host2:5150,3=host3:5150
+    /// Node ids and Raft addresses of all masters that bootstrap the cluster: 1=host1:5150,2=host2:5150,3=host3:5150
     #[arg(
         long = "initial_cluster",
         env = "MESOS_INITIAL_CLUSTER",
@@ -110,16 +110,17 @@ pub(crate) struct Args {
     )]
     initial_cluster: String,
 
-    /// What a new cluster takes over from another one, as `mesoraft import` writes it; the same file for all members. Not
-    /// looked at once the cluster has had a leader
+    /// Bootstrap the cluster from a file written by `mesoraft snapshot save` or `mesoraft import`. Use the same file on
+    /// all masters. Not applied once the cluster has had a leader
     #[arg(long = "initial_state", env = "MESOS_INITIAL_STATE", value_name = "FILE")]
     initial_state: Option<PathBuf>,
 
-    /// Raft addresses of members, to join a running cluster instead of --initial_cluster; one that answers is enough
+    /// Join a running cluster through these Raft addresses, instead of --initial_cluster; one reachable member is
+    /// enough
     #[arg(long = "join", env = "MESOS_JOIN", value_name = "HOST:PORT,…", value_delimiter = ',')]
     join: Vec<String>,
 
-    /// File that this process's log is written to by others, so that operators can read it over HTTP (/files/*)
+    /// Externally managed log file of this process, to be served over HTTP (/files/*)
     #[arg(long = "external_log_file", env = "MESOS_EXTERNAL_LOG_FILE", value_name = "FILE")]
     external_log_file: Option<PathBuf>,
 
@@ -149,7 +150,7 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Agents and frameworks")]
 struct FleetFlags {
-    /// Time between two pings of an agent
+    /// Interval between pings of an agent, and the timeout of each
     #[arg(
         long = "agent_ping_timeout",
         alias = "slave_ping_timeout",
@@ -159,7 +160,7 @@ struct FleetFlags {
     )]
     agent_ping_timeout: MesosDuration,
 
-    /// Unanswered pings in a row after which an agent is unreachable
+    /// Number of consecutive missed pings after which an agent is marked unreachable
     #[arg(
         long = "max_agent_ping_timeouts",
         alias = "max_slave_ping_timeouts",
@@ -169,7 +170,7 @@ struct FleetFlags {
     )]
     max_agent_ping_timeouts: u32,
 
-    /// How long a disconnected agent, or one not yet back after a failover, may stay away
+    /// Time that an agent has to reregister after a disconnection or a master failover before it is marked unreachable
     #[arg(
         long = "agent_reregister_timeout",
         alias = "slave_reregister_timeout",
@@ -179,7 +180,7 @@ struct FleetFlags {
     )]
     agent_reregister_timeout: MesosDuration,
 
-    /// At most so many agents are given up in so long, such as 1/10mins [default: no limit]
+    /// Maximum rate at which agents are marked unreachable, such as 1/10mins [default: no limit]
     #[arg(
         long = "agent_removal_rate_limit",
         alias = "slave_removal_rate_limit",
@@ -189,15 +190,16 @@ struct FleetFlags {
     )]
     agent_removal_rate_limit: Option<RemovalRate>,
 
-    /// Messages a second that scheduler drivers may send, by principal: JSON or file:///path [default: no limit]
+    /// Per-principal limits on messages per second from v0 scheduler drivers: JSON or file:///path [default: no limit]
     #[arg(long = "rate_limits", env = "MESOS_RATE_LIMITS", value_name = "JSON")]
     rate_limits: Option<master_server::RateLimits>,
 
-    /// Encrypt the secrets of tasks in the log and in snapshots; the file has one key a line, 32 bytes in base64
+    /// File with the keys that encrypt task secrets in the replicated log and in snapshots: one base64-encoded 32-byte
+    /// key per line
     #[arg(long = "secrets_key", env = "MESOS_SECRETS_KEY", value_name = "FILE")]
     secrets_key: Option<PathBuf>,
 
-    /// If more of the agents than this are not back after a failover, none of them is given up
+    /// If more than this percentage of agents fails to reregister after a failover, none of them is marked unreachable
     #[arg(
         long = "recovery_agent_removal_limit",
         alias = "recovery_slave_removal_limit",
@@ -208,7 +210,7 @@ struct FleetFlags {
     )]
     recovery_agent_removal_limit: f64,
 
-    /// Time between two allocation runs over all agents
+    /// Interval between allocation runs over all agents
     #[arg(
         long = "allocation_interval",
         env = "MESOS_ALLOCATION_INTERVAL",
@@ -217,11 +219,11 @@ struct FleetFlags {
     )]
     allocation_interval: MesosDuration,
 
-    /// Time after which an unanswered offer is rescinded [default: never]
+    /// Time after which an outstanding offer is rescinded [default: never]
     #[arg(long = "offer_timeout", env = "MESOS_OFFER_TIMEOUT", value_name = "DURATION")]
     offer_timeout: Option<MesosDuration>,
 
-    /// Time between two heartbeats on an event stream
+    /// Interval between heartbeats on event streams
     #[arg(
         long = "heartbeat_interval",
         env = "MESOS_HEARTBEAT_INTERVAL",
@@ -230,16 +232,17 @@ struct FleetFlags {
     )]
     heartbeat_interval: MesosDuration,
 
-    /// Whether frameworks may run tasks as root
+    /// Allow frameworks to subscribe with root as their user. Does not restrict the user of individual tasks; use
+    /// --acls for that
     #[arg(long = "root_submissions", env = "MESOS_ROOT_SUBMISSIONS", value_name = "BOOL", default_value_t = true,
           action = clap::ArgAction::Set)]
     root_submissions: bool,
 
-    /// The only roles that frameworks may have, separated by commas [default: any]
+    /// Comma-separated roles that frameworks may use [default: any]
     #[arg(long = "roles", env = "MESOS_ROLES", value_name = "ROLES", value_delimiter = ',')]
     roles: Option<Vec<String>>,
 
-    /// Event streams of operators open at once; a further one closes the oldest
+    /// Maximum number of operator event streams; at the limit, a new stream closes the oldest
     #[arg(
         long = "max_operator_event_stream_subscribers",
         env = "MESOS_MAX_OPERATOR_EVENT_STREAM_SUBSCRIBERS",
@@ -248,18 +251,19 @@ struct FleetFlags {
     )]
     max_operator_event_stream_subscribers: usize,
 
-    /// Largest request body accepted
+    /// Maximum size of a request body
     #[arg(long = "max_body_bytes", env = "MESOS_MAX_BODY_BYTES", value_name = "BYTES", default_value = "256MB",
           value_parser = size::bytes)]
     max_body_bytes: usize,
 
-    /// Large request bodies held at once, in bytes of all connections together, and as much again for their
-    /// decoded forms; further ones are answered 503
+    /// Maximum total size of large request bodies in memory, and separately of their decoded forms; requests over the
+    /// limit get a 503
     #[arg(long = "max_bodies_bytes", env = "MESOS_MAX_BODIES_BYTES", value_name = "BYTES", default_value = "2GB",
           value_parser = size::bytes)]
     max_bodies_bytes: usize,
 
-    /// Refuse messages of agents and drivers that come from another address than they name; not behind NAT
+    /// Reject messages from agents and v0 drivers whose source IP address differs from the one they claim. Do not use
+    /// behind NAT
     #[arg(long = "require_peer_address_ip_match", env = "LIBPROCESS_REQUIRE_PEER_ADDRESS_IP_MATCH",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
@@ -268,13 +272,13 @@ struct FleetFlags {
 
 /// Flags about clients that look for the leading master in ZooKeeper.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Detection (zk://)")]
+#[command(next_help_heading = "Leader detection (zk://)")]
 struct DetectionFlags {
-    /// Port at which this master answers clients that were given zk://…, usually 2181 [default: closed]
+    /// Port for ZooKeeper-compatible leader detection by zk:// clients, usually 2181 [default: disabled]
     #[arg(long = "zk_port", env = "MESOS_ZK_PORT", value_name = "PORT")]
     zk_port: Option<u16>,
 
-    /// Directory that names the leading master, as at the end of zk://host:2181/mesos
+    /// Znode path under which the leader is published, as in zk://host:2181/mesos
     #[arg(
         long = "zk_path",
         env = "MESOS_ZK_PATH",
@@ -283,7 +287,8 @@ struct DetectionFlags {
     )]
     zk_path: ZnodePath,
 
-    /// Clients connected at once; further ones are closed as they arrive and try another master
+    /// Maximum number of zk:// clients, capped at half the open file limit; further connections are closed, so that
+    /// clients try another master
     #[arg(
         long = "zk_max_sessions",
         env = "MESOS_ZK_MAX_SESSIONS",
@@ -292,7 +297,7 @@ struct DetectionFlags {
     )]
     zk_max_sessions: usize,
 
-    /// Watches of one client; one that sets more loses its connection
+    /// Maximum number of watches per client; a client that sets more is disconnected
     #[arg(
         long = "zk_max_watches_per_session",
         env = "MESOS_ZK_MAX_WATCHES_PER_SESSION",
@@ -317,7 +322,7 @@ impl DetectionFlags {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Raft")]
 struct RaftFlags {
-    /// Interval at which a follower checks on the leader
+    /// Interval at which followers probe the leader; must be less than --raft_election_min
     #[arg(
         long = "raft_heartbeat",
         env = "MESOS_RAFT_HEARTBEAT",
@@ -326,7 +331,8 @@ struct RaftFlags {
     )]
     raft_heartbeat: MesosDuration,
 
-    /// Time added to --raft_election_max before a follower asks for an election
+    /// Extra time that a follower waits after --raft_election_max before it requests an election; must be less than
+    /// that value
     #[arg(
         long = "raft_election_min",
         env = "MESOS_RAFT_ELECTION_MIN",
@@ -335,7 +341,7 @@ struct RaftFlags {
     )]
     raft_election_min: MesosDuration,
 
-    /// Silence that a leader is always allowed; measured round trips and jitter are added
+    /// Minimum time without contact before a leader can be replaced; measured round-trip times and jitter are added
     #[arg(
         long = "raft_election_max",
         env = "MESOS_RAFT_ELECTION_MAX",
@@ -344,7 +350,7 @@ struct RaftFlags {
     )]
     raft_election_max: MesosDuration,
 
-    /// Applied log entries between two snapshots
+    /// Number of applied log entries between snapshots
     #[arg(
         long = "snapshot_every",
         env = "MESOS_SNAPSHOT_EVERY",
@@ -353,7 +359,7 @@ struct RaftFlags {
     )]
     snapshot_every: u64,
 
-    /// Applied log entries kept behind a snapshot, for followers that lag a little
+    /// Number of log entries retained from before a snapshot, so that lagging followers can catch up from the log
     #[arg(
         long = "entries_kept",
         env = "MESOS_ENTRIES_KEPT",
@@ -362,7 +368,7 @@ struct RaftFlags {
     )]
     entries_kept: u64,
 
-    /// What a follower does with requests for the leader: redirect them, or hand them on and the answers back (proxy)
+    /// How a follower handles requests for the leader: redirect or proxy
     #[arg(
         long = "follower_mode",
         env = "MESOS_FOLLOWER_MODE",
@@ -371,7 +377,8 @@ struct RaftFlags {
     )]
     follower_mode: FollowerMode,
 
-    /// How long a call is held while no leader is known, before it is answered 503; detection sessions last as long without a quorum
+    /// How long a request waits for a leader before it gets a 503; also how long zk:// sessions survive without a
+    /// quorum
     #[arg(
         long = "follower_wait",
         env = "MESOS_FOLLOWER_WAIT",
@@ -380,7 +387,7 @@ struct RaftFlags {
     )]
     follower_wait: MesosDuration,
 
-    /// How long a call waits for its commit; after it the outcome is unknown
+    /// Timeout for committing a call to the replicated log; the outcome of a call that times out is unknown
     #[arg(
         long = "propose_timeout",
         env = "MESOS_PROPOSE_TIMEOUT",
@@ -455,12 +462,12 @@ async fn serve(config: Config, seams: Seams, certificates: CertificateSource) ->
     info!(node_id, address = %master.local_addr(), "master started");
     tokio::select! {
         signal = stop.next() => {
-            info!(node_id, signal, "handing over and stopping");
+            info!(node_id, signal, "stopping; transferring leadership first if this master leads");
             master.shutdown(true).await;
             Ok(ExitCode::SUCCESS)
         }
         failure = master.failed() => {
-            output::complain(&format!("mesoraft master: the replicated log cannot go on: {failure}"));
+            output::complain(&format!("mesoraft master: the replicated log failed: {failure}"));
             Ok(ExitCode::FAILURE)
         }
     }

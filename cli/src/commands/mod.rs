@@ -69,7 +69,7 @@ where
 {
     logging::start(log)?;
     for note in notes {
-        tracing::warn!("not heeded: {note}");
+        tracing::warn!("ignored setting: {note}");
     }
     process::die_with_local()?;
     run_to_end(prepare()?)

@@ -34,7 +34,7 @@ const EXIT_INTERRUPTED: u8 = 130;
 /// Flags of `run`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, any one suffices: host:port[,host:port…]
+    /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
     #[arg(
         long = "master",
         env = "MESOS_MASTER",
@@ -54,23 +54,24 @@ pub(crate) struct Args {
     #[arg(long = "name", value_name = "NAME", default_value = "run")]
     name: String,
 
-    /// What each task takes
+    /// Resources for each task
     #[arg(long = "resources", value_name = "RESOURCES", default_value = "cpus:0.1;mem:32")]
     resources: String,
 
-    /// Image of the containers, which agents have or pull: name[:tag] [default: the files of the agent's host]
+    /// Container image, as name[:tag]; mesoraft agents do not pull and need it in their image directory [default: the
+    /// host's file system]
     #[arg(long = "image", value_name = "IMAGE")]
     image: Option<String>,
 
-    /// How many tasks run the command
+    /// Number of tasks to run
     #[arg(long = "instances", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     instances: u32,
 
-    /// Print the output of the tasks while they run, not only at their end
+    /// Stream task output instead of printing it when each task ends
     #[arg(long = "follow")]
     follow: bool,
 
-    /// Kill everything and fail when the tasks have not ended after this time [default: never]
+    /// Kill the tasks and fail if they have not finished within this time [default: no timeout]
     #[arg(long = "timeout", value_name = "DURATION")]
     timeout: Option<MesosDuration>,
 }
@@ -85,7 +86,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .map_err(|error| anyhow::anyhow!("--resources='{}': {error}", args.resources))?;
     if resources.is_empty() {
         bail!(
-            "--resources='{}': a task takes something, for example cpus:0.1;mem:32",
+            "--resources='{}': a task needs resources, for example cpus:0.1;mem:32",
             args.resources
         );
     }
@@ -127,7 +128,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             ExitCode::from(EXIT_INTERRUPTED)
         }
         () = tokio::time::sleep_until(deadline.unwrap_or(far)) => {
-            complain("the tasks have not ended in time: killing them");
+            complain("the tasks did not finish in time: killing them");
             ExitCode::FAILURE
         }
     };
@@ -174,7 +175,7 @@ impl Run {
                 look_again = Instant::now() + interval;
                 continue;
             };
-            let happening = happening.context("the framework ended without a reason")?;
+            let happening = happening.context("the framework stopped unexpectedly")?;
             self.tell(happening).await?;
         }
         Ok(if self.failed == 0 {
@@ -194,13 +195,13 @@ impl Run {
             } => {
                 complain(&format!("subscribed at {master} as framework {framework_id}"));
             }
-            Happening::Subscribed { master, .. } => complain(&format!("subscribed again, {master} leads now")),
+            Happening::Subscribed { master, .. } => complain(&format!("resubscribed at leader {master}")),
             Happening::Disconnected { reason } => complain(&format!("connection to the master lost: {reason}")),
-            Happening::Again { id, why } => complain(&format!("{id}: launching it again ({why})")),
-            Happening::Ended { reason } => bail!("the master ended the framework: {reason}"),
+            Happening::Again { id, why } => complain(&format!("{id}: retrying the launch ({why})")),
+            Happening::Ended { reason } => bail!("the master terminated the framework: {reason}"),
             Happening::Lost { id, state } => {
                 complain(&format!(
-                    "{id}: the master does not know it any more ({})",
+                    "{id}: no longer known to the master ({})",
                     state.as_str_name()
                 ));
                 self.failed += 1;
@@ -223,10 +224,10 @@ impl Run {
     /// Says why nothing is placed.
     fn explain_waiting(&mut self) {
         if !self.was_subscribed {
-            let text = "no master has taken the framework yet: those of --master do not answer, or none of them leads";
+            let text = "not subscribed yet: the masters in --master are unreachable or have no leader";
             self.complain_once("master", text.to_owned());
         } else if let Some(lack) = self.framework.lacks() {
-            self.complain_once("place", format!("waiting for a place: {lack}"));
+            self.complain_once("place", format!("waiting for resources: {lack}"));
         }
     }
 
@@ -298,8 +299,8 @@ fn describe(id: &str, state: TaskState, status: &TaskStatus, framework: &Framewo
 
 /// Copies what is new of a task's output to ours.
 async fn copy_output(agent: &AgentClient, task_id: &str, printed: &mut Printed) -> anyhow::Result<()> {
-    let state: serde_json::Value = serde_json::from_slice(&agent.state().await?).context("the agent's state")?;
-    let sandbox = sandbox(&state, task_id).context("the agent does not say where the sandbox is")?;
+    let state: serde_json::Value = serde_json::from_slice(&agent.state().await?).context("invalid agent state")?;
+    let sandbox = sandbox(&state, task_id).context("the agent reports no sandbox for the task")?;
     for file in ["stdout", "stderr"] {
         let offset = printed.entry(file).or_insert(0);
         while *offset < OUTPUT_BYTES_MAX {

@@ -21,15 +21,15 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Show the weights that were set; other roles have weight 1
+    /// List the configured weights; other roles have weight 1
     List {
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
-    /// Set the weights of roles, all or none
+    /// Set the weights of one or more roles atomically
     Set {
-        /// Twice the weight makes twice the share; several apart or as a list with commas
+        /// Weights, separated by spaces or commas; a role's fair share is proportional to its weight
         #[arg(value_name = "ROLE=WEIGHT", required = true, value_parser = parse_weights)]
         weights: Vec<Weights>,
     },

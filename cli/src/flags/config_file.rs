@@ -78,7 +78,7 @@ fn parse(text: &str, folder: &Path, home: Option<&Path>) -> Result<BTreeMap<Stri
                 Ok(())
             }
             _ => Err(format!(
-                "unknown setting; there are {}",
+                "unknown setting; expected one of {}",
                 [&ADDRESSES[..], &PATHS].concat().join(", ")
             )),
         };

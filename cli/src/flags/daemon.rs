@@ -15,21 +15,21 @@ use super::{spelling, table};
 const PREFIX: &str = "MESOS_";
 /// Variables that Mesos heeds where a flag says nothing, with that flag and what holds here.
 const LIBPROCESS: [(&str, &str, &str); 4] = [
-    ("LIBPROCESS_IP", "ip", "the address to listen on is `--ip`"),
+    ("LIBPROCESS_IP", "ip", "set the listen address with `--ip`"),
     (
         "LIBPROCESS_ADVERTISE_IP",
         "advertise_ip",
-        "the address told to others is `--advertise_ip`",
+        "set the advertised address with `--advertise_ip`",
     ),
     (
         "LIBPROCESS_ADVERTISE_PORT",
         "advertise_port",
-        "the port told to others is `--advertise_port`",
+        "set the advertised port with `--advertise_port`",
     ),
     (
         "LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT",
         "",
-        "metrics are answered as often as they are asked for",
+        "metrics requests are not rate-limited",
     ),
 ];
 /// Before the path of a file that holds the value of a flag.
@@ -172,7 +172,7 @@ impl Reader<'_> {
         let is_new = !self.settings.arguments.contains(&OsString::from(&word));
         match self.settings.variables.insert(name.to_owned(), variable.to_owned()) {
             Some(other) if is_new => Err(format!(
-                "{other} and {variable} are one setting, and say different things"
+                "{other} and {variable} are the same setting but have different values"
             )),
             Some(_) => Ok(()),
             None => {
@@ -243,14 +243,14 @@ impl Reader<'_> {
             let lines = sentences(&self.refused).map(|line| format!("\n{line}"));
             let lines: String = lines.collect();
             return Err(format!(
-                "started with settings that it cannot heed; take them away if you can do without:{lines}"
+                "unsupported settings; remove them if you do not need them:{lines}"
             ));
         }
         self.settings.notes = sentences(&self.ignored).collect();
         let is_given_ip = self.is_given("ip");
         if let Some(program) = self.discovery {
             if is_given_ip {
-                return Err("--ip and --ip_discovery_command cannot both say what to listen on".to_owned());
+                return Err("--ip and --ip_discovery_command cannot both be set".to_owned());
             }
             self.settings
                 .arguments

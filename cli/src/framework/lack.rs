@@ -7,7 +7,7 @@ use master_core::resources::{Resources, format_number, thousandths_to_f64};
 /// What a task that takes `wanted` lacks, in words; `offered` is what each agent has offered last.
 pub(super) fn lack<'a>(wanted: &Resources, offered: impl Iterator<Item = &'a Resources> + Clone) -> String {
     if offered.clone().next().is_none() {
-        return format!("no agent has offered anything; wanted: {wanted}");
+        return format!("no offers received; requested: {wanted}");
     }
     let names: BTreeSet<&str> = wanted.iter().map(|entry| entry.kind().name()).collect();
     let lacking: Vec<String> = names
@@ -21,14 +21,14 @@ pub(super) fn lack<'a>(wanted: &Resources, offered: impl Iterator<Item = &'a Res
             Some(match part.scalar(name) {
                 0 => format!("no agent offers {part}"),
                 _ => format!(
-                    "wanted: {part}, the most that one agent offers: {}",
+                    "requested: {part}, largest offer from one agent: {}",
                     format_number(thousandths_to_f64(most))
                 ),
             })
         })
         .collect();
     if lacking.is_empty() {
-        return format!("no agent offers all of this at once: {wanted}");
+        return format!("no single agent offers all of: {wanted}");
     }
     lacking.join("; ")
 }
@@ -44,16 +44,16 @@ mod tests {
         let lacks = |wanted: &str| lack(&flag(wanted), offered.iter());
         assert_eq!(
             lacks("cpus:100;mem:32"),
-            "wanted: cpus:100, the most that one agent offers: 8"
+            "requested: cpus:100, largest offer from one agent: 8"
         );
         assert_eq!(lacks("cpus:1;ports:[80-80]"), "no agent offers ports:[80-80]");
         assert_eq!(
             lacks("cpus:1;mem:1024"),
-            "no agent offers all of this at once: cpus:1; mem:1024"
+            "no single agent offers all of: cpus:1; mem:1024"
         );
         assert_eq!(
             lack(&flag("cpus:1"), [].iter()),
-            "no agent has offered anything; wanted: cpus:1"
+            "no offers received; requested: cpus:1"
         );
     }
 }

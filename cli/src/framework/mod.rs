@@ -218,7 +218,7 @@ impl Framework {
         match call {
             Ok(Some((launched, outcome))) => self.after_launch(launched, &outcome),
             Ok(None) => {}
-            Err(error) => tracing::error!(%error, "a call ended badly"),
+            Err(error) => tracing::error!(%error, "a call failed"),
         }
     }
 
@@ -291,7 +291,7 @@ impl Framework {
         let mut available = match Resources::from_proto(&offer.resources) {
             Ok(resources) => resources.unallocated(),
             Err(error) => {
-                tracing::warn!(%error, "declined an offer that cannot be read");
+                tracing::warn!(%error, "declined an invalid offer");
                 Resources::default()
             }
         };

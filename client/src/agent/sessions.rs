@@ -293,7 +293,7 @@ impl AgentClient {
         };
         // As long as it takes.
         let answer = self.call_within(call, Duration::MAX).await?.wait_nested_container;
-        let answer = answer.ok_or_else(|| self.bad_answer("it does not answer WAIT_NESTED_CONTAINER"))?;
+        let answer = answer.ok_or_else(|| self.bad_answer("no WAIT_NESTED_CONTAINER result"))?;
         Ok(ContainerEnd {
             wait_status: answer.exit_status,
         })
@@ -325,7 +325,7 @@ impl AgentClient {
         let answer = self.call(call).await?.get_containers;
         answer
             .map(|answer| answer.containers)
-            .ok_or_else(|| self.bad_answer("it does not answer GET_CONTAINERS"))
+            .ok_or_else(|| self.bad_answer("no GET_CONTAINERS result"))
     }
 
     async fn stream(&self, call: Call) -> Result<EventStream, OperatorError> {
@@ -338,7 +338,7 @@ impl AgentClient {
             Ok(Ok(response)) if response.status == 200 => Ok(EventStream::new(response, self.encoding)),
             Ok(Ok(response)) => Err(self.refused(response.status, error_text(response).await)),
             Ok(Err(error)) => Err(self.lost(&error)),
-            Err(_) => Err(self.unavailable(format!("{} does not answer", self.address))),
+            Err(_) => Err(self.unavailable(format!("{} does not respond", self.address))),
         }
     }
 

@@ -68,7 +68,7 @@ impl Following {
                     return;
                 }
                 End::Retry { reason, next: named } => {
-                    info!(%master, %reason, "left the master");
+                    info!(%master, %reason, "disconnected from the master");
                     if was_subscribed && started.elapsed() >= GOOD_STREAM {
                         backoff.reset();
                     } else {
@@ -123,7 +123,7 @@ impl Following {
             return Ok((master, response));
         }
         let text = format!(
-            "{master} answered SUBSCRIBE with {status}: {}",
+            "{master} responded to SUBSCRIBE with {status}: {}",
             error_text(response).await
         );
         let is_final = (400..500).contains(&status) || status == 501;
@@ -165,7 +165,7 @@ impl Following {
                 // Nothing but the state can put this right.
                 let asked = self.position.take();
                 return Err(retry(format!(
-                    "it goes on at {position:?} although {asked:?} was asked for"
+                    "the stream resumed at {position:?} instead of {asked:?}"
                 )));
             };
             self.notify(EventNotice::Resumed { master, position }).await;
@@ -195,7 +195,7 @@ impl Following {
                 biased;
                 permit = notices.reserve(), if waiting.is_some() => match (permit, waiting.take()) {
                     (Ok(permit), Some(notice)) => permit.send(notice),
-                    _ => return retry("nobody reads the notices any more"),
+                    _ => return retry("the notice receiver was dropped"),
                 },
                 next = events.next::<Event>(), if waiting.is_none() => match next {
                     Err(error) => return retry(error.to_string()),
@@ -219,9 +219,9 @@ impl Following {
         match (self.position, position) {
             // A heartbeat may repeat it.
             (Some(seen), Some(position)) if position < seen || (position == seen && !is_heartbeat) => {
-                return Err(retry(format!("an event at {position} came behind {seen}")));
+                return Err(retry(format!("an event at {position} arrived after {seen}")));
             }
-            (Some(seen), None) => return Err(retry(format!("an event without a position came behind {seen}"))),
+            (Some(seen), None) => return Err(retry(format!("an event without a position arrived after {seen}"))),
             _ => {}
         }
         self.position = position;
@@ -237,7 +237,7 @@ impl Following {
     /// Waits for room; a reader that is gone is noticed by the task that runs this loop.
     async fn notify(&self, notice: EventNotice) {
         if self.notices.send(notice).await.is_err() {
-            debug!("nobody reads the notices any more");
+            debug!("the notice receiver was dropped");
         }
     }
 }

@@ -145,7 +145,7 @@ async fn a_master_that_cannot_go_on_starts_anew_and_a_refusal_is_the_end() {
     let operator = Operator::new(&list(&[&master]), Encoding::Json, Seams::real());
     let mut events = operator.subscribe(Some(at("3.1")));
     assert_eq!(story(&mut events, 2).await, ["state 30.0", "disconnected"]);
-    let refusal = format!("{} answered SUBSCRIBE with 403: no", master.address());
+    let refusal = format!("{} responded to SUBSCRIBE with 403: no", master.address());
     assert_eq!(story(&mut events, 1).await, [refusal]);
     assert_eq!(events.next().await, None);
 }

@@ -200,7 +200,7 @@ impl Executor {
             let patience = self.config.recovery_timeout.unwrap_or_default();
             if lost_at.elapsed() >= patience {
                 let reason = format!(
-                    "the agent at {} did not come back in {patience:?}: {reason}",
+                    "cannot reconnect to the agent at {} within {patience:?}: {reason}",
                     self.config.agent
                 );
                 return notify(notices, ExecutorNotice::Ended(reason)).await;
@@ -221,12 +221,12 @@ impl Executor {
         let response = match timeout(SUBSCRIBE_TIMEOUT, subscribing).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Ok(error.to_string()),
-            Err(_) => return Ok(format!("no answer to SUBSCRIBE within {SUBSCRIBE_TIMEOUT:?}")),
+            Err(_) => return Ok(format!("no response to SUBSCRIBE within {SUBSCRIBE_TIMEOUT:?}")),
         };
         match response.status {
             200 => {}
             // The agent is still recovering.
-            503 => return Ok(format!("SUBSCRIBE answered 503: {}", error_text(response).await)),
+            503 => return Ok(format!("SUBSCRIBE returned 503: {}", error_text(response).await)),
             status => {
                 return Err(format!(
                     "SUBSCRIBE refused with {status}: {}",
@@ -295,6 +295,6 @@ impl Executor {
 
 async fn notify(notices: &mpsc::Sender<ExecutorNotice>, notice: ExecutorNotice) {
     if notices.send(notice).await.is_err() {
-        debug!("nobody reads the executor's events any more");
+        debug!("the executor's event receiver was dropped");
     }
 }

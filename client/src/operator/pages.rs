@@ -53,7 +53,7 @@ impl Operator {
             last,
         };
         let found = timeout(self.limit, self.finder.find(None)).await;
-        let peer = found.map_err(|_| unavailable("no master names a leader".to_owned()))?;
+        let peer = found.map_err(|_| unavailable("no master reports a leader".to_owned()))?;
         let exchange = self.http.send(&peer, request.header("Accept", "application/json"));
         match timeout(ATTEMPT_TIMEOUT, exchange).await {
             Ok(Ok(response)) if response.status == 200 => Ok((peer, response)),
@@ -66,7 +66,7 @@ impl Operator {
             Ok(Err(HttpError::Lost(reason))) => Err(OperatorError::Unknown { peer, reason }),
             Err(_) => Err(OperatorError::Unknown {
                 peer,
-                reason: format!("no answer within {ATTEMPT_TIMEOUT:?}"),
+                reason: format!("no response within {ATTEMPT_TIMEOUT:?}"),
             }),
         }
     }

@@ -79,7 +79,7 @@ impl Operator {
             }
             sleep(backoff.next_pause()).await;
         }
-        let silent = asked.first().map(|master| format!("{master} does not answer"));
+        let silent = asked.first().map(|master| format!("{master} does not respond"));
         Err(OperatorError::Unavailable {
             waited: started.elapsed(),
             last: refusal.or(silent).unwrap_or(last),

@@ -318,7 +318,7 @@ impl Scheduler {
         drop(self.session.clone().wait_for(is_other).await);
         sleep(ANSWER_AFTER_LOSS).await;
         CallOutcome::Unknown {
-            reason: format!("left {} before it answered", session.master),
+            reason: format!("disconnected from {} before it responded", session.master),
         }
     }
 

@@ -71,7 +71,7 @@ impl Subscription {
                     return;
                 }
                 End::Retry { reason, next: named } => {
-                    info!(%master, %reason, "left the master");
+                    info!(%master, %reason, "disconnected from the master");
                     if !self.config.resubscribes {
                         self.notify(Notice::Ended { reason }).await;
                         return;
@@ -130,7 +130,7 @@ impl Subscription {
                 error_text(response).await
             ))),
             status => Err(retry(format!(
-                "SUBSCRIBE answered {status}: {}",
+                "SUBSCRIBE returned {status}: {}",
                 error_text(response).await
             ))),
         }
@@ -206,13 +206,13 @@ impl Subscription {
                 biased;
                 permit = self.notices.reserve(), if waiting.is_some() => match (permit, waiting.take()) {
                     (Ok(permit), Some(notice)) => permit.send(notice),
-                    _ => return retry("nobody reads the notices any more"),
+                    _ => return retry("the notice receiver was dropped"),
                 },
                 next = events.next::<Event>(), if waiting.is_none() => match self.take(next) {
                     Ok(notice) => waiting = notice,
                     Err(end) => return end,
                 },
-                () = doubt.cancelled() => return retry("a call did not find it leading"),
+                () = doubt.cancelled() => return retry("a call suggests that it is no longer the leader"),
                 other = &mut other_leads => {
                     return End::Retry { reason: format!("{other} leads now"), next: Some(other) };
                 }
@@ -234,7 +234,7 @@ impl Subscription {
             EventType::Heartbeat => Ok(None),
             EventType::Error => Err(End::Final(event.error.map(|error| error.message).unwrap_or_default())),
             EventType::Subscribed | EventType::Unknown => {
-                warn!(?event, "ignored an event out of place");
+                warn!(?event, "ignored an unexpected event");
                 Ok(None)
             }
             _ => Ok(Some(Notice::Event(Box::new(event)))),
@@ -244,7 +244,7 @@ impl Subscription {
     /// Waits for room; a reader that is gone is noticed by the task that runs this loop.
     async fn notify(&self, notice: Notice) {
         if self.notices.send(notice).await.is_err() {
-            debug!("nobody reads the notices any more");
+            debug!("the notice receiver was dropped");
         }
     }
 }

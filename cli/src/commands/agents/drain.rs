@@ -31,7 +31,7 @@ pub(super) async fn until_drained(operator: &Operator, id: &AgentId) -> anyhow::
         let is_recovered = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
         match agent.map(|agent| agent.drain_info.as_ref().map(|drain| drain.state())) {
             Some(Some(DrainState::Drained)) => return Ok(()),
-            Some(None) => bail!("agent {id} is not drained any more: somebody has reactivated it"),
+            Some(None) => bail!("agent {id} is no longer draining: it was reactivated"),
             None if !is_recovered => return Ok(()),
             Some(Some(_)) | None => {}
         }
@@ -60,7 +60,7 @@ fn what_is_left(id: &AgentId, tasks: &GetTasks, frameworks: &GetFrameworks) -> S
     }
     let mut reasons = Vec::new();
     if running > 0 {
-        reasons.push(format!("tasks that still run: {running}"));
+        reasons.push(format!("tasks still running: {running}"));
     }
     for (framework_id, count) in ended {
         let mut known = frameworks.frameworks.iter();
@@ -71,11 +71,11 @@ fn what_is_left(id: &AgentId, tasks: &GetTasks, frameworks: &GetFrameworks) -> S
             _ => ", which is not connected,",
         };
         reasons.push(format!(
-            "ended tasks that framework '{name}' ({framework_id}){state} has not acknowledged: {count}"
+            "terminated tasks that framework '{name}' ({framework_id}){state} has not acknowledged: {count}"
         ));
     }
     if reasons.is_empty() {
-        return "it has to confirm operations on its reservations and volumes, or to come back".to_owned();
+        return "waiting for it to confirm reservation or volume operations, or to reregister".to_owned();
     }
     reasons.join("; ")
 }
@@ -119,8 +119,9 @@ mod tests {
         };
         assert_eq!(
             what_is_left(&"S1".into(), &tasks, &frameworks),
-            "tasks that still run: 1; ended tasks that framework 'name of F1' (F1), which is not connected, has not acknowledged: 2"
+            "tasks still running: 1; terminated tasks that framework 'name of F1' (F1), which is not connected, \
+             has not acknowledged: 2"
         );
-        assert!(what_is_left(&"S3".into(), &tasks, &frameworks).starts_with("it has to confirm"));
+        assert!(what_is_left(&"S3".into(), &tasks, &frameworks).starts_with("waiting for it to confirm"));
     }
 }

@@ -30,40 +30,40 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Show the agents and how they are used
+    /// List agents with their state and resource usage
     List {
         #[command(flatten)]
         view: ViewFlags,
     },
-    /// Take an agent out of use and end what runs on it
+    /// Deactivate an agent and kill its tasks
     Drain {
         /// Agent id, its last part (S12), or host name
         agent: String,
-        /// Longest time a task gets to end [default: what its own kill policy says]
+        /// Upper limit on each task's kill grace period [default: no limit; the task's kill policy applies]
         #[arg(long = "max_grace_period", value_name = "DURATION")]
         max_grace_period: Option<MesosDuration>,
-        /// The agent never comes back: give it up as soon as it is empty
+        /// Mark the agent gone once it is drained. This cannot be undone
         #[arg(long = "mark_gone")]
         mark_gone: bool,
-        /// Return only when nothing is on the agent any more, and say what that waits for
+        /// Wait until the agent is drained, and report progress
         #[arg(long)]
         wait: bool,
     },
-    /// Take an agent out of use; what runs on it goes on
+    /// Stop offering an agent's resources; its tasks keep running
     Deactivate {
         /// Agent id, its last part (S12), or host name
         agent: String,
     },
-    /// Use an agent again that was deactivated or drained
+    /// Resume offers for a deactivated or drained agent
     Reactivate {
         /// Agent id, its last part (S12), or host name
         agent: String,
     },
-    /// Give an agent up for good: its tasks are over, and it is refused for ever
+    /// Permanently mark an agent gone: its tasks are terminated and its id can never reregister
     Gone {
         /// Agent id, its last part (S12), or host name
         agent: String,
-        /// Do not ask; without a terminal nobody is asked anyway
+        /// Skip the confirmation prompt, which only appears in a terminal
         #[arg(long)]
         yes: bool,
     },
@@ -106,15 +106,16 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
         Action::Reactivate { agent } => {
             let id = named(&agents().await?, &agent)?;
             operator.reactivate_agent(id.clone()).await?;
-            say(&format!("agent {id} is used again"));
+            say(&format!("agent {id} is reactivated"));
         }
         Action::Gone { agent, yes } => {
             let id = named(&agents().await?, &agent)?;
             let question = format!(
-                "Agent {id} ({agent}): its tasks are over at once, and it can never come back. This cannot be undone. Give it up?"
+                "Agent {id} ({agent}): its tasks are terminated immediately, and it can never reregister. This cannot \
+                 be undone. Mark it gone?"
             );
             if !yes && !is_agreed(&question) {
-                bail!("agent {id} stays as it is");
+                bail!("agent {id} was not marked gone");
             }
             operator.mark_agent_gone(id.clone()).await?;
             say(&format!("agent {id} is gone"));
@@ -149,7 +150,7 @@ fn named(agents: &GetAgents, name: &str) -> anyhow::Result<AgentId> {
         several => {
             let ids: Vec<&str> = several.iter().map(|id| id.value.as_str()).collect();
             bail!(
-                "{} agents run on host '{name}'; name one by its id: {}",
+                "{} agents run on host '{name}'; specify one by its id: {}",
                 ids.len(),
                 ids.join(" ")
             )
@@ -175,7 +176,7 @@ mod tests {
         assert_eq!(id("S1"), Ok("S1".to_owned()));
         assert_eq!(
             id("b"),
-            Err("2 agents run on host 'b'; name one by its id: S1 S2".to_owned())
+            Err("2 agents run on host 'b'; specify one by its id: S1 S2".to_owned())
         );
     }
 }

@@ -14,7 +14,7 @@ use crate::output::say;
 /// Flags of `chaos check`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Histories (JSON lines) of earlier runs
+    /// History files (JSON lines) of earlier runs
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 

@@ -11,7 +11,7 @@ use crate::output::{say, table};
 /// # Errors
 /// Why there can be no such network here.
 pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
-    let mut rows = vec![["fault", "what happens", "here"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["fault", "description", "here"].map(str::to_owned).to_vec()];
     let reasons = chaos::run::unavailable(network)?;
     for kind in FaultKind::ALL {
         let here = reasons.get(kind).copied().unwrap_or("works");
@@ -23,7 +23,7 @@ pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
 
 /// Prints every workload with what it does.
 pub(super) fn workloads() {
-    let head = ["workload", "what it does"].map(str::to_owned).to_vec();
+    let head = ["workload", "description"].map(str::to_owned).to_vec();
     let rows = Workload::ALL
         .iter()
         .map(|workload| vec![workload.name().to_owned(), workload.what().to_owned()]);

@@ -31,24 +31,24 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Start a cluster (or use one that is there), load it, hurt it, and judge what its clients saw
+    /// Run workloads on a new or existing cluster, inject faults, and check the recorded history
     Run(Box<run::Args>),
-    /// Judge histories that earlier runs have left
+    /// Check the histories of earlier runs
     Check(check::Args),
-    /// Write one page about a run, as HTML and as JSON, from the history it has left
+    /// Generate an HTML and a JSON report from the history of a run
     Report(report::Args),
-    /// List the faults, and which of them work on this machine
+    /// List the faults and whether each is available on this machine
     Faults {
-        /// What connects the hosts of a run: 'proxies' or 'namespaces'
+        /// Network mode: 'proxies' or 'namespaces'
         #[arg(long = "network", value_name = "KIND", default_value = "proxies")]
         network: NetworkKind,
     },
     /// List the workloads
     Workloads,
-    /// Serve a file system that loses power on demand; what a run starts for the disks of its masters, not for people
+    /// Internal: serve a file system that simulates power loss for the masters of a run
     #[command(hide = true)]
     Volume {
-        /// Where it is mounted
+        /// Mount point
         directory: PathBuf,
     },
 }
@@ -90,9 +90,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             ExitCode::from(BAD_INPUT)
         }
         Failure::Harness(error) => {
-            complain(&format!(
-                "mesoraft chaos: nothing is known about the cluster: {error:#}"
-            ));
+            complain(&format!("mesoraft chaos: no verdict on the cluster: {error:#}"));
             ExitCode::from(NOT_DECIDED)
         }
     }))

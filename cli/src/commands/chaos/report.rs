@@ -20,11 +20,11 @@ const TWIN: &str = "report.json";
 /// Flags of `chaos report`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// History (JSON lines) of an earlier run
+    /// History file (JSON lines) of an earlier run
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Folder that gets report.html and report.json
+    /// Write report.html and report.json to this directory
     #[arg(long = "out", value_name = "DIR")]
     out: PathBuf,
 

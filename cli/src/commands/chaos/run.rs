@@ -28,87 +28,88 @@ const CLUSTER_LIMIT: Duration = Duration::from_secs(10);
 /// Flags of `chaos run`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Masters to start
+    /// Number of masters to start
     #[arg(long = "masters", value_name = "N", default_value_t = 3)]
     masters: usize,
 
-    /// Hollow agents: they speak the agents' protocol and run nothing
+    /// Number of hollow agents, which simulate the agent protocol and run no processes
     #[arg(long = "agents", value_name = "N", default_value_t = 10)]
     agents: usize,
 
-    /// Real agents, processes of this program
+    /// Number of real agent processes
     #[arg(long = "real_agents", value_name = "N", default_value_t = 0)]
     real_agents: usize,
 
-    /// What connects masters and agents: 'proxies' in this process, or, for root, 'namespaces' of the system, each with an
-    /// address of its own, whose packets nftables drops
+    /// Network between masters and agents: 'proxies' (in-process proxies) or 'namespaces' (a network namespace and
+    /// address per host, with packets dropped by nftables; needs root)
     #[arg(long = "network", value_name = "KIND", default_value = "proxies")]
     network: NetworkKind,
 
-    /// How long faults are injected
+    /// Duration of fault injection, in seconds
     #[arg(long = "seconds", value_name = "S", conflicts_with = "minutes")]
     seconds: Option<u64>,
 
-    /// How long faults are injected, in minutes [default: 2]
+    /// Duration of fault injection, in minutes [default: 2]
     #[arg(long = "minutes", value_name = "M")]
     minutes: Option<u64>,
 
-    /// Go on, at most three times as long, until 'kill' has hit the leading master this often
+    /// Extend the run, to at most three times its duration, until the 'kill' fault has hit the leader N times
     #[arg(long = "leader_kills", value_name = "N", default_value_t = 0)]
     leader_kills: u64,
 
-    /// From which the plan of faults follows [default: another each time]
+    /// Seed of the fault schedule [default: different for each run]
     #[arg(long = "seed", value_name = "S")]
     seed: Option<u64>,
 
-    /// Faults to draw from, separated by commas; 'mesoraft chaos faults' lists them [default: all that work here]
+    /// Comma-separated faults to inject; see 'mesoraft chaos faults' [default: all available]
     #[arg(long = "faults", value_name = "NAMES", value_delimiter = ',')]
     faults: Vec<FaultKind>,
 
-    /// Workloads, separated by commas; 'mesoraft chaos workloads' lists them [default: all]
+    /// Comma-separated workloads to run; see 'mesoraft chaos workloads' [default: all]
     #[arg(long = "workloads", value_name = "NAMES", value_delimiter = ',')]
     workloads: Vec<Workload>,
 
-    /// Faults that begin in a minute, on average
+    /// Average number of faults injected per minute
     #[arg(long = "faults_per_minute", value_name = "R", default_value_t = 20.0)]
     faults_per_minute: f64,
 
-    /// Where the history goes, JSON lines [default: history.jsonl in the directory of the run]
+    /// Write the history to this file as JSON lines [default: history.jsonl in the work directory]
     #[arg(long = "history", value_name = "FILE")]
     history: Option<PathBuf>,
 
-    /// Folder that gets a page about the run, report.html and report.json
+    /// Write report.html and report.json to this directory
     #[arg(long = "report", value_name = "DIR")]
     report: Option<PathBuf>,
 
-    /// The program under test [default: this one]
+    /// The mesoraft binary to test [default: this binary]
     #[arg(long = "binary", value_name = "PATH")]
     binary: Option<PathBuf>,
 
-    /// Another build of it, for the fault 'upgrade'
+    /// A second mesoraft binary, for the 'upgrade' fault
     #[arg(long = "other_binary", value_name = "PATH")]
     other_binary: Option<PathBuf>,
 
-    /// A further flag of every master, such as --master_flag=--snapshot_every=500; may be repeated
+    /// Extra flag for every master, such as --master_flag=--snapshot_every=500; may be repeated
     #[arg(long = "master_flag", value_name = "FLAG", allow_hyphen_values = true)]
     master_flags: Vec<String>,
 
-    /// Directory of the cluster's data and logs [default: a temporary one]
+    /// Directory for the cluster's data and logs [default: a temporary directory]
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
-    /// Keep the directory; it is kept in any case when something is wrong, or when --work_dir names it and the history is in it
+    /// Keep the work directory. It is always kept if the run does not pass, or if --work_dir is set and contains the
+    /// history
     #[arg(long = "keep")]
     keep: bool,
 
-    /// Use the cluster of these masters instead of starting one: host:port[,host:port…]
+    /// Test an existing cluster instead of starting one; list all its masters as host:port[,host:port…]
     #[arg(long = "cluster", value_name = "MASTERS")]
     cluster: Option<MasterList>,
 
     #[command(flatten)]
     credential: CredentialFlag,
 
-    /// Program that hurts --cluster: called with FAULT TARGET begin, and later with FAULT TARGET end
+    /// Executable that injects faults into --cluster; called with FAULT TARGET begin, then with FAULT TARGET end
     #[arg(long = "hook", value_name = "PROGRAM", requires = "cluster")]
     hook: Option<PathBuf>,
 
@@ -217,7 +218,7 @@ fn tell(progress: Progress) {
     } = progress;
     let seconds = at / 1_000_000;
     say(&format!(
-        "after {seconds} s: {faults} faults, {acknowledged} calls acknowledged, {unknown} without an answer"
+        "after {seconds} s: {faults} faults, {acknowledged} calls acknowledged, {unknown} without a response"
     ));
 }
 
@@ -238,7 +239,7 @@ async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failur
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
             signal = signals.next() => {
-                complain(&format!("{signal}: everything is healed and ended; once more ends it at once"));
+                complain(&format!("{signal}: healing all faults and stopping; repeat to exit immediately"));
                 if *stop.peek() {
                     // Processes and mounts end with this one.
                     return Err(Failure::Harness(anyhow::anyhow!("interrupted twice")));
@@ -266,9 +267,9 @@ impl Args {
             .as_ref()
             .is_some_and(|cluster| cluster.addresses().is_empty())
         {
-            anyhow::bail!("--cluster: name every master as host:port; a directory names the leading one only");
+            anyhow::bail!("--cluster: list every master as host:port; a zk:// URL only identifies the leader");
         }
-        let harness = std::env::current_exe().context("cannot find this program's file")?;
+        let harness = std::env::current_exe().context("cannot find the path of this binary")?;
         let program = self.binary.unwrap_or_else(|| harness.clone());
         let directory = match self.work_dir {
             Some(directory) => std::path::absolute(directory).context("--work_dir")?,

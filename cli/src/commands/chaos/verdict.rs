@@ -13,11 +13,11 @@ const SHOWN_MAX: usize = 3;
 /// Whether an independent checker is asked too.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PorcupineFlags {
-    /// Let Porcupine, an independent checker, judge the history too; needs Go, and builds it at the first time
+    /// Also check the history with Porcupine, an independent linearizability checker; needs Go to build it on first use
     #[arg(long = "porcupine")]
     porcupine: bool,
 
-    /// Folder in which Porcupine is built and kept [default: a folder for temporary files]
+    /// Directory in which Porcupine is built and cached [default: under the system's temporary directory]
     #[arg(long = "porcupine_cache", value_name = "DIR", requires = "porcupine")]
     porcupine_cache: Option<PathBuf>,
 }
@@ -45,7 +45,7 @@ pub(super) fn print(verdicts: &Verdicts) {
     let mut details = Vec::new();
     for verdict in &verdicts.verdicts {
         let (word, detail) = match &verdict.finding {
-            Finding::Held { looked_at } => ("held", format!("{looked_at} looked at")),
+            Finding::Held { looked_at } => ("held", format!("{looked_at} checked")),
             Finding::Violated { count, violations } => {
                 let shown = violations.iter().take(SHOWN_MAX);
                 details.extend(shown.map(|violation| {
@@ -57,7 +57,7 @@ pub(super) fn print(verdicts: &Verdicts) {
                 ("VIOLATED", format!("{count} times"))
             }
             Finding::Undecided { why } => ("undecided", why.clone()),
-            Finding::NothingToCheck => ("-", "nothing to look at".to_owned()),
+            Finding::NothingToCheck => ("-", "nothing to check".to_owned()),
         };
         rows.push(vec![word.to_owned(), verdict.check.clone(), detail]);
     }

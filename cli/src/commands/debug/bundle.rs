@@ -55,7 +55,7 @@ impl Bundle {
         let mut sections = vec![
             ("Status".to_owned(), self.status.clone()),
             (
-                "Problems that the leader sees".to_owned(),
+                "Problems reported by the leader".to_owned(),
                 problems
                     .map(|problem| format!("{} {}", problem.text, problem.advice))
                     .collect(),

@@ -60,7 +60,7 @@ enum Action {
     Bundle {
         /// File to write [default: mesoraft-debug-TIME.tar.gz]
         file: Option<PathBuf>,
-        /// Also ask these agents, such as one that cannot register
+        /// Also collect from these agents, such as one that cannot register
         #[arg(long = "agent", value_name = "HOST:PORT", value_delimiter = ',')]
         agents: Vec<String>,
     },
@@ -76,7 +76,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         .strftime("mesoraft-debug-%Y%m%d-%H%M%S")
         .to_string();
     let file = file.unwrap_or_else(|| format!("{name}.tar.gz").into());
-    ensure!(!file.exists(), "{} exists already", file.display());
+    ensure!(!file.exists(), "{} already exists", file.display());
     let bundle = super::run_command(async { collect(&args.masters.masters()?, agents).await })?;
     bundle
         .save(&file, &name)

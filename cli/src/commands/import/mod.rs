@@ -22,7 +22,7 @@ use crate::output::{Form, say, say_json};
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("target").args(["to", "compare"]).required(true))]
 pub(crate) struct Args {
-    /// Masters of the other cluster, such as http://old:5050, or a file that was written earlier
+    /// Masters of the source cluster, such as http://old:5050, or a file written earlier with --to
     #[arg(long = "from", value_name = "MASTERS|FILE")]
     from: String,
 
@@ -33,20 +33,20 @@ pub(crate) struct Args {
     #[arg(long = "to", value_name = "FILE")]
     to: Option<PathBuf>,
 
-    /// Write nothing, show in what the file differs
+    /// Show how the --to file differs from the source instead of writing it; exit with 1 if it differs
     #[arg(long = "dry_run", conflicts_with = "compare")]
     dry_run: bool,
 
-    /// Write nothing, show in what the running cluster of these masters differs
+    /// Show how the cluster of these masters differs from the source and write nothing; exit with 1 if it differs
     #[arg(long = "compare", value_name = "MASTERS")]
     compare: Option<MasterList>,
 
-    /// Go on although agents have not come back to those masters since their last failover, and leave these out
+    /// Omit agents that have not reregistered since the source cluster's last failover, instead of failing
     #[arg(long = "leave_out_missing")]
     leave_out_missing: bool,
 
-    /// Form of the differences
-    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
 }
 
@@ -67,7 +67,7 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
             say(&format!("{} holds {initial}", file.display()));
             return Ok(ExitCode::SUCCESS);
         }
-        (None, None) => bail!("neither --to nor --compare"),
+        (None, None) => bail!("either --to or --compare is required"),
     };
     let differences = Inventory::of(&state).differences(&Inventory::of(&other));
     show(&differences, args.output)?;
@@ -102,8 +102,8 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
     if !missing.is_empty() && !args.leave_out_missing {
         let names: Vec<&str> = missing.iter().map(|agent| agent.hostname.as_str()).collect();
         bail!(
-            "{} agents have not come back to {} since its last failover: {}. Wait until they have, or leave them out with \
-             --leave_out_missing: what runs on them may be called lost in the new cluster until they are there",
+            "{} agents have not reregistered with {} since its last failover: {}. Wait for them, or omit them with \
+             --leave_out_missing: the new cluster may then report their tasks as lost until they reregister",
             missing.len(),
             args.from,
             names.join(", ")
@@ -144,8 +144,8 @@ fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
-    let state =
-        proto::json::from_slice(&bytes, "Response").with_context(|| format!("{} is no state", file.display()))?;
+    let state = proto::json::from_slice(&bytes, "Response")
+        .with_context(|| format!("{} is not a state file", file.display()))?;
     Ok(Some(state))
 }
 

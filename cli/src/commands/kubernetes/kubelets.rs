@@ -16,19 +16,19 @@ use crate::output::say;
 /// What the framework and `check` both have to know of a machine.
 #[derive(Debug, clap::Args)]
 pub(super) struct MachineFlags {
-    /// Kubeconfig with a bootstrap token, with which kubelets join; the token may be replaced at any time
+    /// Kubeconfig with the bootstrap token that kubelets use to join; the token can be rotated at any time
     #[arg(long = "bootstrap_kubeconfig", value_name = "FILE")]
     bootstrap_kubeconfig: Option<PathBuf>,
 
-    /// The kubelet on the agents' machines
+    /// Name or path of the kubelet binary on the agent hosts
     #[arg(long = "kubelet", value_name = "PROGRAM", default_value = "kubelet")]
     kubelet: String,
 
-    /// kube-proxy there; empty if the pod network implements Services itself
+    /// Name or path of the kube-proxy binary on the agent hosts; empty if the pod network implements Services
     #[arg(long = "kube_proxy", value_name = "PROGRAM", default_value = "kube-proxy")]
     kube_proxy: String,
 
-    /// Socket of the container runtime there
+    /// Socket of the container runtime on the agent hosts
     #[arg(
         long = "runtime_socket",
         value_name = "PATH",
@@ -53,7 +53,7 @@ pub(super) struct KubeletsFlags {
     #[command(flatten)]
     machine: MachineFlags,
 
-    /// This program on the agents' machines
+    /// Name or path of the mesoraft binary on the agent hosts
     #[arg(long = "executor", value_name = "PROGRAM", default_value = "mesoraft")]
     executor: String,
 
@@ -61,11 +61,11 @@ pub(super) struct KubeletsFlags {
     #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = attribute)]
     attributes: Vec<(String, String)>,
 
-    /// Port on 127.0.0.1 at which kube-scheduler asks
+    /// Port on 127.0.0.1 of the scheduler extender that kube-scheduler calls
     #[arg(long = "extender_port", value_name = "PORT", default_value_t = 10261)]
     extender_port: u16,
 
-    /// Name servers of pods: the address of the cluster's DNS Service
+    /// DNS servers for pods: the address of the cluster's DNS Service
     #[arg(
         long = "cluster_dns",
         value_name = "IPS",
@@ -78,15 +78,16 @@ pub(super) struct KubeletsFlags {
     #[arg(long = "kubelet_config", value_name = "FILE")]
     kubelet_config: Option<PathBuf>,
 
-    /// An argument for kube-proxy; may be repeated
+    /// Extra argument for kube-proxy; may be repeated
     #[arg(long = "kube_proxy_flag", value_name = "FLAG", allow_hyphen_values = true)]
     kube_proxy_flags: Vec<String>,
 
-    /// Memory that is taken from Mesos for a container with neither request nor limit
+    /// Memory allocated from Mesos for a container that has neither a request nor a limit
     #[arg(long = "container_memory", value_name = "SIZE", default_value = "64MB", value_parser = megabytes)]
     container_megabytes: u64,
 
-    /// How long PodDisruptionBudgets may hold up a drain; pods also leave so long before a maintenance
+    /// Maximum time that PodDisruptionBudgets can delay a drain; eviction also starts this long before a maintenance
+    /// window
     #[arg(long = "drain_timeout", value_name = "DURATION", default_value = "1hrs")]
     drain_timeout: MesosDuration,
 }
@@ -96,7 +97,7 @@ fn attribute(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() && !value.is_empty() && !value.contains([',', ':']) => {
             Ok((name.to_owned(), value.to_owned()))
         }
-        _ => Err("expected name:value, several of them separated by ';'".to_owned()),
+        _ => Err("expected name:value pairs separated by ';'".to_owned()),
     }
 }
 
@@ -131,7 +132,7 @@ impl KubeletsFlags {
             extender_port: self.extender_port,
             attributes: self.attributes,
             bootstrap_kubeconfig: bootstrap
-                .context("--nodes=kubelets needs --bootstrap_kubeconfig, with which kubelets join")?,
+                .context("--nodes=kubelets needs --bootstrap_kubeconfig so that kubelets can join")?,
             executor: self.executor,
             programs: self.machine.programs(),
             cluster_dns: self.cluster_dns,
@@ -145,9 +146,9 @@ impl KubeletsFlags {
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Say what this machine lacks to become a node; exit code 1 if it lacks anything
+    /// Check that this machine meets the requirements of a node; exit with 1 if it does not
     Check(MachineFlags),
-    /// The executor that agents start; not for people
+    /// Internal: the executor that agents start
     #[command(hide = true)]
     Node,
 }

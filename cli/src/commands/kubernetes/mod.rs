@@ -23,7 +23,7 @@ const STANDBY_PORT: u16 = 10262;
 /// What runs pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Nodes {
-    /// The agents themselves: no container runtime is needed, and many fields of a pod are refused
+    /// Agents run pods as Mesos tasks; needs no container runtime, but rejects many pod fields
     Tasks,
     /// A stock kubelet on each agent, with containerd, a pod network and kube-scheduler
     Kubelets,
@@ -36,18 +36,18 @@ pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<kubelets::Command>,
 
-    /// What runs pods
+    /// How pods are run
     #[arg(long = "nodes", value_name = "KIND", default_value = "tasks")]
     nodes: Nodes,
 
     #[command(flatten)]
     masters: MasterFlags,
 
-    /// How to reach the API server [default: $KUBECONFIG, ~/.kube/config, or the pod this runs in]
+    /// Kubeconfig for the API server [default: $KUBECONFIG, ~/.kube/config, or the in-cluster configuration]
     #[arg(long = "kubeconfig", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
 
-    /// Namespace of the framework's own objects; its id is kept there
+    /// Namespace for the framework's own objects, which store its framework id
     #[arg(long = "namespace", value_name = "NAME", default_value = "kube-system")]
     namespace: String,
 
@@ -55,23 +55,23 @@ pub(crate) struct Args {
     #[arg(long = "name", value_name = "NAME", default_value = "kubernetes")]
     name: String,
 
-    /// User of the agents' hosts that containers run as
+    /// User that containers run as on the agent hosts
     #[arg(long = "user", value_name = "USER", default_value = "root")]
     user: String,
 
-    /// Mesos roles to use resources of; a namespace chooses one by the annotation mesoraft/role, otherwise the first counts
+    /// Comma-separated Mesos roles; a namespace selects one with the annotation mesoraft/role, or gets the first
     #[arg(long = "roles", value_name = "ROLES", value_delimiter = ',', default_value = "*")]
     roles: Vec<String>,
 
-    /// Pods with this schedulerName are placed
+    /// Schedule pods that have this schedulerName; applies only to --nodes=tasks
     #[arg(long = "scheduler_name", value_name = "NAME", default_value = "default-scheduler")]
     scheduler_name: String,
 
-    /// Address at which the API server reaches this process for logs and exec; with --nodes=kubelets, at which standbys do
+    /// Address to listen on for the API server's logs and exec requests or, with --nodes=kubelets, for standbys
     #[arg(long = "ip", value_name = "IP", default_value = "127.0.0.1")]
     ip: IpAddr,
 
-    /// Port at that address [default: 10250, with --nodes=kubelets 10262]
+    /// Port to listen on at --ip [default: 10250, or 10262 with --nodes=kubelets]
     #[arg(long = "port", value_name = "PORT")]
     port: Option<u16>,
 
@@ -79,32 +79,32 @@ pub(crate) struct Args {
     #[arg(long = "status_port", value_name = "PORT", default_value_t = 10255)]
     status_port: u16,
 
-    /// Authority (PEM) of the certificate that the API server shows when it asks for logs and exec; needed unless --ip is this
-    /// machine's own. It should sign nothing else: whoever has one of its certificates may run commands in every container
+    /// CA (PEM) that verifies the API server's client certificate for logs and exec; required unless --ip is a loopback
+    /// address. Use a dedicated CA: any certificate it signs can run commands in every container
     #[arg(long = "kubelet_client_ca", value_name = "FILE")]
     kubelet_client_ca: Option<PathBuf>,
 
-    /// Certificate (PEM) to show the API server [default: one made up at each start]
+    /// Server certificate (PEM) presented to the API server [default: generated at each start]
     #[arg(long = "tls_cert_file", value_name = "FILE", requires = "tls_private_key_file")]
     tls_cert_file: Option<PathBuf>,
 
-    /// Its private key (PEM)
+    /// Private key (PEM) for --tls_cert_file
     #[arg(long = "tls_private_key_file", value_name = "FILE", requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
 
-    /// Run pods that ask for protections which agents do not give (capabilities, seccomp and the like), without them
+    /// Run pods even if agents cannot enforce their security settings, such as capabilities and seccomp
     #[arg(long = "ignore_security_context")]
     ignore_security_context: bool,
 
-    /// How long a waiting process has to see nothing of the one that is the framework, before it takes over
+    /// How long a standby waits for the active instance to renew its lease before taking over
     #[arg(long = "lease_duration", value_name = "DURATION", default_value = "8secs")]
     lease_duration: MesosDuration,
 
-    /// How long the master keeps the pods running when this framework is away
+    /// How long the master keeps pods running while this framework is disconnected
     #[arg(long = "failover_timeout", value_name = "DURATION", default_value = "7days")]
     failover_timeout: MesosDuration,
 
-    /// How long a container that the master does not know may still turn up, before it is taken for lost
+    /// How long a container can be unknown to the master before it is considered lost
     #[arg(long = "unknown_limit", value_name = "DURATION", default_value = "10mins")]
     unknown_limit: MesosDuration,
 
@@ -162,7 +162,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         let mut signals = StopSignals::catch()?;
         let stop = async {
             let signal = signals.next().await;
-            info!(signal, "stopping; pods run on");
+            info!(signal, "stopping; pods keep running");
         };
         match kubelets {
             None => kubernetes::run(config, seams, stop).await?,

@@ -41,7 +41,7 @@ async fn has_kubelets(args: &Args, work_dir: &Path, data: &Path) -> anyhow::Resu
     let asked = args.nodes.or(args.demo.then_some(Nodes::Tasks));
     if before.zip(asked).is_some_and(|(before, asked)| before != asked) {
         bail!(
-            "the cluster in {} began with the other kind of --nodes: choose another --work_dir",
+            "the cluster in {} was created with a different --nodes: choose another --work_dir",
             work_dir.display()
         );
     }
@@ -136,7 +136,7 @@ impl ControlPlane {
     /// Says how to use it.
     pub(super) fn introduce(&self) {
         let kubectl = format!("{} kubectl", self.program.display());
-        say("Kubernetes needs a moment; with your own kubectl, or with this one:");
+        say("Kubernetes is starting. Use your own kubectl, or the bundled one:");
         say(&format!("  export KUBECONFIG={}", self.kubeconfig.display()));
         say(&format!("  {kubectl} get nodes"));
         let examples: &[&str] = match self.machines {
@@ -162,13 +162,13 @@ async fn program() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os(VARIABLE) {
         return Ok(PathBuf::from(path));
     }
-    let own = std::env::current_exe().context("cannot find this program's file")?;
+    let own = std::env::current_exe().context("cannot find the path of this binary")?;
     let here = std::env::current_dir().unwrap_or_default();
     let mut folders = own.ancestors().chain(here.ancestors());
     let Some(root) = folders.find(|folder| folder.join(SOURCES).join("go.mod").exists()) else {
         bail!(
-            "--kubernetes: the sources of the control plane ({SOURCES}) are neither above {} nor above {}; name its program in \
-             {VARIABLE}",
+            "--kubernetes: cannot find the sources of the control plane ({SOURCES}) above {} or {}; set {VARIABLE} to \
+             its binary",
             own.display(),
             here.display()
         );
@@ -179,20 +179,20 @@ async fn program() -> anyhow::Result<PathBuf> {
     if asked.is_ok_and(|output| output.status.success()) {
         return Ok(program);
     }
-    say("Building the Kubernetes control plane, once; this takes some minutes.");
+    say("Building the Kubernetes control plane (first run only); this takes several minutes.");
     let script = root.join(SOURCES).join("build.sh");
     // The script would say it in its own words.
     let version = Command::new("go").arg("version").stdout(Stdio::null()).status().await;
     if let Err(error) = version {
         bail!(
-            "--kubernetes: cannot start Go ({error}): install Go 1.26 or later from https://go.dev/dl, or name a program built \
-             elsewhere from {SOURCES} in {VARIABLE}"
+            "--kubernetes: cannot start Go ({error}): install Go 1.26 or later from https://go.dev/dl, or build \
+             {SOURCES} elsewhere and set {VARIABLE} to the binary"
         );
     }
     let built = Command::new(&script).arg(&program).status().await;
     let built = built.with_context(|| format!("cannot start {}", script.display()))?;
     if !built.success() {
-        bail!("--kubernetes: {} ended with {built}", script.display());
+        bail!("--kubernetes: {} failed with {built}", script.display());
     }
     Ok(program)
 }

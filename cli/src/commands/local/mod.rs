@@ -33,32 +33,33 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 /// Flags of `local`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, on ports P, P+1, …; their Raft ports are P+100, P+101, …
+    /// Number of masters; they use ports P, P+1, … and Raft ports P+100, P+101, …
     #[arg(long = "masters", value_name = "N", default_value_t = 3)]
     masters: u16,
 
-    /// Agents, on ports P+50, P+51, …
+    /// Number of agents; they use ports P+50, P+51, …
     #[arg(long = "agents", value_name = "N", default_value_t = 3)]
     agents: u16,
 
-    /// Directory of all data and logs; kept at the end, and taken up again by the next start
-    /// [default: a temporary one, removed at the end]
+    /// Directory for all data and logs; kept on exit and reused by the next start [default: a temporary directory,
+    /// removed after a successful run]
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
-    /// First port P [default: 5050, or the next free thousand]
+    /// First port P [default: 5050, raised in steps of 1000 if ports are in use]
     #[arg(long = "port", value_name = "P")]
     port: Option<u16>,
 
-    /// Leave a process that died dead
+    /// Do not restart processes that exit
     #[arg(long = "no-restart", alias = "no_restart")]
     no_restart: bool,
 
-    /// Run a Kubernetes control plane too, whose pods the agents run. Builds it the first time, which needs Go and takes minutes
+    /// Also run a Kubernetes control plane, with its pods on the agents. The first run builds it, which needs Go and
+    /// takes several minutes
     #[arg(long = "kubernetes")]
     kubernetes: bool,
 
-    /// What runs its pods [default: kubelets where this machine has what they need]
+    /// How pods are run [default: kubelets if this machine meets their requirements, otherwise tasks]
     #[arg(
         long = "nodes",
         value_name = "KIND",
@@ -67,7 +68,7 @@ pub(crate) struct Args {
     )]
     nodes: Option<super::kubernetes::Nodes>,
 
-    /// Images for its kubelets, which cannot reach the internet: a directory of *.tar files from 'docker save'
+    /// Images to preload for the kubelets: a directory of *.tar files from 'docker save'
     #[arg(long = "image_dir", value_name = "DIR", requires = "kubernetes")]
     image_dir: Option<PathBuf>,
 
@@ -118,7 +119,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let left = supervisor.stop().await;
     if !left.is_empty() {
-        complain(&format!("mesoraft local: these processes could not be ended: {left:?}"));
+        complain(&format!("mesoraft local: cannot stop these processes: {left:?}"));
     }
     if let Some(control_plane) = control_plane {
         control_plane.clean().await?;
@@ -152,7 +153,7 @@ fn introduce(plan: &Plan, work_dir: &Path, is_temporary: bool, demo: bool) {
         n => format!("{n} {noun}s"),
     };
     let kept = if is_temporary {
-        "removed at the end; --work_dir=DIR keeps it"
+        "removed on exit; --work_dir=DIR keeps it"
     } else {
         "kept"
     };
@@ -191,7 +192,7 @@ fn introduce(plan: &Plan, work_dir: &Path, is_temporary: bool, demo: bool) {
         say(&format!(
             "  {program} run --master={masters} --command='echo hello from $(hostname)'"
         ));
-        say("  kill -9 <pid of the leading master>     and look here");
+        say("  kill -9 <pid of the leading master>     and watch the failover here");
         say("Ctrl-C stops everything.");
         say("");
     }
@@ -225,7 +226,7 @@ async fn watch(
                         }
                     }
                     None if !warned && leaderless_since.is_some_and(|since| since.elapsed() > LEADER_PATIENCE) => {
-                        narrator.tell("still nobody leads: look into the masters' logs");
+                        narrator.tell("still no leader: check the masters' logs");
                         warned = true;
                     }
                     None => {}

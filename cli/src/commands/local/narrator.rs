@@ -36,12 +36,12 @@ impl Narrator {
             Event::Died { name, how, last_words } => {
                 let words = last_words
                     .as_ref()
-                    .map(|words| format!("; its last words: {words}"))
+                    .map(|words| format!("; last output: {words}"))
                     .unwrap_or_default();
                 self.tell(&format!("{name} {how}{words}"));
             }
             Event::Restarting { name, pause } => {
-                self.tell(&format!("{name} is started again in {:.1} s", pause.as_secs_f64()));
+                self.tell(&format!("restarting {name} in {:.1} s", pause.as_secs_f64()));
             }
             Event::Failed { name, error } => self.tell(&format!("{name} cannot be started: {error}")),
         }
@@ -57,7 +57,7 @@ impl Narrator {
                 let pid = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 self.tell(&format!("{leader}{pid} leads{term}{after}"));
             }
-            None => self.tell("nobody leads"),
+            None => self.tell("no leader"),
         }
     }
 }

@@ -178,7 +178,7 @@ impl Keeper {
             .with_context(|| format!("cannot open {}", log.display()))?;
         let program = match &self.member.program {
             Some(program) => program.clone(),
-            None => std::env::current_exe().context("cannot find this program's file")?,
+            None => std::env::current_exe().context("cannot find the path of this binary")?,
         };
         let mut command = Command::new(program);
         command

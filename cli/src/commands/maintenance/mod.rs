@@ -27,37 +27,37 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Show the machines in the schedule, and what frameworks answered
+    /// List scheduled machines and the frameworks' responses to inverse offers
     List {
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
-    /// Say when machines will be unavailable; frameworks on them are asked to leave in time
+    /// Schedule a maintenance window; frameworks on the machines receive inverse offers
     Schedule {
         /// Host names or addresses of the machines; host/address for both
         #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine)]
         machines: Vec<MachineId>,
-        /// How long from now they stay available
+        /// Time from now until the window starts
         #[arg(long = "in", value_name = "DURATION", default_value = "0secs")]
         starts_in: MesosDuration,
-        /// For how long they are unavailable [default: nobody knows]
+        /// Length of the window [default: indefinite]
         #[arg(long, value_name = "DURATION")]
         duration: Option<MesosDuration>,
     },
-    /// Take machines out of the schedule that are not down
+    /// Remove machines from the schedule; they must not be down
     Cancel {
         /// Host names or addresses of the machines
         #[arg(value_name = "MACHINE", required = true)]
         machines: Vec<String>,
     },
-    /// Take scheduled machines down: their agents end, with everything on them
+    /// Mark scheduled machines down, which shuts down their agents and kills their tasks
     Start {
         /// Host names or addresses of the machines
         #[arg(value_name = "MACHINE", required = true)]
         machines: Vec<String>,
     },
-    /// Let the agents of machines that are down come back
+    /// End maintenance, so that the machines' agents can register again
     Stop {
         /// Host names or addresses of the machines
         #[arg(value_name = "MACHINE", required = true)]

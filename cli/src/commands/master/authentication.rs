@@ -12,42 +12,42 @@ use crate::duration::MesosDuration;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Authentication")]
 pub(super) struct AuthenticationFlags {
-    /// File with principals and secrets: {"credentials":[{"principal":"ops","secret":"…"}]} or lines "principal secret";
-    /// changes are taken up within seconds
+    /// File with principals and secrets: {"credentials":[{"principal":"ops","secret":"…"}]} or lines of "principal
+    /// secret"; reloaded within seconds of a change
     #[arg(long = "credentials", env = "MESOS_CREDENTIALS", value_name = "FILE")]
     credentials: Option<PathBuf>,
 
-    /// Only agents that prove a principal may register
+    /// Require agents to authenticate before they register
     #[arg(long = "authenticate_agents", alias = "authenticate_slaves", env = "MESOS_AUTHENTICATE_AGENTS",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_agents: bool,
 
-    /// Only frameworks of v0 drivers that prove a principal may register
+    /// Require frameworks that use a v0 driver to authenticate before they register
     #[arg(long = "authenticate_frameworks", alias = "authenticate", env = "MESOS_AUTHENTICATE_FRAMEWORKS",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_frameworks: bool,
 
-    /// The v1 scheduler API demands credentials
+    /// Require authentication for the v1 scheduler API
     #[arg(long = "authenticate_http_frameworks", env = "MESOS_AUTHENTICATE_HTTP_FRAMEWORKS",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_frameworks: bool,
 
-    /// Endpoints that only show something demand credentials
+    /// Require authentication for read-only endpoints
     #[arg(long = "authenticate_http_readonly", env = "MESOS_AUTHENTICATE_HTTP_READONLY",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_readonly: bool,
 
-    /// The operator API, and endpoints that change something, demand credentials
+    /// Require authentication for the operator API and for endpoints that change state
     #[arg(long = "authenticate_http_readwrite", alias = "authenticate_http", env = "MESOS_AUTHENTICATE_HTTP_READWRITE",
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_readwrite: bool,
 
-    /// Longest time of one authentication of an agent or v0 driver
+    /// Timeout for authenticating an agent or a v0 driver
     #[arg(
         long = "authentication_v0_timeout",
         env = "MESOS_AUTHENTICATION_V0_TIMEOUT",
@@ -56,7 +56,7 @@ pub(super) struct AuthenticationFlags {
     )]
     authentication_v0_timeout: MesosDuration,
 
-    /// How agents and v0 drivers prove their principal: crammd5 is the only way
+    /// Authenticator for agents and v0 drivers; only crammd5 is supported
     #[arg(
         long = "authenticators",
         env = "MESOS_AUTHENTICATORS",
@@ -65,7 +65,7 @@ pub(super) struct AuthenticationFlags {
     )]
     authenticators: String,
 
-    /// How callers of the operator API and the older endpoints prove theirs: basic is the only way
+    /// Authenticator for the operator API and the other HTTP endpoints; only basic is supported
     #[arg(
         long = "http_authenticators",
         env = "MESOS_HTTP_AUTHENTICATORS",
@@ -74,7 +74,7 @@ pub(super) struct AuthenticationFlags {
     )]
     http_authenticators: String,
 
-    /// How frameworks of the v1 scheduler API prove theirs: basic is the only way
+    /// Authenticator for the v1 scheduler API; only basic is supported
     #[arg(
         long = "http_framework_authenticators",
         env = "MESOS_HTTP_FRAMEWORK_AUTHENTICATORS",
@@ -99,7 +99,7 @@ impl AuthenticationFlags {
             ),
         ] {
             if given != built_in {
-                bail!("--{flag}: '{given}' is not built in; the only one is '{built_in}'");
+                bail!("--{flag}: '{given}' is not built in; only '{built_in}' is supported");
             }
         }
         Ok(Config {

@@ -19,8 +19,8 @@ pub(super) struct EncryptionFlags {
     #[command(flatten)]
     raft: RaftTlsFlags,
 
-    /// Only certificates with one of these names or addresses count on the Raft port; needed if its authority also signs for
-    /// others than masters and operators
+    /// Accept only certificates with one of these names or addresses on the Raft port. Set this if the Raft CA issues
+    /// certificates to anyone besides masters and operators
     #[arg(long = "raft_allowed_names", env = "MESOS_RAFT_ALLOWED_NAMES", value_name = "NAMES", value_delimiter = ',',
           help_heading = HEADING)]
     raft_allowed_names: Vec<String>,

@@ -15,8 +15,8 @@ use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 /// Flags of `members`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Raft addresses of members, best all of them: host:raft_port[,host:raft_port…]. One that answers is enough: it
-    /// names the leader, which is asked then
+    /// Raft addresses of members, preferably all: host:raft_port[,host:raft_port…]. One reachable member is enough to
+    /// find the leader
     #[arg(
         long = "raft",
         env = "MESOS_RAFT",
@@ -40,13 +40,13 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Show the members as the leader sees them
+    /// List the members as the leader sees them
     List {
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
-    /// Add a node that receives the log without voting (a master started with --join does this by itself)
+    /// Add a learner, which replicates the log but does not vote (automatic for a master started with --join)
     Add {
         /// Node id, never used before in this cluster
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -55,7 +55,7 @@ enum Action {
         #[arg(value_name = "HOST:RAFT_PORT", value_parser = super::raft_address)]
         address: String,
     },
-    /// Make a learner that has caught up a voter (a master started with --join does this by itself)
+    /// Promote a learner that has caught up to voter (automatic for a master started with --join)
     Promote {
         /// Node id
         id: u64,
@@ -65,7 +65,7 @@ enum Action {
         /// Node id
         id: u64,
     },
-    /// Let another voter lead
+    /// Transfer leadership to another voter
     TransferLeader {
         /// Node id [default: the most up-to-date voter]
         id: Option<u64>,
@@ -111,16 +111,16 @@ async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {
         Action::Add { id, address } => {
             let votes = admin.members().await?.get(id).is_some_and(|member| member.votes);
             admin.add_learner(id, &address).await?;
-            let what = if votes { "votes already" } else { "is a learner" };
+            let what = if votes { "is already a voter" } else { "is a learner" };
             say(&format!("node {id} at {address} {what}"));
         }
         Action::Promote { id } => {
             admin.promote(id).await?;
-            say(&format!("node {id} votes"));
+            say(&format!("node {id} is a voter"));
         }
         Action::Remove { id } => {
             admin.remove(id).await?;
-            say(&format!("node {id} is no member any more; never use its id again"));
+            say(&format!("node {id} is no longer a member; never reuse its id"));
         }
         Action::TransferLeader { id } => {
             let leader = admin.transfer_leadership(id).await?;

@@ -30,11 +30,11 @@ impl FromStr for Amounts {
                 return Err(wrong());
             }
             if amounts.insert(name.to_owned(), amount).is_some() {
-                return Err(format!("'{name}' is there twice"));
+                return Err(format!("'{name}' is listed twice"));
             }
         }
         if amounts.is_empty() {
-            return Err("no resource is named".to_owned());
+            return Err("no resource is specified".to_owned());
         }
         Ok(Amounts(amounts))
     }
@@ -49,13 +49,13 @@ mod tests {
         let amounts: Amounts = " cpus:2.5; mem:0 ;".parse().unwrap();
         assert_eq!(amounts.0, BTreeMap::from([("cpus".into(), 2.5), ("mem".into(), 0.0)]));
         for (text, expected) in [
-            ("", "no resource is named"),
+            ("", "no resource is specified"),
             ("cpus", "'cpus' is not <resource>:<number>"),
             ("cpus:x", "'cpus:x' is not <resource>:<number>"),
             ("cpus:-1", "'cpus:-1' is not <resource>:<number>"),
             ("cpus:inf", "'cpus:inf' is not <resource>:<number>"),
             (":1", "':1' is not <resource>:<number>"),
-            ("cpus:1;cpus:2", "'cpus' is there twice"),
+            ("cpus:1;cpus:2", "'cpus' is listed twice"),
         ] {
             assert_eq!(text.parse::<Amounts>().unwrap_err(), expected);
         }

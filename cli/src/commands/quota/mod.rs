@@ -25,24 +25,24 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Show the quotas of all roles that have one
+    /// List quotas
     List {
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
-    /// Give a role a quota, in place of the one it has
+    /// Set a role's quota, replacing both its guarantees and its limits
     #[command(group = clap::ArgGroup::new("amounts").args(["guarantee", "limit"]).required(true).multiple(true))]
     Set {
-        /// Top-level role; the roles below it count for it
+        /// Top-level role; its nested roles count towards the quota
         role: String,
-        /// What is held back for the role, such as cpus:2;mem:1024
+        /// Resources guaranteed to the role, such as cpus:2;mem:1024
         #[arg(long, value_name = "RESOURCES")]
         guarantee: Option<Amounts>,
-        /// What the role is never offered more than; resources that are not named have no limit
+        /// Maximum resources allocated to the role; omitted resources are unlimited
         #[arg(long, value_name = "RESOURCES")]
         limit: Option<Amounts>,
-        /// Set it although the cluster has less than is guaranteed, or the role uses more than its limit
+        /// Set the quota even if guarantees exceed the cluster's capacity or the role already exceeds the limit
         #[arg(long)]
         force: bool,
     },
@@ -83,11 +83,11 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
                 limits: limit.unwrap_or_default().into_scalars(),
             };
             operator.update_quota(vec![quota], force).await?;
-            say(&format!("role {role} has the quota"));
+            say(&format!("quota set for role {role}"));
         }
         Action::Remove { role } => {
             operator.remove_quota(&role).await?;
-            say(&format!("role {role} has no quota any more"));
+            say(&format!("quota removed for role {role}"));
         }
     }
     Ok(())

@@ -30,14 +30,14 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Save the state of the cluster: what a new one can begin with (`mesoraft master --initial_state`)
+    /// Back up the cluster's state to a file; restore it with `mesoraft master --initial_state`
     Save(save::Args),
-    /// Check a snapshot and show what is in it
+    /// Verify a snapshot and summarize its contents
     Inspect {
-        /// The snapshot
+        /// Snapshot file
         file: PathBuf,
-        /// Form of the answer
-        #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
         output: Form,
     },
 }

@@ -44,12 +44,12 @@ impl Report {
         } = self.head;
         let known = self.head.known_committed?;
         let unsure = match index.saturating_sub(known) {
-            0 => "all of it known to be committed".to_owned(),
-            1 => "the last entry not known to be committed, and taken in".to_owned(),
-            count => format!("the last {count} entries not known to be committed, and taken in"),
+            0 => "all entries known to be committed".to_owned(),
+            1 => "including the last entry, which is not known to be committed".to_owned(),
+            count => format!("including the last {count} entries, which are not known to be committed"),
         };
         Some(format!(
-            "the log of member {node_id} went to term {term} index {index}, {unsure}"
+            "the log of member {node_id} ends at term {term} index {index}, {unsure}"
         ))
     }
 
@@ -144,9 +144,9 @@ mod tests {
     #[test]
     fn what_a_stopped_member_was_not_sure_of_is_said() {
         for (known, expected) in [
-            (1_234, "all of it known"),
-            (1_233, "the last entry not"),
-            (1_200, "34 entries not"),
+            (1_234, "all entries known"),
+            (1_233, "the last entry, which is not"),
+            (1_200, "34 entries, which are not"),
         ] {
             let text = report(Some(known)).lines().join("\n");
             assert!(text.contains(expected), "{text}");

@@ -22,14 +22,14 @@ const ATTEMPTS_MAX: usize = 3;
 /// Flags of `snapshot save`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// File to write; - is standard output. Keep it like a password: it holds what tasks were given
+    /// File to write, or - for standard output. Protect it like a password: task definitions can contain secrets
     file: PathBuf,
 
-    /// Read what a stopped master has in its --work_dir instead of asking a running one; nothing is changed there
+    /// Read the work directory of a stopped master instead of querying the cluster; the directory is not modified
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
-    /// Replace the file if it is there
+    /// Replace the file if it exists
     #[arg(long = "overwrite")]
     overwrite: bool,
 }
@@ -44,16 +44,14 @@ pub(super) async fn save(masters: MasterFlags, args: Args) -> anyhow::Result<()>
     // What counts is what is in the file, whoever said what.
     let file = target.file();
     file.rewind()?;
-    let (head, contents) = inspect_snapshot(&mut BufReader::new(file)).context("what was written cannot be used")?;
+    let (head, contents) = inspect_snapshot(&mut BufReader::new(file)).context("invalid snapshot written")?;
     let report = Report::new(head, contents);
     target.keep()?;
     // Standard output may be the snapshot.
     complain(&format!("saved {}", report.summary()));
     if let Some(text) = report.of_stopped() {
         complain(&text);
-        complain(
-            "of several members, the one with the largest term has the newest state, and of equal terms the largest index",
-        );
+        complain("if several members remain, use the snapshot with the highest term, then the highest index");
     }
     Ok(())
 }
@@ -75,8 +73,8 @@ async fn receive(operator: &Operator, target: &mut Target) -> anyhow::Result<()>
     let mut snapshot = match operator.snapshot().await {
         Err(error @ OperatorError::Unavailable { .. }) => {
             return Err(error).context(
-                "no master gives a snapshot. If the majority is lost, stop a master that is left and save what it has: \
-                 mesoraft snapshot save FILE --work_dir=DIR",
+                "no master can provide a snapshot. If the majority is lost, stop a surviving master and save its \
+                 state: mesoraft snapshot save FILE --work_dir=DIR",
             );
         }
         answer => answer?,
@@ -88,13 +86,15 @@ async fn receive(operator: &Operator, target: &mut Target) -> anyhow::Result<()>
 }
 
 fn read(work_dir: &Path, target: &mut Target) -> anyhow::Result<()> {
-    let scratch = target.scratch().context("cannot make room for a copy of the log")?;
+    let scratch = target
+        .scratch()
+        .context("cannot create a directory for a copy of the log")?;
     let (head, registry) = match read_stopped(work_dir, scratch.path()) {
         Err(ReadStoppedError::Log(error @ StoppedError::InUse { .. })) => {
-            bail!("{error}: stop this master first, or leave out --work_dir to ask the running cluster");
+            bail!("{error}: stop this master first, or omit --work_dir to query the running cluster");
         }
         Err(ReadStoppedError::Log(error @ StoppedError::Nothing { .. })) => {
-            bail!("{error}: --work_dir is the directory that a master was started with");
+            bail!("{error}: --work_dir must be the work directory of a master");
         }
         read => read?,
     };

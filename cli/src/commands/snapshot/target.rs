@@ -26,7 +26,7 @@ impl Target {
     pub(super) fn new(name: &Path, overwrites: bool) -> anyhow::Result<Self> {
         if name.as_os_str() == STANDARD_OUTPUT {
             if io::stdout().is_terminal() {
-                bail!("a snapshot is no text: send standard output to a file or a program");
+                bail!("a snapshot is binary data: redirect standard output to a file or a pipe");
             }
             let part = NamedTempFile::new().context("cannot write a temporary file")?;
             return Ok(Target {
@@ -36,14 +36,14 @@ impl Target {
             });
         }
         match fs::metadata(name) {
-            Ok(there) if !there.is_file() => bail!("{} is there and no file", name.display()),
-            Ok(_) if !overwrites => bail!("{} is there already: --overwrite replaces it", name.display()),
+            Ok(there) if !there.is_file() => bail!("{} exists and is not a regular file", name.display()),
+            Ok(_) if !overwrites => bail!("{} already exists: --overwrite replaces it", name.display()),
             _ => {}
         }
         let mut prefix = OsString::from(".");
         prefix.push(
             name.file_name()
-                .with_context(|| format!("{} names no file", name.display()))?,
+                .with_context(|| format!("{} is not a file name", name.display()))?,
         );
         let part = tempfile::Builder::new()
             .prefix(&prefix)

@@ -24,7 +24,8 @@ pub(super) fn line(replicas: &[Replica], leader: Option<&str>) -> Option<String>
         .find(|replica| Some(replica.address.as_str()) == leader)?;
     let began_with = leader.began_with.as_ref()?;
     Some(format!(
-        "restored  from a snapshot as of {} (term {} index {}); {} frameworks, {} agents and {} tasks have come back that it does not know",
+        "restored  from a snapshot as of {} (term {} index {}); {} frameworks, {} agents and {} tasks that are not in \
+         it have reregistered",
         time(began_with.taken_at),
         began_with.term,
         began_with.index,

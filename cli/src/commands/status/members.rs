@@ -18,7 +18,7 @@ pub(super) fn of(leader: Option<&Replica>, replicas: &[Replica], relayed: &[Memb
         let is_down = is_down(node_id, leader, replicas);
         if let Some(own) = row.filter(|row| row.state_hash.is_some()) {
             let failure = own.error.as_ref().filter(|_| !own.disk_full);
-            member.failure = failure.map(|error| format!("does not take part: {error}"));
+            member.failure = failure.map(|error| format!("is not participating: {error}"));
             member.disk_full = own.disk_full;
             // It runs, so its own report says best why the leader gets no response.
             member.leaderless = own.leader_id.is_none() || is_down;
@@ -32,7 +32,7 @@ pub(super) fn of(leader: Option<&Replica>, replicas: &[Replica], relayed: &[Memb
             member.health = relayed.health.clone();
         }
         if is_down {
-            member.failure = Some("does not answer the leader".to_owned());
+            member.failure = Some("does not respond to the leader".to_owned());
         }
         member
     };

@@ -33,7 +33,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Masters, best all of them: host:port[,host:port…]. Members not named are asked through the leader
+    /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path. Unlisted members
+    /// are queried through another master
     #[arg(
         long = "master",
         env = "MESOS_MASTER",
@@ -45,8 +46,8 @@ pub(crate) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
-    /// Form of the answer
-    #[arg(short = 'o', long = "output", value_name = "FORM", default_value = "table")]
+    /// Output format
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
     output: Form,
 }
 

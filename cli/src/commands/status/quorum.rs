@@ -30,7 +30,7 @@ pub(super) fn mark_removed(leader: &Replica, replicas: &mut [Replica]) -> Vec<St
         replica.role = "removed".to_owned();
         replica.error = None;
         sentences.push(format!(
-            "master {} runs, but node {} is no member of the cluster: stop it",
+            "master {} is running, but node {} is not a member of the cluster: stop it",
             replica.address, replica.node_id
         ));
     }

@@ -126,10 +126,10 @@ impl Replica {
             },
             Err(OperatorError::Refused { status: 401, .. }) => (
                 "refuses",
-                "it demands a credential that may read, see --credential".to_owned(),
+                "it requires a credential with read access, see --credential".to_owned(),
             ),
             Err(OperatorError::Refused { status: 403, .. }) => {
-                ("refuses", "the principal of --credential may not read".to_owned())
+                ("refuses", "the principal of --credential has no read access".to_owned())
             }
             Err(error) => match ports::recognize(&address, seams).await {
                 Found::Port(Port::Raft) => ("absent", Port::Raft.instead_of("--master")),
@@ -213,7 +213,7 @@ pub(super) fn not_asked(leader: &Replica, asked: &[Replica]) -> Vec<Replica> {
                 role: if silent { "absent" } else { "not asked" }.to_owned(),
                 last_log_index: matched,
                 lag: Some(leader.last_log_index.saturating_sub(matched)),
-                error: silent.then(|| "the leader hears nothing of it".to_owned()),
+                error: silent.then(|| "the leader has no contact with it".to_owned()),
                 ..Replica::default()
             }
         })

@@ -98,7 +98,7 @@ impl Verdict {
         match self {
             Verdict::Healthy => "healthy",
             Verdict::Degraded => "degraded",
-            Verdict::NoLeader => "nobody leads",
+            Verdict::NoLeader => "no leader",
             Verdict::Unknown => "unknown",
         }
     }
@@ -160,14 +160,14 @@ impl Report {
         );
         let is_hidden = leader.is_none() && replicas.iter().any(Replica::refuses);
         if is_hidden {
-            problems.insert(0, "the masters do not say how they stand".to_owned());
+            problems.insert(0, "the masters did not report their status".to_owned());
         } else if leader.is_none() {
             let Quorum {
                 present,
                 voters,
                 needed,
             } = quorum;
-            let text = format!("nobody leads: {present} of {voters} masters answer, {needed} are needed");
+            let text = format!("no leader: {present} of {voters} masters respond, {needed} are needed");
             problems.insert(0, text);
         }
         let fleet = match fleet {
@@ -277,9 +277,11 @@ fn problems(replicas: &[Replica]) -> Vec<String> {
     for replica in replicas {
         let name = &replica.address;
         match &replica.error {
-            Some(error) if replica.role == "absent" => problems.push(format!("master {name} does not answer: {error}")),
-            Some(error) if replica.refuses() => problems.push(format!("master {name} refuses to answer: {error}")),
-            Some(error) => problems.push(format!("master {name} does not take part: {error}")),
+            Some(error) if replica.role == "absent" => {
+                problems.push(format!("master {name} does not respond: {error}"))
+            }
+            Some(error) if replica.refuses() => problems.push(format!("master {name} denies access: {error}")),
+            Some(error) => problems.push(format!("master {name} is not participating: {error}")),
             None => {}
         }
         if replica.role == "removed" {
@@ -294,7 +296,7 @@ fn problems(replicas: &[Replica]) -> Vec<String> {
         if let Some(other) = replicas.iter().take_while(|other| other.address != *name).find(differs) {
             let index = hash.applied_index;
             problems.push(format!(
-                "masters {} and {name} differ in what they applied up to index {index}",
+                "masters {} and {name} have diverged: their state differs at index {index}",
                 other.address
             ));
         }
@@ -348,7 +350,7 @@ fn fleet_lines(fleet: &Fleet) -> Vec<String> {
     };
     vec![
         format!(
-            "agents    {} active, {} inactive, {} not back yet",
+            "agents    {} active, {} inactive, {} not reregistered",
             fleet.agents_active, fleet.agents_inactive, fleet.agents_recovered
         ),
         format!(

@@ -22,14 +22,14 @@ pub(super) fn line(replicas: &[Replica], leader: Option<&str>) -> Option<String>
         .filter_map(|member| Some(member.support.as_ref()?.supported));
     let next = supported.max().filter(|next| *next > cluster)?;
     let late = members.iter().filter_map(|Member { name, support }| match support {
-        None => Some(format!("{name}, which does not answer")),
+        None => Some(format!("{name}, which does not respond")),
         Some(support) if support.supported >= next => None,
         Some(support) if support.program.is_empty() => Some(name.clone()),
         Some(support) => Some(format!("{name} (mesoraft {})", support.program)),
     });
     let late = late.collect::<Vec<_>>().join(", ");
     let waits = if late.is_empty() {
-        "is being agreed on".to_owned()
+        "is being committed".to_owned()
     } else {
         format!("waits for the upgrade of {late}")
     };
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(
             line(&replicas(0, &members), Some("a:5050")).unwrap(),
             "upgrade   the cluster has version 0; version 2 waits for the upgrade of b:5050, node 3 (mesoraft 0.2.0), \
-             node 4, which does not answer"
+             node 4, which does not respond"
         );
     }
 

@@ -26,10 +26,10 @@ pub(super) struct Args {
     /// Pass standard input to the command
     #[arg(short = 'i', long)]
     interactive: bool,
-    /// Give the command a terminal; implies -i
+    /// Allocate a terminal for the command; implies -i
     #[arg(short = 't', long)]
     tty: bool,
-    /// Program and arguments
+    /// Command and arguments
     #[arg(last = true, required = true)]
     command: Vec<String>,
 }
@@ -103,12 +103,12 @@ async fn print(session: &mut ContainerSession) -> anyhow::Result<u8> {
             SessionEvent::Ended(end) => {
                 return Ok(end
                     .code()
-                    .context("the agent does not know how the command ended")?
+                    .context("the agent does not know the command's exit status")?
                     .try_into()?);
             }
         }
     }
-    bail!("the agent did not say how the command ended")
+    bail!("the agent did not report the command's exit status")
 }
 
 /// Passes our input on, if that is asked for, and then closes the command's.
@@ -129,7 +129,7 @@ async fn feed(input: ContainerInput, is_interactive: bool, has_terminal: bool) -
     input.close().await;
     match input.finish().await {
         Err(error @ client::OperatorError::Refused { status: 401 | 403, .. }) if is_interactive => {
-            Err(error).context("the agent takes no input")
+            Err(error).context("the agent rejected the input")
         }
         // A command may end before it has read everything, and a lost agent shows in the output.
         _ => Ok(()),

@@ -26,7 +26,7 @@ pub(super) struct Args {
     /// Keep printing until the task ends
     #[arg(short = 'f', long)]
     follow: bool,
-    /// Begin with the last N lines [default: the whole file]
+    /// Start with the last N lines [default: the whole file]
     #[arg(short = 'n', long, value_name = "N")]
     tail: Option<u64>,
 }
@@ -82,10 +82,7 @@ impl RemoteFile<'_> {
         let offset = download
             .header(path::OFFSET_HEADER)
             .and_then(|offset| offset.parse().ok());
-        Ok((
-            download,
-            offset.context("the master does not say where in the file it begins")?,
-        ))
+        Ok((download, offset.context("the master's response has no file offset")?))
     }
 
     /// Prints it from `offset` on, which is kept up to date.

@@ -31,9 +31,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List tasks, the newest first
+    /// List tasks, newest first
     List(ListArgs),
-    /// Show a task and the history of its states
+    /// Show a task and its status history
     Show {
         #[command(flatten)]
         task: TaskName,
@@ -57,10 +57,10 @@ enum Action {
     Kill {
         #[command(flatten)]
         task: TaskName,
-        /// Do not ask; without a terminal nobody is asked anyway
+        /// Skip the confirmation prompt, which only appears in a terminal
         #[arg(long)]
         yes: bool,
-        /// Return only when the task has ended
+        /// Wait until the task has terminated
         #[arg(long)]
         wait: bool,
     },
@@ -70,7 +70,7 @@ enum Action {
 struct TaskName {
     /// Id or name of the task, or a unique part of either
     task: String,
-    /// Look only among the tasks of this framework
+    /// Search only the tasks of this framework
     #[arg(long)]
     framework: Option<String>,
 }
@@ -83,7 +83,7 @@ impl TaskName {
 
 #[derive(Debug, clap::Args)]
 struct ListArgs {
-    /// Only tasks with this in their id or name
+    /// Only tasks whose id or name contains this text
     search: Option<String>,
     /// Only tasks of this framework
     #[arg(long)]
@@ -91,13 +91,13 @@ struct ListArgs {
     /// Only tasks on this agent
     #[arg(long)]
     agent: Option<String>,
-    /// active, ended, all, or one state such as running or failed
+    /// Only tasks in this state: active, ended, all, or a task state such as running or failed
     #[arg(long, default_value = "active")]
     state: String,
-    /// Order of the list
+    /// Sort order
     #[arg(long, default_value = "newest", value_parser = ["newest", "oldest", "name", "state"])]
     sort: String,
-    /// At most this many tasks
+    /// Maximum number of tasks to list
     #[arg(long, value_name = "N", default_value = "100")]
     limit: NonZeroUsize,
     #[command(flatten)]

@@ -39,7 +39,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
         let operator = args.masters.operator()?.with_limit(PATIENCE);
         let mut stop = StopSignals::catch()?;
-        let _raw = RawMode::enter().context("top is interactive; scripts have `status` and `tasks list`")?;
+        let _raw = RawMode::enter().context("top is interactive; in scripts, use `status` and `tasks list`")?;
         draw(ENTER)?;
         let result = tokio::select! {
             result = run(&operator) => result,

@@ -48,12 +48,12 @@ pub(super) async fn run(
     narrator: &Narrator,
 ) -> anyhow::Result<ExitCode> {
     if plan.of_kind(Kind::Master).count() < 3 || plan.of_kind(Kind::Agent).count() == 0 {
-        bail!("--demo needs at least 3 masters, so that one may die, and an agent");
+        bail!("--demo needs at least 3 masters, to tolerate a failure, and one agent");
     }
     let leaders = LeaderWatch::new(plan)?;
     let leader = timeout(PATIENCE, leaders.await_leader(None))
         .await
-        .context("no master leads")?;
+        .context("no leader was elected")?;
     let term = leaders
         .term(&leader)
         .await
@@ -88,7 +88,7 @@ async fn await_agents(plan: &Plan, masters: &MasterList, narrator: &Narrator) ->
             sleep(LOOK).await;
         }
     };
-    timeout(PATIENCE, all).await.context("the agents do not register")??;
+    timeout(PATIENCE, all).await.context("timed out waiting for agents")??;
     narrator.tell(&format!("{expected} agents are registered"));
     Ok(())
 }
@@ -161,7 +161,7 @@ impl<'a> Demo<'a> {
         loop {
             tokio::select! {
                 happening = self.framework.next() => {
-                    let happening = happening.context("the framework ended without a reason")?;
+                    let happening = happening.context("the framework stopped unexpectedly")?;
                     self.check(&happening)?;
                     return Ok(Step::Happened(happening));
                 }
@@ -195,7 +195,7 @@ impl<'a> Demo<'a> {
                 }
                 Some(_) => {}
             },
-            Happening::Ended { reason } => bail!("the master ended the framework: {reason}"),
+            Happening::Ended { reason } => bail!("the master terminated the framework: {reason}"),
             Happening::Lost { id, state } => {
                 self.faults
                     .push(format!("task {id} was accepted and is now {}", state.as_str_name()));
@@ -226,9 +226,9 @@ impl<'a> Demo<'a> {
         let deadline = Instant::now() + PATIENCE;
         while !self.long_tasks_run() {
             if Instant::now() > deadline {
-                bail!("the tasks do not run after {PATIENCE:?}: look into the logs of masters and agents");
+                bail!("the tasks are not running after {PATIENCE:?}: check the master and agent logs");
             }
-            match timeout(PATIENCE, self.step()).await.context("nothing happens")?? {
+            match timeout(PATIENCE, self.step()).await.context("no progress")?? {
                 Step::Happened(Happening::Subscribed {
                     master, framework_id, ..
                 }) => {
@@ -268,7 +268,7 @@ impl<'a> Demo<'a> {
                 .plan
                 .of_kind(Kind::Agent)
                 .find(|agent| agent.address == task.agent_address);
-            let agent = agent.with_context(|| format!("task {} runs at an unknown agent", task.spec.id))?;
+            let agent = agent.with_context(|| format!("task {} runs on an unknown agent", task.spec.id))?;
             let found = loop {
                 match LongTask::find(&task.spec.id, &task.task_id, agent) {
                     Ok(found) => break found,
@@ -280,7 +280,7 @@ impl<'a> Demo<'a> {
             self.long_tasks.push(found);
         }
         self.narrator
-            .tell(&format!("{LONG_TASKS} long tasks run, and short ones come and go:"));
+            .tell(&format!("{LONG_TASKS} long tasks are running, alongside short ones:"));
         let head = ["task", "agent", "pid"].map(str::to_owned).to_vec();
         let rows = self.long_tasks.iter().map(LongTask::row);
         for line in table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()) {
@@ -326,7 +326,7 @@ impl<'a> Demo<'a> {
         while ended(&self) < self.short_tasks && Instant::now() < deadline {
             timeout(PATIENCE, self.step())
                 .await
-                .context("the short tasks do not end")??;
+                .context("timed out waiting for the short tasks")??;
         }
         let same = self.same_processes();
         let is_good = summary::print(&self, same);

@@ -78,7 +78,7 @@ fn only_start(id: &str, starts: &Path) -> anyhow::Result<i32> {
         [pid] => pid
             .trim()
             .parse()
-            .with_context(|| format!("{id}: '{pid}' is no process id")),
+            .with_context(|| format!("{id}: '{pid}' is not a process id")),
         [] => bail!("{id} has not started yet"),
         many => bail!("{id} was started {} times: {many:?}", many.len()),
     }

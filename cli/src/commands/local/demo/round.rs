@@ -48,11 +48,11 @@ impl Demo<'_> {
     pub(super) async fn round(&mut self, number: usize) -> anyhow::Result<()> {
         let leader = timeout(PATIENCE, self.leaders.await_leader(None))
             .await
-            .context("no master leads")?;
+            .context("no leader was elected")?;
         let pid = self
             .supervisor
             .pid(&leader)
-            .with_context(|| format!("{leader} does not run"))?;
+            .with_context(|| format!("{leader} is not running"))?;
         self.narrator
             .tell(&format!("kill -9 {pid}: the leading master, {leader}"));
         let killed_at = Instant::now();
@@ -72,7 +72,7 @@ impl Demo<'_> {
         let deadline = killed_at + PATIENCE;
         while !round.is_complete() {
             if Instant::now() > deadline {
-                bail!("{PATIENCE:?} after the kill this is known: {round:?}");
+                bail!("the failover is incomplete {PATIENCE:?} after the kill: {round:?}");
             }
             tokio::select! {
                 Some(found) = new_leader.join_next() => {
@@ -81,7 +81,7 @@ impl Demo<'_> {
                     round.new_leader = name;
                     round.leader_after = Some(after);
                 }
-                step = timeout(PATIENCE, self.step()) => match step.context("nothing happens")?? {
+                step = timeout(PATIENCE, self.step()) => match step.context("no progress")?? {
                     Step::Happened(happening) => self.follow(&mut round, &probe, killed_at, &happening),
                     Step::ShortTaskDue => self.start_short_task(),
                 },
@@ -96,10 +96,8 @@ impl Demo<'_> {
         match happening {
             Happening::Subscribed { framework_id, .. } => {
                 round.subscribed_after = Some(killed_at.elapsed());
-                self.narrator.tell_since(
-                    killed_at,
-                    &format!("the framework is subscribed again as {framework_id}"),
-                );
+                self.narrator
+                    .tell_since(killed_at, &format!("the framework resubscribed as {framework_id}"));
                 self.submit(probe.to_owned(), "echo launched after a failover");
             }
             Happening::Update {
@@ -120,13 +118,13 @@ impl Demo<'_> {
             self.narrator.tell_since(
                 killed_at,
                 &format!(
-                    "reconciliation is answered: {} of {LONG_TASKS} long tasks run, {} as the same process",
+                    "reconciled: {} of {LONG_TASKS} long tasks are running, {} as the same process",
                     round.known, round.same
                 ),
             );
             if round.known < LONG_TASKS {
                 self.faults.push(format!(
-                    "only {} of {LONG_TASKS} long tasks were known to run",
+                    "only {} of {LONG_TASKS} long tasks were reported as running",
                     round.known
                 ));
             }
@@ -146,14 +144,14 @@ impl Demo<'_> {
         loop {
             tokio::select! {
                 () = &mut back => break,
-                () = tokio::time::sleep_until(deadline) => bail!("{name} did not come back within {PATIENCE:?}"),
+                () = tokio::time::sleep_until(deadline) => bail!("{name} did not rejoin within {PATIENCE:?}"),
                 step = self.step() => if let Step::ShortTaskDue = step? {
                     self.start_short_task();
                 },
             }
         }
         self.narrator
-            .tell_since(killed_at, &format!("{name} was restarted and follows"));
+            .tell_since(killed_at, &format!("{name} was restarted and is a follower"));
         Ok(())
     }
 

@@ -29,7 +29,7 @@ pub(super) fn print(demo: &Demo<'_>, same: usize) -> bool {
     }
     if same < LONG_TASKS {
         faults.push(format!(
-            "only {same} of {LONG_TASKS} long tasks are the process they were at the start"
+            "only {same} of {LONG_TASKS} long tasks kept their original process"
         ));
     }
     say("");
@@ -63,7 +63,7 @@ pub(super) fn print(demo: &Demo<'_>, same: usize) -> bool {
     }
     say("");
     say(&format!(
-        "  {same} of {LONG_TASKS} long tasks ran through all of it without a restart."
+        "  {same} of {LONG_TASKS} long tasks ran throughout without a restart."
     ));
     say(&format!(
         "  {finished} of {} short tasks finished, {once} of them with exactly one terminal update.",

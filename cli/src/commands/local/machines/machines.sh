@@ -168,7 +168,7 @@ END
 
 keep() {
   while :; do
-    "$@" || echo "$1 ended with $?"
+    "$@" || echo "$1 exited with $?"
     sleep 1
   done
 }

@@ -70,7 +70,7 @@ pub(super) async fn obstacle(work_dir: &Path) -> Option<String> {
         .await
         .is_err()
     {
-        Some("run as root, with the right to make namespaces".to_owned())
+        Some("run as root, with permission to create namespaces".to_owned())
     } else if interfaces.contains(&format!("{INTERFACE}:")) {
         Some(format!(
             "stop the other local cluster, which has the interface {INTERFACE}"
@@ -80,7 +80,7 @@ pub(super) async fn obstacle(work_dir: &Path) -> Option<String> {
             .into_iter()
             .find(|folder| work_dir.starts_with(folder))?;
         Some(format!(
-            "choose a --work_dir outside {hidden}, which each machine has for itself"
+            "choose a --work_dir outside {hidden}, which is private to each machine"
         ))
     }
 }
@@ -137,7 +137,7 @@ impl Machines {
         let kube = std::path::absolute(kube)?;
         run(Command::new(&kube).arg("certify").arg(data).args([HOST, API_SERVICE]))
             .await
-            .context("cannot make certificates; is the program of the control plane that of an earlier release?")?;
+            .context("cannot create certificates; is the control plane binary from an earlier release?")?;
         files::write(data, &kube, count, extender_port, images)?;
         run(Command::new("sh").args(step(data, "images"))).await?;
         let mut switch = Command::new("unshare")
@@ -155,7 +155,7 @@ impl Machines {
             .context("the switch has no output")?
             .read_u8()
             .await;
-        said.context("cannot make the network of the machines; --nodes=tasks needs none")?;
+        said.context("cannot create the machines' network; --nodes=tasks does not need one")?;
         let machines = Machines {
             data: data.to_owned(),
             kube,
@@ -164,7 +164,7 @@ impl Machines {
         match TcpListener::bind((HOST, pulls::PORT)).await {
             Ok(listener) => drop(tokio::spawn(pulls::serve(listener))),
             Err(error) => complain(&format!(
-                "mesoraft local: no image can be pulled from outside: port {}: {error}",
+                "mesoraft local: cannot pull images from registries: port {}: {error}",
                 pulls::PORT
             )),
         }
@@ -178,16 +178,16 @@ impl Machines {
 
     async fn change(&self, plan: &mut Plan, extender_port: u16) -> anyhow::Result<()> {
         let own = std::env::current_exe()
-            .context("cannot find this program's file")?
+            .context("cannot find the path of this binary")?
             .display()
             .to_string();
-        let switch = self.switch.id().context("the switch has ended")?.to_string();
+        let switch = self.switch.id().context("the switch has exited")?.to_string();
         let (count, mut number) = (plan.of_kind(Kind::Agent).count(), 0);
         for member in &mut plan.members {
             if member.kind == Kind::Master || member.name == "kube-apiserver" {
                 let listener = TcpListener::bind(&member.address)
                     .await
-                    .with_context(|| format!("cannot listen at {}", member.address))?;
+                    .with_context(|| format!("cannot listen on {}", member.address))?;
                 member.address = member.address.replace(LOOPBACK, HOST);
                 member.raft_address = member
                     .raft_address
@@ -348,7 +348,7 @@ impl Machines {
     pub(super) async fn clean(self) -> anyhow::Result<()> {
         run(Command::new("sh").args(step(&self.data, "clean")))
             .await
-            .context("control groups of the machines are left")
+            .context("cannot remove the machines' cgroups")
     }
 }
 

@@ -69,7 +69,7 @@ fn an_absent_replica_degrades_and_is_named() {
         replica(3, "follower", 100),
     ]);
     assert_eq!((report.exit_code(), report.failures_tolerated), (1, 0));
-    assert_eq!(report.problems, ["master b:1 does not answer: refused", NO_FAILOVER]);
+    assert_eq!(report.problems, ["master b:1 does not respond: refused", NO_FAILOVER]);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn without_a_leader_the_verdict_says_so() {
         Ok(Vec::new()),
     );
     assert_eq!(report.exit_code(), 2);
-    assert!(report.problems[0].starts_with("nobody leads: 0 of 2 masters answer"));
+    assert!(report.problems[0].starts_with("no leader: 0 of 2 masters respond"));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn masters_that_demand_a_credential_are_not_taken_for_dead() {
     let replicas = vec![unanswered("a:1", "refuses"), unanswered("b:1", "refuses")];
     let report = Report::new(replicas, Err(failed("no")), Some("a:1".to_owned()), Ok(Vec::new()));
     assert_eq!((report.exit_code(), report.leader.as_deref()), (3, Some("a:1")));
-    assert!(report.problems.iter().all(|problem| !problem.contains("nobody leads")));
+    assert!(report.problems.iter().all(|problem| !problem.contains("no leader:")));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_leader_that_lost_its_majority_and_answers_nothing_does_not_count() {
     let replicas = || vec![replica(1, "leader", 100), absent("b:1"), absent("c:1")];
     let report = Report::new(replicas(), Err(failed("503")), None, Ok(Vec::new()));
     assert_eq!((report.exit_code(), report.leader.as_deref()), (2, None));
-    assert!(report.problems[0].starts_with("nobody leads: 1 of 3 masters answer, 2 are needed"));
+    assert!(report.problems[0].starts_with("no leader: 1 of 3 masters respond, 2 are needed"));
     // Another member that was not named answers the leader, or it could not have answered.
     let report = Report::new(replicas(), Ok(Fleet::default()), None, Ok(Vec::new()));
     assert_eq!((report.exit_code(), report.leader.as_deref()), (1, Some("a:1")));
@@ -127,7 +127,7 @@ fn members_that_were_not_asked_count_as_the_leader_knows_them() {
     assert_eq!(
         alone.problems,
         [
-            "master c:9 (raft) does not answer: the leader hears nothing of it",
+            "master c:9 (raft) does not respond: the leader has no contact with it",
             NO_FAILOVER
         ]
     );
@@ -160,7 +160,7 @@ fn replicas_that_differ_at_the_same_index_are_named() {
     let report = report(vec![replica(1, "leader", 100), other, replica(3, "follower", 99)]);
     assert_eq!(
         report.problems,
-        ["masters a:1 and b:1 differ in what they applied up to index 100"]
+        ["masters a:1 and b:1 have diverged: their state differs at index 100"]
     );
 }
 
