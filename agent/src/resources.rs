@@ -231,7 +231,7 @@ mod tests {
             ("cpus:inf", "expected a number"),
             ("cpus:-1", "value <= 0"),
             (":4", "Empty resource name"),
-            ("ports:[9-5]", "no end before its begin"),
+            ("ports:[9-5]", "begin <= end"),
             ("mem(web:5", "the role's ')' is missing"),
             ("mem(a b):5", "whitespace"),
             ("mem():5", "empty string"),

@@ -85,7 +85,7 @@ func read(input io.Reader) (*history, error) {
 		text, err := reader.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
 			if number == 1 {
-				return nil, errors.New("the history does not begin with a line that says what was run")
+				return nil, errors.New("the history does not begin with a run record")
 			}
 			return h, nil
 		}
@@ -103,7 +103,7 @@ func read(input io.Reader) (*history, error) {
 		}
 		if number == 1 {
 			if kind.Record != "run" {
-				return nil, errors.New("the history does not begin with a line that says what was run")
+				return nil, errors.New("the history does not begin with a run record")
 			}
 			if kind.Format != format {
 				return nil, fmt.Errorf("the history has format %d: expected %d", kind.Format, format)

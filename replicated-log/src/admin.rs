@@ -175,7 +175,10 @@ impl Admin {
         }
         let other = members.members.iter().find(|member| member.address == address);
         if let Some(other) = other.filter(|other| other.node_id != node_id) {
-            return Err(leader.refusal(&change, format!("{address} is already used by member {}", other.node_id)));
+            return Err(leader.refusal(
+                &change,
+                format!("{address} is already used by member {}", other.node_id),
+            ));
         }
         let request = proto::AddLearnerRequest {
             node_id,

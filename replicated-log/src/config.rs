@@ -128,7 +128,9 @@ impl Config {
             return Err(ConfigError("cluster_name is empty".into()));
         }
         if self.advertise.is_empty() {
-            return Err(ConfigError("advertise is empty: the other members need an address".into()));
+            return Err(ConfigError(
+                "advertise is empty: the other members need an address".into(),
+            ));
         }
         if !self.join.is_empty() && !self.initial_members.is_empty() {
             return Err(ConfigError("join and initial_members are mutually exclusive".into()));

@@ -167,10 +167,7 @@ impl Founding {
     async fn run(&self) -> Result<(), StartError> {
         let mut round = 0;
         if self.context.store.cluster().is_none() && self.others().next().is_some() {
-            tracing::info!(
-                node_id = self.context.config.node_id,
-                "waiting for cluster bootstrap"
-            );
+            tracing::info!(node_id = self.context.config.node_id, "waiting for cluster bootstrap");
         }
         while self.context.store.cluster().is_none() {
             let answers = self.ask_all().await;

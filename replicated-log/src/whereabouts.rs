@@ -230,7 +230,9 @@ impl Search {
         let missing = status.voters.iter().filter(|(voter, _)| !is_there(**voter));
         let missing: Vec<String> = missing
             .map(|(voter, address)| {
-                let reason = failures.get(address).map_or("another member has that address", String::as_str);
+                let reason = failures
+                    .get(address)
+                    .map_or("another member has that address", String::as_str);
                 format!("node {voter} at {address} ({reason})")
             })
             .collect();

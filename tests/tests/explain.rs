@@ -131,7 +131,7 @@ fn offers_filters_tasks_and_maintenance() -> Result<()> {
     expect(port, &asked_by(&hoarder)?, "role", "does not subscribe to role web")?;
     hoarder.close();
     let (position, offer) = web.wait_for_offer(0)?;
-    expect(port, &question, "offered", "has not answered yet")?;
+    expect(port, &question, "offered", "has not responded yet")?;
 
     let decline = json!({"offer_ids": [offer["id"]], "filters": {"refuse_seconds": 86_400.0}});
     web.accepted(json!({"type": "DECLINE", "decline": decline}))?;

@@ -128,7 +128,7 @@ fn found(cluster: &mut Cluster, file: &Path) -> Result<()> {
     wait_until("the difference is noticed", PATIENCE, || {
         Ok(cluster.masters[0]
             .log_text()
-            .contains("the cluster is not founded: member 3 is to begin with"))
+            .contains("the cluster is not bootstrapped: member 3 is configured to bootstrap from"))
     })?;
     ensure!(
         cluster.leader()?.is_none(),

@@ -116,7 +116,7 @@ fn status_counts_those_that_vote_and_answer() -> Result<()> {
     let report = expect(&[&all], json!([1, "degraded", 0]))?;
     ensure!(report["voters"] == json!(2), "{report:#}");
     let notes = report["notes"].to_string();
-    ensure!(notes.contains("is no member of the cluster"), "{report:#}");
+    ensure!(notes.contains("is not a member of the cluster"), "{report:#}");
 
     cluster.masters[other].kill9()?;
     expect(&[&all], json!([2, "no_leader", 0]))?;

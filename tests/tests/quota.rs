@@ -318,7 +318,7 @@ fn quotas_and_weights_are_set_and_shown_by_the_command_line() -> Result<()> {
         (
             &["quota", "set", "web", "--limit=cpus:2.5;mem:512"],
             true,
-            "role web has the quota",
+            "quota set for role web",
         ),
         (
             &["quota", "list"],
@@ -327,7 +327,7 @@ fn quotas_and_weights_are_set_and_shown_by_the_command_line() -> Result<()> {
         ),
         (&["weights", "set", "web=2", "db=0.5"], true, "2 weights are set"),
         (&["weights", "list"], true, "role  weight\ndb    0.5\nweb   2"),
-        (&["quota", "remove", "web"], true, "role web has no quota any more"),
+        (&["quota", "remove", "web"], true, "quota removed for role web"),
         (&["quota", "list", "-o", "json"], true, "[]"),
     ] {
         let (success, said) = mesoraft(&cluster, arguments)?;

@@ -112,7 +112,7 @@ fn a_cluster_whose_masters_are_lost_comes_back_with_everything_that_runs() -> Re
     let named = |path: &Path| path.display().to_string();
     let masters = format!("--master=127.0.0.1:{}", old.port(follower));
     printed(&["snapshot", "save", &named(&backup), &masters])?;
-    ensure!(complained(&["snapshot", "save", &named(&backup), &masters])?.contains("is there already"));
+    ensure!(complained(&["snapshot", "save", &named(&backup), &masters])?.contains("already exists"));
     let last = old.folder().join("last.snapshot");
     let work_dir = format!("--work_dir={}", named(&old.master_folder(leader)));
     ensure!(complained(&["snapshot", "save", &named(&last), &work_dir])?.contains("stop this master first"));

@@ -166,7 +166,7 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
         Ok(logs().any(|log| log.contains("every member has understood the new message")))
     })?;
     ensure!(
-        !logs().any(|log| log.contains("knows no such call")),
+        !logs().any(|log| log.contains("does not support the request")),
         "a new message was sent to a master that does not know it"
     );
     framework.wind_down()?;
@@ -186,7 +186,7 @@ fn a_program_that_is_too_old_for_the_cluster_says_what_to_start() -> Result<()> 
     let status = cluster.masters[2].wait_for_exit(PATIENCE)?;
     let log = cluster.masters[2].log_text();
     ensure!(
-        !status.success() && log.contains("this program supports versions up to 0: start mesoraft"),
+        !status.success() && log.contains("this binary supports versions up to 0: start mesoraft"),
         "{status}: {log}"
     );
 

@@ -234,7 +234,7 @@ fn values_come_from_files_and_programs() {
     let problem = understood("agent --hostname=file:///no/such/file", &[]).unwrap_err();
     assert!(problem.contains("--hostname: cannot read /no/such/file"), "{problem}");
     let problem = understood("master --ip=10.0.0.1", &[("MESOS_IP_DISCOVERY_COMMAND", "true")]).unwrap_err();
-    assert!(problem.contains("cannot both say"), "{problem}");
+    assert!(problem.contains("cannot both be set"), "{problem}");
     let problem = understood("master", &[("MESOS_IP_DISCOVERY_COMMAND", "exit 3")]).unwrap_err();
     assert!(problem.contains("exit status: 3"), "{problem}");
 }

@@ -224,7 +224,7 @@ async fn a_master_whose_heartbeats_stay_away_is_left() {
     let (_scheduler, mut notices) = start(&[&silent], Encoding::Protobuf);
     subscribed(&mut notices).await;
     let reason = disconnected(&mut notices).await;
-    assert!(reason.starts_with("nothing was heard for"), "{reason}");
+    assert!(reason.starts_with("no data received for"), "{reason}");
     subscribed(&mut notices).await;
 }
 

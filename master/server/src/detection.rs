@@ -164,7 +164,10 @@ fn publish(context: &Context, serving: &watch::Sender<Serving>, next: Serving) {
             let node_id = context.config.node_id;
             match &next.tree {
                 Some(tree) => tracing::info!(node_id, leader = tree.leader_path(), "serving leader detection"),
-                None => tracing::warn!(node_id, "closing all leader detection sessions: no quorum confirms the leader"),
+                None => tracing::warn!(
+                    node_id,
+                    "closing all leader detection sessions: no quorum confirms the leader"
+                ),
             }
         }
         *current = next;

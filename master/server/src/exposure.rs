@@ -120,8 +120,10 @@ impl WeakPeers {
         let by_address = by_address.filter(|_| config.encryption.api != Protection::Mutual);
         let open = [
             by_address.map(|peers| {
-                format!("only the source address identifies {peers}: without --ssl_require_client_cert, \
-                         any process on their hosts can impersonate them")
+                format!(
+                    "only the source address identifies {peers}: without --ssl_require_client_cert, \
+                         any process on their hosts can impersonate them"
+                )
             }),
             self.with_open_executor_api.describe().map(|peers| {
                 format!("any client can impersonate the executors of {peers} without --authenticate_http_executors")

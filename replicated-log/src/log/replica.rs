@@ -215,7 +215,10 @@ impl Replica {
         }
         self.running.close();
         if tokio::time::timeout(STOP_PATIENCE, self.running.wait()).await.is_err() {
-            tracing::warn!(node_id = self.config.node_id, "some background tasks did not stop in time");
+            tracing::warn!(
+                node_id = self.config.node_id,
+                "some background tasks did not stop in time"
+            );
         }
         self.store.close().await;
         self.snapshots.close().await;

@@ -82,7 +82,11 @@ impl Peer for PeerService {
             ..
         } = &self.context;
         let request = request.into_inner();
-        tracing::debug!(node_id = config.node_id, from = request.node_id, "received an identify request");
+        tracing::debug!(
+            node_id = config.node_id,
+            from = request.node_id,
+            "received an identify request"
+        );
         let cluster_id = store.cluster().map(|cluster| cluster.id.to_string());
         if cluster_id.is_some() && request.cluster_id == cluster_id {
             peers.told_address(request.node_id, &request.address);

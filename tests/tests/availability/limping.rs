@@ -28,7 +28,10 @@ fn is_replaced_for_good(scenario: &mut Scenario, limping: usize) -> Result<()> {
 /// Checks that the log of the former leader and the failover history give a reason that mentions `cause`.
 fn says_why(scenario: &Scenario, limping: usize, cause: &str) -> Result<()> {
     let log = scenario.cluster.masters[limping].log_text();
-    let lines: Vec<&str> = log.lines().filter(|line| line.contains("handing over")).collect();
+    let lines: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("transferring leadership"))
+        .collect();
     ensure!(
         lines.iter().any(|line| line.contains(cause)),
         "its log does not blame the {cause}: {lines:?}"

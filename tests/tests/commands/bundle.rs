@@ -35,11 +35,11 @@ fn it_names_the_masters_that_a_quorum_lacks() -> Result<()> {
     cluster.masters[2].kill9()?;
     let dead = [1, 2].map(|index| format!("127.0.0.1:{}", cluster.port(index)));
     check_summary(&cluster, "", |text| {
-        has(text, &["nobody leads: 1 of 3 masters answer, 2 are needed"])?;
+        has(text, &["no leader: 1 of 3 masters respond, 2 are needed"])?;
         dead.iter()
             .try_for_each(|address| has_line(text, address, "Connection refused"))
     })?;
-    refused(1, &cluster, "mesoraft debug bundle b.tgz", "exists already")?;
+    refused(1, &cluster, "mesoraft debug bundle b.tgz", "already exists")?;
     cluster.passed()
 }
 

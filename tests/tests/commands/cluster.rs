@@ -76,7 +76,7 @@ fn a_drill_asks_hands_over_and_tells_who_is_not_back() -> Result<()> {
     drill.write("y\n")?;
     drill.wait_for("tasks lost    0", PATIENCE)?;
     println!("{}", drill.seen());
-    has(&drill.seen(), &["passed", "2 of 2 back", "1 of 1 back"])?;
+    has(&drill.seen(), &["passed", "2 of 2 reconnected", "1 of 1 reconnected"])?;
     ensure!(drill.wait_for_exit(PATIENCE)?.success());
     let third = 3 - former - cluster.wait_for_other_leader(former)?;
 
@@ -96,7 +96,7 @@ fn a_drill_asks_hands_over_and_tells_who_is_not_back() -> Result<()> {
     cluster.masters[former].kill9()?;
     eventually(
         &cluster,
-        "mesoraft drill failover --timeout=1secs 2>&1 | grep 'cannot spare a master'",
+        "mesoraft drill failover --timeout=1secs 2>&1 | grep 'cannot tolerate a master failure'",
     )?;
     cluster.passed()
 }

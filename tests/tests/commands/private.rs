@@ -85,7 +85,7 @@ fn a_commented_out_credential_is_rejected_and_warned_about() -> Result<()> {
         1,
         &cluster,
         "mesoraft weights list --credential=former",
-        "holds no credential",
+        "contains no credential",
     )?;
     cluster.passed()
 }

@@ -118,7 +118,7 @@ fn a_renewal_that_cannot_work_is_rejected_and_reported() -> Result<()> {
         (API, BOTH, IP, DAY..2 * DAY, "/cert.pem is not valid before"),
     ] {
         renew(&pki, 0, port, usages, ip, valid)?;
-        status_becomes(&cluster, ALL, 0, &["the former certificates stay in use", reason])?;
+        status_becomes(&cluster, ALL, 0, &["the previous certificates stay in use", reason])?;
         wait_until(reason, PATIENCE, || Ok(cluster.masters[0].log_text().contains(reason)))?;
     }
     let metrics = [
@@ -162,7 +162,7 @@ fn a_master_that_trusts_another_authority_is_named_before_and_right_after_its_re
         let (code, _, errors) = crate::status(&cluster, ALL, "table")?;
         codes.extend([code, crate::status(&cluster, &[leader], "table")?.0]);
         ensure!(
-            errors.contains("reaches no other master") && errors.contains("does not hear from the leader"),
+            errors.contains("reaches no other master") && errors.contains("has no contact with the leader"),
             "{errors}"
         );
         Ok(true)

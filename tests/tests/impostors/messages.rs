@@ -181,7 +181,7 @@ fn no_other_host_speaks_for_a_driver_and_status_names_what_stays_open() -> Resul
     driver.check_long()?;
 
     expect_warning(&cluster, &format!("only the source address identifies {from}:"), true)?;
-    let executors = format!("anybody can speak for the executors of {agent}");
+    let executors = format!("any client can impersonate the executors of {agent}");
     expect_warning(&cluster, &executors, false)?;
     cluster.agents[0].kill9()?;
     cluster.agents[0].remove_flag("authenticate_http_executors");

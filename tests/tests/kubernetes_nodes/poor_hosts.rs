@@ -35,7 +35,7 @@ fn check_names_everything_that_a_machine_lacks() -> Result<()> {
         "install containerd and start it",
         "needs root",
         "install kubelet",
-        "port 10250, which is taken",
+        "port 10250, which is in use",
         "'true' is not kube-proxy",
     ] {
         ensure!(said.contains(sentence), "no '{sentence}' in {said}");
@@ -104,7 +104,7 @@ pub(crate) fn a_node_says_what_is_wrong(fleet: &Fleet) -> Result<()> {
     mesoraft("agents reactivate agent-1")?;
     fleet.api.apply(&deployment("late", 1, "32Mi"))?;
 
-    fleet.node_says("agent-1", "refuses the bootstrap token: it has expired")?;
+    fleet.node_says("agent-1", "rejected the bootstrap token: it has expired")?;
     fleet.node_says("agent-1", "kubelet needs port 10250")?;
     ensure!(fs::read_to_string(fleet.folder.join("kubernetes.log"))?.contains("kubelet needs port 10250"));
     drop(squatter);

@@ -78,7 +78,7 @@ fn quota_holds(fleet: &Fleet) -> Result<()> {
     )?;
     has("reports/two", "batch", 100.0)?;
     eventually_says(
-        "the quota of the Mesos role 'batch' allows 150 mem: 100 are in use, the pod takes 100",
+        "the quota of the Mesos role 'batch' allows 150 mem: 100 are in use, the pod requests 100",
         || fleet.kubectl("describe pods --namespace=reports --show-events"),
     )?;
     mesoraft("quota set batch --limit=mem:200")?;
@@ -106,7 +106,7 @@ fn pods_past_the_scheduler(fleet: &Fleet) -> Result<()> {
         "a neighbour has paid for the greedy pod"
     );
 
-    fleet.event_says("reports", "allows 200 mem: 200 are in use, the pod takes 40")?;
+    fleet.event_says("reports", "allows 200 mem: 200 are in use, the pod requests 40")?;
     eventually_says("NotFound", || {
         Ok(fleet.api.get("/api/v1/namespaces/reports/pods/by-hand")?.to_string())
     })

@@ -59,7 +59,7 @@ fn commands_agents_redirects_and_detection_follow_the_leader() -> Result<()> {
 
     says(&cluster, &["status"], 3, "speaks TLS only")?;
     let https = format!("--master=https://127.0.0.1:{}", cluster.port(0));
-    says(&cluster, &["status", &https], 3, "certificate is refused")?;
+    says(&cluster, &["status", &https], 3, "certificate was rejected")?;
     cluster.passed()
 }
 
@@ -82,7 +82,7 @@ fn the_variables_and_default_suites_of_mesos_work_and_others_get_modern_ones() -
         0,
         "42nd",
     )?;
-    logs(&cluster.masters[0], "not heeded: LIBPROCESS_SSL_ENABLE_DOWNGRADE")?;
+    logs(&cluster.masters[0], "ignored setting: LIBPROCESS_SSL_ENABLE_DOWNGRADE")?;
 
     let mut driver = Command::new(std::env::var("MESORAFT_PYTHON")?);
     driver.arg(scripts().join("tls_driver.py")).arg(cluster.addresses());

@@ -160,7 +160,7 @@ fn handshakes_that_never_end_are_bounded_and_lock_nobody_out() -> Result<()> {
         let end = connection.read(&mut [0]).map_err(|error| error.kind());
         ensure!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     }
-    logs(&cluster.masters[leader], "the handshake did not end")?;
+    logs(&cluster.masters[leader], "the handshake timed out")?;
     ensure!(standing(&cluster, leader)? == before);
     cluster.passed()
 }

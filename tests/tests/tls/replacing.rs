@@ -53,7 +53,7 @@ fn authorities_and_certificates_are_replaced_without_a_restart_or_an_election() 
         &cluster,
         &["status", &old.flag("operator")],
         0,
-        "the former certificates stay in use",
+        "the previous certificates stay in use",
     )?;
     replace("key.pem")?;
     on_every_master(&cluster, "the new certificates are shown", |port| {

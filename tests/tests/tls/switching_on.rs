@@ -141,7 +141,7 @@ fn every_protection_is_switched_on_under_load_and_nobody_is_lost() -> Result<()>
     ensure!(framework.journal()?.framework_ids().len() == 1);
     ensure!(master::active_agents(cluster.leader_port()?)? == agents);
     says(&cluster, &["status", &pki.flag("operator"), &proving], 0, "healthy")?;
-    says(&cluster, &["status", &pki.flag("operator")], 3, "demands a credential")?;
+    says(&cluster, &["status", &pki.flag("operator")], 3, "requires a credential")?;
     says(&cluster, &["status", &proving], 3, "speaks TLS only")?;
     says(&cluster, &["members", "list"], 1, "speaks TLS only")?;
     http::authorize(Some(GUEST));

@@ -266,7 +266,7 @@ impl Tour {
         self.browser.sees("#notice", "The leader changed")?;
         self.browser.click("Masters")?;
         self.browser
-            .sees("main", &format!("Master {} does not answer", old + 1))?;
+            .sees("main", &format!("Master {} does not respond", old + 1))?;
         self.browser.sees("main", "No other master may fail.")?;
         pictures::take(&self.browser, "masters")?;
         self.cluster.masters[old].start()?;
@@ -279,7 +279,7 @@ impl Tour {
     fn lose_the_master_of_the_page(&mut self) -> Result<()> {
         let port = self.cluster.leader_port()?;
         self.kill_the_leader_under(port)?;
-        self.browser.sees("#notice", "stopped answering")?;
+        self.browser.sees("#notice", "stopped responding")?;
         self.print("written after the move")
     }
 

@@ -128,9 +128,7 @@ fn check_end(input: &mut dyn Read, records: u64, state_hash: u128) -> Result<(),
     }
     let hash = u128::from_le_bytes(read_array(input)?);
     if hash != state_hash {
-        return Err(damaged(format!(
-            "state hash {state_hash:032x}, expected {hash:032x}"
-        )));
+        return Err(damaged(format!("state hash {state_hash:032x}, expected {hash:032x}")));
     }
     Ok(())
 }

@@ -156,8 +156,7 @@ fn parse_item(item: &str, default_role: &str) -> Result<v1::Resource, ResourceEr
     if amount.starts_with('[') {
         resource.r#type = value::Type::Ranges.into();
         let ranges = parse_ranges(amount);
-        resource.ranges =
-            Some(ranges.ok_or_else(|| bad("expected '[<begin>-<end>, …]' with begin <= end"))?);
+        resource.ranges = Some(ranges.ok_or_else(|| bad("expected '[<begin>-<end>, …]' with begin <= end"))?);
     } else if let Some(inner) = amount.strip_prefix('{') {
         let inner = inner.strip_suffix('}').ok_or_else(|| bad("the set's '}' is missing"))?;
         resource.r#type = value::Type::Set.into();

@@ -147,7 +147,10 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
         (Kind::NoFailover, text)
     });
     let even = (voters > 0 && voters.is_multiple_of(2)).then(|| {
-        let text = format!("{voters} masters tolerate no more failures than {}: add one", voters - 1);
+        let text = format!(
+            "{voters} masters tolerate no more failures than {}: add one",
+            voters - 1
+        );
         (Kind::EvenVoters, text)
     });
     let finding = |(kind, text)| Finding {

@@ -39,7 +39,10 @@ impl Snapshots {
         };
         if let Err(error) = context.log.read_barrier().await {
             tracing::info!(%error, "a snapshot could not be confirmed");
-            return HttpResponse::text(503, "No quorum of masters responds, so this master's state may be stale");
+            return HttpResponse::text(
+                503,
+                "No quorum of masters responds, so this master's state may be stale",
+            );
         }
         let published = context.published.load_full();
         if published.registry.cluster().leader.is_none() {

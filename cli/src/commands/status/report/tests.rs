@@ -146,7 +146,7 @@ fn a_removed_master_counts_for_nothing() {
         (2, 0, 1)
     );
     assert_eq!(report.replicas[2].role, "removed");
-    assert_eq!(report.problems, ["2 masters bear no more failures than 1: add one"]);
+    assert_eq!(report.problems, ["2 masters tolerate no more failures than 1: add one"]);
     assert_eq!(report.notes.len(), 1);
 }
 

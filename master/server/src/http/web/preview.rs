@@ -59,8 +59,7 @@ pub(super) fn preview(scene: &Scene) -> Result<Preview, Answer> {
         }
         Action::Kill => {
             let (_, task) = tasks::find(&scene.registry, query)?;
-            let sentence =
-                "The task will be killed according to its kill policy. Its framework is notified, and may launch it \
+            let sentence = "The task will be killed according to its kill policy. Its framework is notified, and may launch it \
                  again.";
             (task.name.to_string(), Ok(vec![sentence.to_owned()]))
         }
