@@ -34,8 +34,8 @@ struct Fire {
 }
 
 #[test]
-#[ignore = "needs root and Go"]
-fn two_hundred_pods_notice_nothing_of_dying_masters_frameworks_and_api_servers() -> Result<()> {
+#[ignore = "long: cargo xtask soak; needs root and Go"]
+fn soak_two_hundred_pods_notice_nothing_of_dying_masters_frameworks_and_api_servers() -> Result<()> {
     let stage = Stage::set(Cluster::builder().agents(AGENTS))?;
     let standby = stage.framework("standby")?;
     let mut fire = Fire::light(stage, standby)?;

@@ -22,8 +22,8 @@ const CHOSEN: &[&str] = &[
 ];
 
 #[test]
-#[ignore = "needs root, Go and containerd"]
-fn chosen_specifications_of_kubernetes_pass() -> Result<()> {
+#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
+fn soak_chosen_specifications_of_kubernetes_pass() -> Result<()> {
     let fleet = Fleet::watched(3)?;
     images::push_common()?;
     let file = fleet.folder.join("results.jsonl");

@@ -23,7 +23,7 @@ const TARGETS: [&str; 6] = [
     "scheduler_calls",
     "stored_bytes",
 ];
-/// Seconds of all targets together in the tests of every change; each processor takes one target at a time.
+/// Seconds of all targets together in the soak tests; each processor takes one target at a time.
 const SECONDS: u64 = 60;
 /// Memory that an input may take, in megabytes; a tenth of it is normal.
 const MEMORY: u64 = 1024;
@@ -34,14 +34,14 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=1";
 
-/// Where the tests of every change begin, so that they do the same each time; 0 begins anywhere.
+/// Where the soak tests begin, so that they do the same each time; 0 begins anywhere.
 const SEED: u32 = 1;
 
-/// The profile of the tests of every change, and that of longer runs.
+/// The profile of the soak tests, and that of longer runs.
 const BOUNDED_PROFILE: &str = "bounded";
 const PROFILE: &str = "release";
 
-/// The run of every change: how many targets passed and failed.
+/// The run of the soak tests: how many targets passed and failed.
 pub(crate) fn bounded() -> Result<(u64, u64)> {
     run(BOUNDED_PROFILE, &TARGETS, SECONDS, SEED)
 }
@@ -91,11 +91,6 @@ fn run(profile: &str, targets: &[&str], seconds: u64, seed: u32) -> Result<(u64,
     Ok((targets.len() as u64 - failed, failed))
 }
 
-/// Compiles all that [`bounded`] runs.
-pub(crate) fn compilation() -> Result<Command> {
-    compilation_in(BOUNDED_PROFILE)
-}
-
 fn compilation_in(profile: &str) -> Result<Command> {
     packages::ensure(packages::CPP)?;
     Ok(cargo(&["build", "--profile", profile, "--quiet", "--target", &host()?]))
@@ -112,10 +107,11 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 }
 
 /// Clippy in that workspace.
-pub(crate) fn clippy() -> Result<[Command; TARGETS.len()]> {
-    let host = host()?;
-    let rustc = |name| cargo(&["rustc", "--profile", BOUNDED_PROFILE, "--target", &host, "--bin", name]);
-    Ok(TARGETS.map(rustc).map(shell::linting))
+pub(crate) fn clippy() -> Command {
+    let mut command = shell::cargo(["clippy", "--", "-D", "warnings"]);
+    // Without the coverage flags and in the shared target folder, most dependencies are checked already.
+    command.current_dir(folder()).env("CARGO_TARGET_DIR", shell::target());
+    command
 }
 
 /// Fuzzes one target. What it learns stays below `target/`; what breaks it is left there, to be added to `tests/fuzz/regressions/`.

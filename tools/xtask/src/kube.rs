@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{packages, planted, shell};
+use crate::{packages, shell};
 
 /// The page with what came of the specifications.
 const PAGE: &str = "docs/kubernetes/conformance.md";
@@ -25,13 +25,15 @@ pub(crate) fn build() -> Result<PathBuf> {
 
 /// The same, with what the tests of kubelets run besides.
 pub(crate) fn build_for_nodes() -> Result<PathBuf> {
-    let kube = build_for_specifications()?;
+    packages::ensure(packages::NODES)?;
+    let kube = build()?;
     go(&kube.with_file_name("helm"), "helm.sh/helm/v4/cmd/helm")?;
     go(&kube.with_file_name("metrics-server"), "./metrics-server")?;
     Ok(kube)
 }
 
-fn build_for_specifications() -> Result<PathBuf> {
+/// The same, with the conformance tests and the programs of their images.
+pub(crate) fn build_for_specifications() -> Result<PathBuf> {
     packages::ensure(packages::NODES)?;
     packages::ensure(packages::CONFORMANCE)?;
     let kube = build()?;
@@ -60,7 +62,6 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
     let targets = [
         "build",
         "--workspace",
-        planted::FEATURE,
         "--bin=mesoraft",
         "--bin=kubernetes_conformance",
         "--test=kubernetes_nodes",

@@ -3,9 +3,11 @@
 //! Must never be needed to build or run the product itself, and must not depend on any crate of the workspace: it has
 //! to work when they do not compile.
 
+mod api;
 mod bench;
 mod chaos;
 mod clients;
+mod deny;
 mod fresh_root;
 mod fuzz;
 mod kube;
@@ -25,31 +27,34 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 const USAGE: &str = "\
-usage: cargo xtask <verb>
+usage: cargo xtask <command>
 
-  verify          formatting, clippy, unit tests, documentation; writes nothing to the sources
-  fix             format and apply what clippy can repair
-  test [NAME]     every test: installs the clients it needs, builds, runs unit tests and whole clusters;
-                  with NAME only the cluster test file tests/tests/NAME.rs; with --tidy formatting and linters count, too
-  clients         set up the framework clients (from PyPI, npm, Maven and the Go modules, under target/clients) and the Kubernetes control
-                  plane, and print where they are
-  package [--program FILE] [--out DIR] [--quick]
-                  a .deb, a .tar.gz and an OCI image in DIR (target/dist), from a release build or from FILE; --quick hardly
-                  compresses them
-  fresh-root      set up the minimal Debian in which the tests install the packages, and print where it is
-  bench [NAME]    run the benchmarks (or one of them) with release binaries and print their tables, with all goals at
-                  the end; --quick runs them small and short
+  test [--system] [--tidy] [NAME...]
+                  install what the tests need and run all but the long ones; --system leaves out what `cargo test --workspace`
+                  runs, --tidy adds the lints, NAME selects a test program such as leader_lost
+  lint            formatting, clippy, licences and the public API
+  verify          lints, unit tests and rustdoc
+  fix             format and apply clippy's fixes
+  api [--record REV | --compare OLD NEW]
+                  check the public Rust API against the last release, record a release, or compare two revisions
+  audit           check the dependencies against the RustSec advisories
+  soak [NAME...]  the long tests under faults, and a minute of fuzzing
   chaos [--minutes M] [ARGUMENTS]
-                  clusters of real processes under faults, with 3 and with 5 masters in turn, for M minutes (60); further
-                  arguments go to `mesoraft chaos run`; histories are left under target/chaos
+                  inject faults into clusters of 3 and 5 masters for M minutes (60); further arguments go to
+                  `mesoraft chaos run`; histories are kept in target/chaos
   conformance [--nodes=tasks] [--resume] [PATTERN...]
-                  Kubernetes's own specifications on a local cluster (the better part of an hour), or some of them;
-                  --resume runs only what has not passed in the run before
-  simulate        many seeds of the simulation on all cores: --seeds N [--seed S] [--minutes M]; one of them again:
-                  simulate run --seed S [...]; the test of the tests: simulate planted [BUG...] [--seeds-max N]
-  planted         whether unit tests find the planted bugs that are theirs
+                  the Kubernetes conformance tests (about an hour), or some of them; --resume skips those that have passed
+  simulate        many seeds of the simulation: --seeds N [--seed S] [--minutes M]; one seed: simulate run --seed S;
+                  search for injected bugs: simulate planted [BUG...] [--seeds-max N]
+  planted         check that the unit tests find their injected bugs
   fuzz [--seconds N] [TARGET...]
-                  feed decoders and the registry with broken and odd messages for N seconds altogether (60)
+                  fuzz the decoders and the registry for N seconds in total (60)
+  bench [NAME]    run all benchmarks, or one, with release binaries; --quick only checks that they work
+  package [--program FILE] [--out DIR] [--quick]
+                  build a .deb, a .tar.gz and an OCI image in DIR (target/dist), from a release build or from FILE; --quick
+                  compresses less
+  clients         install the framework clients and build Kubernetes in target/clients, and print their paths
+  fresh-root      set up the minimal Debian in which the tests install the packages, and print its path
   help            this text
 ";
 
@@ -71,14 +76,30 @@ fn run(arguments: &[String]) -> Result<bool> {
         Some((verb, rest)) => (verb.as_str(), rest),
         None => ("help", arguments),
     };
-    let builds_the_program = ["verify", "fix", "test", "bench", "chaos", "conformance", "package"].contains(&verb);
+    let builds_the_program = [
+        "verify",
+        "lint",
+        "api",
+        "fix",
+        "test",
+        "soak",
+        "bench",
+        "chaos",
+        "conformance",
+        "package",
+    ]
+    .contains(&verb);
     if builds_the_program {
         packages::ensure(packages::OPENSSL)?;
     }
     match verb {
         "verify" => verify::verify(),
         "fix" => verify::fix(),
+        "api" => api::api(rest),
+        "lint" => Ok(tidy::lint()),
+        "audit" => deny::advisories(),
         "test" => test::test(rest),
+        "soak" => test::soak(rest),
         "clients" => {
             let clients = clients::install()?;
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
@@ -104,7 +125,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         }
         unknown => {
             eprint!("{USAGE}");
-            bail!("there is no verb '{unknown}'")
+            bail!("unknown command '{unknown}'")
         }
     }
 }

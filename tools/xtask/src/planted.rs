@@ -86,12 +86,9 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Compiles the defects in. Each sleeps until it is chosen, so the tests have them everywhere, and are compiled only once.
-pub(crate) const FEATURE: &str = "--features=planted/planted-bugs";
-
 /// Looks for all of them. Returns how many were found and how many not.
 pub(crate) fn by_unit_tests() -> Result<(u64, u64)> {
-    let programs = programs::build(&["--workspace", FEATURE, "--lib"])?;
+    let programs = programs::build(&["--workspace", "--lib"])?;
     let (mut found, mut missed) = (0, 0);
     for (bug, folder, test) in BUGS {
         let program = programs.iter().find(|program| program.is_in(folder));

@@ -24,9 +24,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Marks everything that a program has started, so that it can be ended with it.
 const MARK: &str = "MESORAFT_TEST_PROGRAM";
 
-/// What a test prints that cannot be done on this machine, with the reason. It passes, and nobody is to overlook it.
-const LEFT_OUT: &str = "NOT TESTED";
-
 /// One test program, built.
 #[derive(Debug)]
 pub(crate) struct Program {
@@ -55,8 +52,10 @@ pub(crate) struct Conditions {
     pub(crate) at_once: usize,
     /// A program that has not ended by then is killed and counts as failed.
     pub(crate) limit: Duration,
-    /// What a program is started with.
-    pub(crate) arguments: fn(&Program) -> &'static [&'static str],
+    /// Tests at the same time in each program.
+    pub(crate) threads: usize,
+    /// The arguments that select the tests.
+    pub(crate) filter: &'static [&'static str],
     pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
@@ -177,7 +176,8 @@ fn start(program: Program, conditions: &Conditions, folder: &Path) -> Result<Run
     let output = folder.join(format!("{}.txt", program.name.replace(['/', ' '], "-")));
     let file = File::create(&output).with_context(|| format!("cannot create {}", output.display()))?;
     let child = Command::new(&program.path)
-        .args((conditions.arguments)(&program))
+        .args(conditions.filter)
+        .arg(format!("--test-threads={}", conditions.threads))
         .current_dir(&program.folder)
         .envs(conditions.environment.iter().map(|(name, value)| (name, value)))
         .env("CARGO_MANIFEST_DIR", &program.folder)
@@ -212,9 +212,8 @@ fn ended(mut running: Running, status: Option<ExitStatus>, tally: &mut Tally) ->
     }
     let passed = status.is_some_and(|status| status.success());
     if passed {
-        println!("{name}: {own} in {seconds:.1} s");
-        for line in output.lines().filter(|line| line.contains(LEFT_OUT)) {
-            println!("{name}: {line}");
+        if own != Tally::default() {
+            println!("{name}: {own} in {seconds:.1} s");
         }
     } else {
         let how = status.map_or("killed: its time is over".to_owned(), |status| status.to_string());
@@ -269,7 +268,8 @@ mod tests {
         let conditions = Conditions {
             at_once: 2,
             limit,
-            arguments: |_| &[],
+            threads: 1,
+            filter: &[],
             environment: Vec::new(),
         };
         let mut tally = Tally::default();

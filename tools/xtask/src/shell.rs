@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail};
 
@@ -22,13 +21,6 @@ pub(crate) fn target() -> PathBuf {
     }
 }
 
-static COMPILES_ONCE: AtomicBool = AtomicBool::new(false);
-
-/// From now on cargo keeps nothing that would speed up a second compilation: for all crates that is 6 GB, and a minute.
-pub(crate) fn compile_once() {
-    COMPILES_ONCE.store(true, Ordering::Relaxed);
-}
-
 /// A cargo invocation in the root folder, by the cargo that started us.
 pub(crate) fn cargo<I, S>(arguments: I) -> Command
 where
@@ -37,9 +29,6 @@ where
 {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments).current_dir(root());
-    if COMPILES_ONCE.load(Ordering::Relaxed) && std::env::var_os("CARGO_INCREMENTAL").is_none() {
-        command.env("CARGO_INCREMENTAL", "0");
-    }
     // `cargo run` has told us of our own package. ring watches these variables, and all that depends on it would be compiled anew
     // after each cargo command that is typed by hand.
     for (name, _) in std::env::vars_os() {

@@ -1,4 +1,4 @@
-//! Every test: unit tests of all crates, whole clusters of real processes with real clients, and some minutes of simulation.
+//! Runs the tests, including those that `cargo test` ignores, after installing what they need.
 //!
 //! The last line is always `N passed, N failed`.
 
@@ -15,9 +15,13 @@ use crate::{clients, fuzz, kube, mesos_go, packages, planted, shell, simulate, t
 
 /// Asks for the linters, too.
 const TIDY: &str = "--tidy";
-/// The package whose tests start whole clusters.
-const CLUSTER_PACKAGE: &str = "cluster-tests";
-/// Its folder.
+/// Selects [`Suite::System`].
+const SYSTEM: &str = "--system";
+/// The start of the name of every long test.
+const SOAK: &str = "soak_";
+/// Not a test: other tests run it as a child process.
+const CHILD_PROCESS: &str = "serves_a_file_system";
+/// The folder of the package whose tests start whole clusters.
 const CLUSTER_FOLDER: &str = "tests";
 /// Test programs at the same time: they mostly wait for clusters, whose timers bear a busy machine.
 const AT_ONCE: usize = 3;
@@ -36,8 +40,29 @@ const HEAVY: [&str; 4] = [
 /// Longest time of one test program: twice what the slowest takes on two busy cores.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(40 * 60);
 
+/// A selection of tests. Those that need root or another toolchain, and the long ones, are marked `#[ignore]`.
+#[derive(Clone, Copy, PartialEq)]
+enum Suite {
+    /// Everything but the long tests.
+    All,
+    /// The same without what `cargo test --workspace` runs.
+    System,
+    /// The long tests.
+    Soak,
+}
+
+impl Suite {
+    fn filter(self) -> &'static [&'static str] {
+        match self {
+            Suite::All => &["--include-ignored", "--skip", SOAK, "--skip", CHILD_PROCESS],
+            Suite::System => &["--ignored", "--skip", SOAK, "--skip", CHILD_PROCESS],
+            Suite::Soak => &["--ignored", SOAK],
+        }
+    }
+}
+
 /// How many tests passed and failed, counted from the summaries of the test programs.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(crate) struct Tally {
     passed: u64,
     failed: u64,
@@ -78,26 +103,38 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Runs all tests, or with a name only the cluster test file of that name. With `--tidy` it also looks whether the sources are tidy; what
-/// is not counts as failed, and is shown at the end. Returns whether everything passed.
+/// `test [--system] [--tidy] [NAME...]`. Returns whether everything passed.
 pub(crate) fn test(arguments: &[String]) -> Result<bool> {
-    let start = Instant::now();
-    let mut tally = Tally::default();
-    let (options, names): (Vec<&str>, Vec<&str>) = arguments
+    let has = |option| arguments.iter().any(|argument| argument == option);
+    let suite = if has(SYSTEM) { Suite::System } else { Suite::All };
+    Ok(run(suite, &names(arguments, &[SYSTEM, TIDY])?, has(TIDY)))
+}
+
+/// `soak [NAME...]`. Returns whether everything passed.
+pub(crate) fn soak(arguments: &[String]) -> Result<bool> {
+    Ok(run(Suite::Soak, &names(arguments, &[])?, false))
+}
+
+/// The arguments that are not among the `options`.
+fn names<'a>(arguments: &'a [String], options: &[&str]) -> Result<Vec<&'a str>> {
+    let names = arguments
         .iter()
         .map(String::as_str)
-        .partition(|argument| argument.starts_with("--"));
-    ensure!(
-        matches!(options[..], [] | [TIDY]),
-        "expected [{TIDY}] [NAME], not '{}'",
-        arguments.join(" ")
-    );
-    if names.is_empty() {
-        shell::compile_once();
-    }
-    let passed = everything(names.first().copied(), &mut tally);
+        .filter(|word| !options.contains(word));
+    names
+        .map(|name| {
+            ensure!(!name.starts_with('-'), "unknown option '{name}'");
+            Ok(name)
+        })
+        .collect()
+}
+
+fn run(suite: Suite, names: &[&str], with_lints: bool) -> bool {
+    let start = Instant::now();
+    let mut tally = Tally::default();
+    let passed = run_tests(suite, names, &mut tally);
     let mut untidy = Vec::new();
-    if options.contains(&TIDY) {
+    if with_lints {
         println!("the tests took {} s", start.elapsed().as_secs());
         let tidy;
         (tidy, untidy) = tidy::check();
@@ -117,11 +154,14 @@ pub(crate) fn test(arguments: &[String]) -> Result<bool> {
         tally.at_least_one_failed();
     }
     println!("{tally}");
-    Ok(matches!(passed, Ok(true)))
+    matches!(passed, Ok(true))
 }
 
 /// Installs and builds what the tests run besides the product. Returns the variables that tell them where it is.
-fn other_programs() -> Result<Vec<(&'static str, PathBuf)>> {
+fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
+    if suite == Suite::Soak {
+        kube::build_for_specifications()?;
+    }
     let clients = clients::install()?;
     packages::ensure(packages::GO)?;
     packages::ensure(packages::ZOOKEEPER_CLIENT)?;
@@ -151,70 +191,84 @@ fn while_compiling<T>(compilations: &[Command], work: impl FnOnce() -> Result<T>
     })
 }
 
-fn everything(only: Option<&str>, tally: &mut Tally) -> Result<bool> {
-    // Everything in one go, so that each dependency is compiled once, with the features of the whole workspace. It also
-    // makes the binary that the clusters run.
-    let workspace = shell::cargo(["build", "--workspace", planted::FEATURE, "--tests", "--bin=mesoraft"]);
-    let mut environment = while_compiling(&[workspace], other_programs)?;
+fn run_tests(suite: Suite, names: &[&str], tally: &mut Tally) -> Result<bool> {
+    // The build of `cargo test --workspace`, with the binary that the clusters run.
+    let workspace = shell::cargo(["test", "--workspace", "--no-run", "--quiet"]);
+    let mut environment = while_compiling(&[workspace], || other_programs(suite))?;
     environment.push(("MESORAFT_BIN", shell::target().join("debug/mesoraft")));
-    let clusters = Conditions {
+    let conditions = Conditions {
         at_once: AT_ONCE,
         limit: PROGRAM_LIMIT,
-        arguments: |program| match program.is_named(MOSTLY_WAITING) {
-            true => &["--test-threads=6", "--show-output"],
-            false => &["--test-threads=1", "--show-output"],
-        },
+        threads: 1,
+        filter: suite.filter(),
         environment,
     };
-    if let Some(name) = only {
-        let mut named = programs::build(&["--workspace", planted::FEATURE, "--test", name])?;
-        named.retain(|program| program.is_in(CLUSTER_FOLDER));
-        ensure!(!named.is_empty(), "there is no file of cluster tests called {name}");
-        return programs::run(named, &clusters, tally);
+    let mut programs = programs::build(&["--workspace"])?;
+    if !names.is_empty() {
+        for name in names {
+            ensure!(
+                programs.iter().any(|it| it.is_named(name)),
+                "unknown test program '{name}'"
+            );
+        }
+        programs.retain(|program| names.iter().any(|name| program.is_named(name)));
+        let passed = run_programs(programs, conditions, tally)?;
+        ensure!(*tally != Tally::default(), "no test matches the selection");
+        return Ok(passed);
     }
-    let (of_clusters, others) = programs::build(&["--workspace", planted::FEATURE, "--tests"])?
-        .into_iter()
-        .partition(|program| program.is_in(CLUSTER_FOLDER));
-    // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
-    let of_clusters: Vec<Program> = of_clusters;
-    let (alone, mut of_clusters): (Vec<Program>, Vec<Program>) = of_clusters
-        .into_iter()
-        .partition(|program| program.is_named(MOSTLY_WAITING));
-    of_clusters.sort_by_key(|program| {
-        let heavy = HEAVY.iter().position(|name| program.is_named(name));
-        (!program.is_named(LONGEST), heavy)
-    });
-    // The fuzzer first: it ends with one crate on one processor, and the clusters have a use for the other.
-    let compilations = [fuzz::compilation()?, simulate::compilation()];
-    let mut passed = while_compiling(&compilations, || {
-        Ok(without_clusters(others, tally)?
-            & programs::run(of_clusters, &clusters, tally)?
-            & programs::run(alone, &clusters, tally)?)
-    })?;
-    for (held, broken) in [planted::by_unit_tests()?, simulate::bounded()?, fuzz::bounded()?] {
+    let (mut passed, checks) = match suite {
+        Suite::Soak => (run_programs(programs, conditions, tally)?, vec![fuzz::bounded()?]),
+        Suite::All | Suite::System => (
+            while_compiling(&[simulate::compilation()], || run_programs(programs, conditions, tally))?,
+            vec![planted::by_unit_tests()?, simulate::bounded()?],
+        ),
+    };
+    for (held, broken) in checks {
         tally.passed += held;
         tally.failed += broken;
         passed &= broken == 0;
     }
+    if suite == Suite::All {
+        passed &= doctests(tally)?;
+    }
     Ok(passed)
 }
 
-/// The tests of every crate that need no cluster.
-pub(crate) fn unit(tally: &mut Tally) -> Result<bool> {
-    let selection = ["--workspace", planted::FEATURE, "--tests", "--exclude", CLUSTER_PACKAGE];
-    without_clusters(programs::build(&selection)?, tally)
+fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tally) -> Result<bool> {
+    let (alone, mut others): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(MOSTLY_WAITING));
+    // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
+    others.sort_by_key(|program| {
+        let heavy = HEAVY.iter().position(|name| program.is_named(name));
+        (!program.is_named(LONGEST), heavy)
+    });
+    let passed = programs::run(others, &conditions, tally)?;
+    Ok(programs::run(
+        alone,
+        &Conditions {
+            threads: 6,
+            ..conditions
+        },
+        tally,
+    )? && passed)
 }
 
-fn without_clusters(programs: Vec<Program>, tally: &mut Tally) -> Result<bool> {
+/// The tests of `cargo test --workspace` outside the package of cluster tests.
+pub(crate) fn unit(tally: &mut Tally) -> Result<bool> {
+    let mut programs = programs::build(&["--workspace"])?;
+    programs.retain(|program| !program.is_in(CLUSTER_FOLDER));
     let conditions = Conditions {
         at_once: AT_ONCE,
         limit: PROGRAM_LIMIT,
-        arguments: |_| &["--show-output"],
+        threads: 2,
+        filter: &[],
         environment: Vec::new(),
     };
-    let passed = programs::run(programs, &conditions, tally)?;
-    let mut examples = shell::cargo(["test", "--workspace", planted::FEATURE, "--doc", "--quiet"]);
-    Ok(shell::watched(&mut examples, |line| tally.see(line))? && passed)
+    Ok(programs::run(programs, &conditions, tally)? & doctests(tally)?)
+}
+
+fn doctests(tally: &mut Tally) -> Result<bool> {
+    let mut command = shell::cargo(["test", "--workspace", "--doc", "--quiet"]);
+    shell::watched(&mut command, |line| tally.see(line))
 }
 
 #[cfg(test)]

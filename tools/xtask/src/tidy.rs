@@ -1,12 +1,11 @@
 //! Whether all sources are formatted and the linters find nothing: the workspace, the two workspaces beside it, and the Go programs.
-//!
-//! Each workspace is linted with the target folder and flags it is built with, so that what both need is compiled once.
+//! Also checks the licences of dependencies and the public API.
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use crate::{fuzz, packages, shell, simulate};
+use crate::{api, deny, fuzz, packages, shell, simulate};
 
 /// Folders with Go programs.
 const GO_FOLDERS: [&str; 3] = ["chaos/porcupine", "tests/clients/mesos-go", "tests/kube"];
@@ -38,6 +37,14 @@ pub(crate) fn check() -> (u64, Vec<Untidy>) {
     })
 }
 
+/// Runs every check and prints the failures. Returns whether there were none.
+pub(crate) fn lint() -> bool {
+    let (passed, failed) = check();
+    failed.iter().for_each(Untidy::show);
+    println!("lints: {passed} passed, {} failed", failed.len());
+    failed.is_empty()
+}
+
 fn run() -> Result<(u64, Vec<Untidy>)> {
     packages::ensure(packages::GO)?;
     packages::ensure(packages::CPP)?;
@@ -47,18 +54,27 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         ("clippy", shell::cargo(lints)),
         ("format of the simulation", simulate::cargo(&["fmt", "--check"])),
         ("format of the fuzzer", fuzz::cargo(&["fmt", "--check"])),
+        ("clippy of the fuzzer", fuzz::clippy()),
         ("format of the Go programs", go_format()),
+        ("cargo-deny", deny::lint()?),
     ];
     let checks = checks
         .into_iter()
-        .chain(simulate::clippy().map(|command| ("clippy of the simulation", command)))
-        .chain(fuzz::clippy()?.map(|command| ("clippy of the fuzzer", command)));
+        .chain(simulate::clippy().map(|command| ("clippy of the simulation", command)));
     let (mut passed, mut failed) = (0, Vec::new());
     for (name, command) in checks {
         match output_of_failure(command)? {
             None => passed += 1,
             Some(said) => failed.push(Untidy { name, said }),
         }
+    }
+    // After clippy, whose compiled dependencies it reuses.
+    match api::check()? {
+        true => passed += 1,
+        false => failed.push(Untidy {
+            name: "public API",
+            said: "see the breaking changes above".to_owned(),
+        }),
     }
     Ok((passed, failed))
 }

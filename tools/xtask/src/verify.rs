@@ -25,11 +25,6 @@ pub(crate) fn verify() -> Result<bool> {
         "documentation",
         shell::succeeds(documentation().env("RUSTDOCFLAGS", "-D warnings"))?,
     );
-    if shell::quietly(&mut shell::cargo(["deny", "--version"])) {
-        check("deny", shell::succeeds(&mut shell::cargo(["deny", "check"]))?);
-    } else {
-        println!("cargo-deny is not installed: licences and advisories were not checked");
-    }
     if failed.is_empty() {
         println!("verify: everything passed, {tally}");
     } else {

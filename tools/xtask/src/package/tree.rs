@@ -70,7 +70,14 @@ impl Tree {
         shell::must(Command::new(&release.program).arg("man").arg(&man))?;
         shell::must(Command::new("gzip").arg("-rn9").arg(&man))?;
         self.copy(&shell::root().join("LICENSE"), "share/doc/mesoraft/copyright")?;
-        let manual = ["README.md", "CHANGELOG.md", "docs"].map(|name| shell::root().join(name));
+        let manual = [
+            "README.md",
+            "ARCHITECTURE.md",
+            "CONTRIBUTING.md",
+            "CHANGELOG.md",
+            "docs",
+        ]
+        .map(|name| shell::root().join(name));
         shell::must(
             Command::new("cp")
                 .arg("-r")
