@@ -78,7 +78,8 @@ async fn check_handshakes(context: &Context) {
     let Some(network) = (encryption.raft_network.as_deref()).filter(|_| encryption.raft != Protection::Plain) else {
         return;
     };
-    let (status, limit) = (context.log.status().peek().clone(), response_timeout(context));
+    let status = context.log.status().peek().clone();
+    let limit = response_timeout(context);
     let others = status.members().filter(|(node_id, _)| *node_id != status.node_id);
     let attempts = others.map(|(node_id, address)| async move {
         let error = timeout(limit, handshake(network, address)).await.ok()?.err()?;
