@@ -25,6 +25,7 @@ fn tasks_on(framework: &Framework, agent_id: &str) -> Result<Vec<String>> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_agent_killed_and_restarted_keeps_its_tasks() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=12", "--agents=2", "--shorts"])?;
@@ -70,6 +71,7 @@ fn an_agent_killed_and_restarted_keeps_its_tasks() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_agent_that_stays_away_is_unreachable_and_its_tasks_come_back_with_it() -> Result<()> {
     let mut cluster = Cluster::builder()
         .agents(2)

@@ -145,6 +145,7 @@ fn check_logs(folder: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python and Go"]
 fn everybody_proves_who_he_is_and_does_so_again_with_the_next_leader() -> Result<()> {
     let secrets = tempfile::tempdir()?;
     let line = |principal: &str, secret: &str| format!("{principal} {secret}\n");

@@ -192,11 +192,13 @@ fn survives_every_failover(library: Library) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn pymesos_survives_every_failover() -> Result<()> {
     survives_every_failover(Library::Pymesos)
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn mesos_framework_survives_every_failover() -> Result<()> {
     survives_every_failover(Library::MesosFramework)
 }

@@ -86,6 +86,7 @@ fn a_directory_of_another_node_is_refused() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_empty_directory_where_a_member_s_used_to_be_is_refused() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=2", "--agents=1", "--shorts"])?;
@@ -106,6 +107,7 @@ fn an_empty_directory_where_a_member_s_used_to_be_is_refused() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_corrupted_log_is_refused_and_the_others_go_on() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=2", "--agents=1", "--shorts"])?;

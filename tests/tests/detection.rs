@@ -134,6 +134,7 @@ fn run_task(cluster: &Cluster) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python and ZooKeeper's client"]
 fn clients_given_a_zookeeper_url_follow_the_leader() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).detection().start()?;
     let watchers = Watchers::start(&cluster)?;

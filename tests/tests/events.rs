@@ -180,6 +180,7 @@ fn check(tasks: &BTreeMap<String, Told>, histories: &BTreeMap<String, Vec<String
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn three_killed_leaders_cost_a_subscriber_no_event_and_none_comes_twice() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).own_timers().start()?;
     let follower = Follower::start(&cluster, "follower", None)?;

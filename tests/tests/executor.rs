@@ -7,6 +7,7 @@ use cluster_tests::journal::starts;
 use cluster_tests::wait::wait_until;
 
 #[test]
+#[ignore = "needs Python"]
 fn a_pymesos_executor_runs_tasks_answers_messages_and_survives_its_agent() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let executor = format!("--executor={}", scripts().join("executor.py").display());

@@ -49,6 +49,7 @@ fn must_be_refused(framework: &mut Framework) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_framework_back_within_its_timeout_finds_its_tasks() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=6", "--agents=1", "--shorts"])?;
@@ -86,6 +87,7 @@ fn a_framework_back_within_its_timeout_finds_its_tasks() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_framework_back_after_its_timeout_is_refused_and_its_tasks_have_ended() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let options = ["--long=6", "--agents=1", "--failover_timeout=2"];
@@ -100,6 +102,7 @@ fn a_framework_back_after_its_timeout_is_refused_and_its_tasks_have_ended() -> R
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_framework_that_stays_away_over_a_failover_is_removed_by_the_next_leader() -> Result<()> {
     // A new leader gives every framework as long as an agent that does not answer: five seconds.
     let mut cluster = Cluster::builder()
@@ -123,6 +126,7 @@ fn a_framework_that_stays_away_over_a_failover_is_removed_by_the_next_leader() -
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_framework_that_tears_itself_down_leaves_no_task_behind() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=6", "--agents=1"])?;

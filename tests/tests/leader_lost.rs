@@ -30,6 +30,7 @@ fn conclude(mut cluster: Cluster, mut framework: Framework) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn twenty_leaders_killed_in_a_row_lose_nothing() -> Result<()> {
     let (mut cluster, mut framework) = busy_cluster()?;
     for round in 1..=20 {
@@ -49,6 +50,7 @@ fn twenty_leaders_killed_in_a_row_lose_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn all_three_masters_killed_at_once_lose_nothing() -> Result<()> {
     let (mut cluster, mut framework) = busy_cluster()?;
     for _ in 0..2 {

@@ -35,6 +35,7 @@ fn is_refused(port: u16, call: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn without_a_majority_nothing_is_acknowledged_and_all_goes_on_when_one_returns() -> Result<()> {
     let mut cluster = Cluster::builder().agents(1).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=6", "--agents=1", "--shorts"])?;
@@ -98,6 +99,7 @@ fn without_a_majority_nothing_is_acknowledged_and_all_goes_on_when_one_returns()
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn five_masters_work_on_when_two_die() -> Result<()> {
     let mut cluster = Cluster::builder().masters(5).agents(2).start()?;
     let mut framework = Framework::start(&cluster, "durable", &["--long=10", "--agents=2", "--shorts"])?;

@@ -117,6 +117,7 @@ fn has_large_files(cluster: &Cluster) -> Result<bool> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_master_can() -> Result<()> {
     let builder = Cluster::builder().agents(1).master_flag("--snapshot_every=200");
     let mut cluster = start_as("former", builder.lay_out()?)?;

@@ -188,6 +188,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs curl"]
     fn a_file_comes_from_a_web_server_or_the_refusal_is_told() {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let uri = format!("http://{}/a/program", server.local_addr().unwrap());

@@ -10,6 +10,7 @@ use super::*;
 const DELAY: Duration = Duration::from_millis(40);
 
 #[test]
+#[ignore = "needs root, FUSE and TUN"]
 fn connecting_costs_a_round_trip_and_a_closed_port_refuses_after_one() {
     let folder = tempfile::tempdir().unwrap();
     let testbed = Testbed::new(&[folder.path().join("disk")]).unwrap();
@@ -38,6 +39,7 @@ fn connecting_costs_a_round_trip_and_a_closed_port_refuses_after_one() {
 }
 
 #[test]
+#[ignore = "needs root, FUSE and TUN"]
 fn a_sync_takes_its_time_or_hangs_and_the_files_outlive_the_mount() {
     let folder = tempfile::tempdir().unwrap();
     let disk = folder.path().join("disk");

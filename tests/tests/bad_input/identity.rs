@@ -21,6 +21,7 @@ pub(crate) fn refusal(port: u16, call: &Value) -> Result<String> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_second_subscriber_of_one_id_takes_over() -> Result<()> {
     let bench = Bench::start()?;
     let port = bench.port();

@@ -62,6 +62,7 @@ pub(crate) fn compare(rows: &mut Differences, row: &str, status: &Value, (state,
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_offer_or_a_task_id_is_good_for_one_use() -> Result<()> {
     let bench = Bench::start()?;
     let own = Subscriber::open(bench.port(), &framework_info("launcher"))?;

@@ -24,6 +24,7 @@ fn message(port: u16, path: &str, from: Option<&str>, body: &[u8]) -> Result<htt
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn messages_from_nobody_are_dropped() -> Result<()> {
     let bench = Bench::start()?;
     let port = bench.port();
@@ -151,6 +152,7 @@ fn noise(length: usize, mut seed: u64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn random_bytes_on_every_port_do_nothing() -> Result<()> {
     let bench = Bench::start()?;
     let mut ports: Vec<u16> = (0..3)

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::{Bench, Differences, Text};
 
 #[test]
+#[ignore = "needs Python"]
 fn calls_outside_the_own_stream_are_refused() -> Result<()> {
     let bench = Bench::start()?;
     let port = bench.port();

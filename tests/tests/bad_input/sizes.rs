@@ -36,6 +36,7 @@ fn pour(port: u16, pid: u32, head: &[u8], block: &[u8]) -> Result<(usize, u64)> 
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn endless_requests_do_not_fill_the_memory() -> Result<()> {
     let bench = Bench::start()?;
     let port = bench.port();
@@ -89,6 +90,7 @@ fn endless_requests_do_not_fill_the_memory() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn many_idle_connections_do_not_keep_the_master_from_work() -> Result<()> {
     let bench = Bench::start()?;
     let port = bench.port();

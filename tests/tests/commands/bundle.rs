@@ -44,6 +44,7 @@ fn it_names_the_masters_that_a_quorum_lacks() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn it_names_the_master_whose_disk_is_full() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNS).context("cannot have mounts of its own: run this test as root")?;
     let mut cluster = Cluster::builder().lay_out()?;

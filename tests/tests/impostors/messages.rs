@@ -86,6 +86,7 @@ fn impersonate_master_and_agent(cluster: &mut Cluster, ids: &Ids, token: Option<
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn nobody_speaks_for_a_master_or_an_agent_also_after_a_failover() -> Result<()> {
     let mut cluster = secured(Cluster::builder())?;
     let (subscriber, ids) = run_task(&mut cluster)?;
@@ -108,6 +109,7 @@ fn nobody_speaks_for_a_master_or_an_agent_also_after_a_failover() -> Result<()> 
 
 /// Shows that the forged messages would have had an effect.
 #[test]
+#[ignore = "needs curl"]
 fn a_cluster_without_authentication_obeys_the_same_messages() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
     let (subscriber, ids) = run_task(&mut cluster)?;
@@ -142,6 +144,7 @@ fn expect_warning(cluster: &Cluster, words: &str, is_expected: bool) -> Result<(
 }
 
 #[test]
+#[ignore = "needs root, curl and Go"]
 fn no_other_host_speaks_for_a_driver_and_status_names_what_stays_open() -> Result<()> {
     // A master on a loopback address gives no warnings.
     network::enter_own("192.0.2.1")?;

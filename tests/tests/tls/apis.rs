@@ -26,6 +26,7 @@ fn set_variables(node: &mut Node, pki: &Pki, holder: &str) {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn commands_agents_redirects_and_detection_follow_the_leader() -> Result<()> {
     let mut cluster = Cluster::builder().tls().detection().agents(1).start()?;
     let pki = pki(&cluster)?;
@@ -64,6 +65,7 @@ fn commands_agents_redirects_and_detection_follow_the_leader() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Python and the openssl command"]
 fn the_variables_and_default_suites_of_mesos_work_and_others_get_modern_ones() -> Result<()> {
     let mut cluster = Cluster::builder().tls().masters(1).agents(1).lay_out()?;
     let pki = pki(&cluster)?;
@@ -112,6 +114,7 @@ fn the_variables_and_default_suites_of_mesos_work_and_others_get_modern_ones() -
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn an_executor_without_tls_goes_on_when_its_agent_takes_only_tls_from_other_hosts() -> Result<()> {
     let builder = Cluster::builder().tls().masters(1).agents(1);
     let mut cluster = builder.master_flag("--ssl_support_downgrade").start()?;
@@ -126,6 +129,7 @@ fn an_executor_without_tls_goes_on_when_its_agent_takes_only_tls_from_other_host
 }
 
 #[test]
+#[ignore = "needs root and curl"]
 fn a_master_that_others_can_reach_warns_until_it_is_closed() -> Result<()> {
     network::enter_own("192.0.2.1")?;
     let mut cluster = Cluster::builder().masters(1).start()?;
@@ -162,6 +166,7 @@ fn a_master_that_others_can_reach_warns_until_it_is_closed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root and Go"]
 fn kubernetes_follows_the_leader_and_reaches_its_agents() -> Result<()> {
     let mut stage = Stage::set(Cluster::builder().tls().agents(1))?;
     let container = stage.container("main", "echo started; exec sleep 100000");

@@ -22,6 +22,7 @@ fn on_every_master(cluster: &Cluster, what: &str, holds: impl Fn(u16) -> bool) -
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn authorities_and_certificates_are_replaced_without_a_restart_or_an_election() -> Result<()> {
     let mut cluster = Cluster::builder().tls().agents(1).start()?;
     let (old, new) = (pki(&cluster)?, Pki::new(&cluster.folder().join("new"))?);

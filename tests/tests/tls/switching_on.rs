@@ -73,6 +73,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "needs Python and Go"]
 fn every_protection_is_switched_on_under_load_and_nobody_is_lost() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).start()?;
     let pki = Pki::new(&cluster.folder().join("pki"))?;

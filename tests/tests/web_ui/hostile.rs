@@ -43,6 +43,7 @@ fn register_with_version(port: u16, version: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -> Result<()> {
     let long = format!(
         "</title></pre>{SHORT}</script><img src=x onerror=hacked=1>\n\nevent: page\r{}",

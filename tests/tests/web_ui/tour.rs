@@ -23,6 +23,7 @@ struct Tour {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn an_operator_clicks_through_every_page_while_masters_die() -> Result<()> {
     let mut tour = Tour::start()?;
     tour.find_a_task_and_follow_its_log()?;

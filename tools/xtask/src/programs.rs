@@ -239,7 +239,7 @@ fn end_everything(child: &mut Child, mark: &Path) -> Result<()> {
         let id = process.file_name().to_string_lossy().into_owned();
         if id.bytes().all(|byte| byte.is_ascii_digit()) && is_marked(&process.path()) {
             // It may have ended by itself meanwhile.
-            shell::quietly(Command::new("kill").args(["-KILL", &id]));
+            shell::quietly(Command::new("sh").args(["-c", &format!("kill -KILL {id}")]));
         }
     }
     Ok(())

@@ -32,6 +32,7 @@ struct Table {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn every_input_is_answered_as_written() -> Result<()> {
     let mut bench = Bench::start()?;
     let follower = (bench.leader + 1) % 3;
