@@ -12,7 +12,7 @@ use cluster_tests::replay::schema;
 use serde_json::Value;
 
 /// What the second column may say.
-const VERDICTS: [&str; 5] = ["works", "differs", "not yet", "ignored", "refused"];
+const VERDICTS: [&str; 5] = ["works", "differs", "unused", "ignored", "rejected"];
 
 fn page() -> Result<String> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compatibility.md");
@@ -58,10 +58,10 @@ fn types(message: &str) -> Result<BTreeSet<String>> {
 fn every_call_event_and_message_is_listed_and_nothing_else() -> Result<()> {
     let page = page()?;
     for (heading, message) in [
-        ("Calls of operators", "mesos.v1.master.Call"),
-        ("Events for operators", "mesos.v1.master.Event"),
-        ("Calls of frameworks", "mesos.v1.scheduler.Call"),
-        ("Events for frameworks", "mesos.v1.scheduler.Event"),
+        ("Operator calls", "mesos.v1.master.Call"),
+        ("Operator events", "mesos.v1.master.Event"),
+        ("Scheduler calls", "mesos.v1.scheduler.Call"),
+        ("Scheduler events", "mesos.v1.scheduler.Event"),
     ] {
         assert_eq!(listed(&page, heading)?, types(message)?, "{heading}");
     }
@@ -72,14 +72,14 @@ fn every_call_event_and_message_is_listed_and_nothing_else() -> Result<()> {
     let sent: BTreeSet<String> = sent
         .filter(|name| name.ends_with("Message") || name.starts_with("SubmitScheduler"))
         .collect();
-    assert_eq!(listed(&page, "Messages over libprocess")?, sent);
+    assert_eq!(listed(&page, "libprocess messages")?, sent);
     Ok(())
 }
 
 #[test]
 fn every_flag_and_endpoint_of_the_captured_master_is_listed() -> Result<()> {
     let page = page()?;
-    let (flags, endpoints) = (listed(&page, "Flags of masters")?, listed(&page, "Endpoints")?);
+    let (flags, endpoints) = (listed(&page, "Master flags")?, listed(&page, "Endpoints")?);
     let story = capture::read(&["05"], &BTreeSet::new())?;
     let mut seen = 0;
     for happening in &story.happenings {

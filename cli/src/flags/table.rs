@@ -48,20 +48,20 @@ pub(super) const MASTER: &[Group] = &[
     HELP,
     Group(
         Fate::Differs,
-        "no agent is given up, instead of the process ending",
+        "above the limit, no agent is marked unreachable and the master keeps running",
         &[flag("recovery_agent_removal_limit")
             .once("recovery_slave_removal_limit")
             .means_something_empty()],
     ),
     Group(
         Fate::Differs,
-        "what becomes free is offered before it is over; a periodic run is left out while a long line of agents comes back to a new leader",
+        "freed resources are offered sooner; periodic runs are skipped while the reregistration backlog is long",
         &[flag("allocation_interval")],
     ),
     LOGGING_LEVEL,
     Group(
         Fate::Differs,
-        "only what is built in: `crammd5` and `basic`",
+        "only the built-in `crammd5` and `basic` are supported",
         &[
             flag("authenticators").means_something_empty(),
             flag("http_authenticators").means_something_empty(),
@@ -70,12 +70,12 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "masters find each other by `--initial_cluster` or `--join`; those who look for the leader at `zk://…` are answered at `--zk_port`",
+        "masters find each other by `--initial_cluster` or `--join`; `--zk_port` serves clients that use `zk://…`",
         &[flag("zk"), flag("quorum"), flag("zk_session_timeout")],
     ),
     Group(
         Fate::Ignored,
-        "the Raft log below `--work_dir` is always there, and durable",
+        "the registry is always stored in the Raft log in `--work_dir`",
         &[
             flag("registry").same_as(&["replicated_log", "log_storage"]),
             flag("registry_fetch_timeout"),
@@ -86,7 +86,7 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "always the default of Apache Mesos",
+        "fixed at the Apache Mesos default",
         &[
             flag("max_completed_frameworks").same_as(&["50"]),
             flag("max_completed_tasks_per_framework").same_as(&["1000"]),
@@ -101,7 +101,7 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "not needed: quotas hold from the first offer on",
+        "not needed: quotas apply from the first offer after a failover",
         &[
             flag("allocator_agent_recovery_factor"),
             flag("allocator_recovery_timeout"),
@@ -109,7 +109,7 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "agents that are gone are forgotten by number, not by age",
+        "unreachable and gone agents are pruned by count, not by age",
         &[flag("registry_gc_interval"), flag("registry_max_agent_age")],
     ),
     Group(
@@ -119,12 +119,12 @@ pub(super) const MASTER: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "there are no metrics of single frameworks",
+        "per-framework metrics are not supported",
         &[flag("publish_per_framework_metrics").same_as(&["false"])],
     ),
     Group(
         Fate::Ignored,
-        "offer constraints have limits of their own",
+        "offer constraints have fixed limits",
         &[
             flag("offer_constraints_re2_max_mem"),
             flag("offer_constraints_re2_max_program_size"),
@@ -133,7 +133,7 @@ pub(super) const MASTER: &[Group] = &[
     Group(Fate::Ignored, "the web UI is built in", &[flag("webui_dir")]),
     Group(
         Fate::Ignored,
-        "only for networks that agents isolate by ports",
+        "applies only to the port mapping network isolator",
         &[flag("max_executors_per_agent").once("max_executors_per_slave")],
     ),
     HOSTNAME_LOOKUP,
@@ -147,12 +147,12 @@ pub(super) const MASTER: &[Group] = &[
     FIREWALL,
     Group(
         Fate::Refused,
-        "every agent's resources are offered: `mesoraft agents deactivate` takes one out",
+        "agent whitelists are not supported: use `mesoraft agents deactivate`",
         &[flag("whitelist")],
     ),
     Group(
         Fate::Refused,
-        "agents are taken whatever their region is, and offered to every framework",
+        "fault domains are not supported: agents of all regions are offered to every framework",
         &[flag("domain"), flag("require_agent_domain").same_as(&["false"])],
     ),
     Group(
@@ -209,7 +209,7 @@ pub(super) const AGENT: &[Group] = &[
     HELP,
     Group(
         Fate::Differs,
-        "tasks are always limited with cgroups v2, and with v1 if `isolation` has `cgroups/mem` or `cgroups/all`",
+        "cgroups v2 is used whenever it is writable, v1 only if `isolation` includes `cgroups/mem` or `cgroups/all`",
         &[flag("cgroups_hierarchy"), flag("isolation")],
     ),
     LOGGING_LEVEL,
@@ -218,17 +218,17 @@ pub(super) const AGENT: &[Group] = &[
     LOG_FILES,
     Group(
         Fate::Ignored,
-        "the log of an agent is not served over HTTP",
+        "the agent's log is not served over HTTP",
         &[flag("external_log_file")],
     ),
     Group(
         Fate::Ignored,
-        "sessions with ZooKeeper last 10 s",
+        "the ZooKeeper session timeout is fixed at 10 s",
         &[flag("zk_session_timeout").same_as(&["10secs"])],
     ),
     Group(
         Fate::Ignored,
-        "images are taken from `--image_dir`; nothing is pulled",
+        "images are loaded from `--image_dir` and never pulled",
         &[
             flag("image_providers"),
             flag("image_provisioner_backend"),
@@ -243,7 +243,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "containers of type DOCKER fail with a text; those of type MESOS run",
+        "only containers of type MESOS are supported; those of type DOCKER fail",
         &[
             flag("containerizers").same_as(&["mesos"]),
             flag("docker"),
@@ -258,7 +258,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "containers have the network of their host; a task that names another fails with a text",
+        "containers use the host's network; a task that names another network fails",
         &[
             flag("network_cni_plugins_dir"),
             flag("network_cni_config_dir"),
@@ -279,12 +279,12 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "disks of resource providers are not there",
+        "resource providers are not supported",
         &[flag("resource_provider_config_dir"), flag("csi_plugin_config_dir")],
     ),
     Group(
         Fate::Ignored,
-        "nothing is oversubscribed",
+        "oversubscription is not supported",
         &[
             flag("resource_estimator"),
             flag("qos_controller"),
@@ -295,7 +295,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "cgroups are used as the host has them",
+        "the agent's use of cgroups, perf and systemd is not configurable",
         &[
             flag("cgroups_root"),
             flag("cgroups_enable_cfs"),
@@ -314,7 +314,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "the agent is one program and starts containers in its own way",
+        "does not apply to the agent's built-in launcher and executors",
         &[
             flag("launcher"),
             flag("launcher_dir"),
@@ -341,7 +341,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "URIs are fetched anew for each task",
+        "there is no fetcher cache: URIs are fetched for each task",
         &[
             flag("fetcher_cache_size"),
             flag("fetcher_cache_dir"),
@@ -350,7 +350,7 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Ignored,
-        "sandboxes are removed by `--gc_delay` and number",
+        "disk and port usage are not monitored; sandboxes are removed by age (`--gc_delay`) and count",
         &[
             flag("gc_disk_headroom"),
             flag("gc_non_executor_container_sandboxes"),
@@ -364,7 +364,7 @@ pub(super) const AGENT: &[Group] = &[
     Group(Fate::Refused, NO_AUTHORIZERS, &[flag("authorizer").same_as(&["local"])]),
     Group(
         Fate::Refused,
-        "only what is built in: `crammd5` and `basic`",
+        "only the built-in `crammd5` and `basic` are supported",
         &[
             flag("authenticatee").same_as(&["crammd5"]),
             flag("http_authenticators").same_as(&["basic"]),
@@ -388,17 +388,17 @@ pub(super) const AGENT: &[Group] = &[
     ),
     Group(
         Fate::Refused,
-        "tasks would start without it",
+        "not supported: tasks would start without it",
         &[flag("executor_environment_variables"), flag("default_container_info")],
     ),
     Group(
         Fate::Refused,
-        "frameworks would not see the region and zone of this agent",
+        "fault domains are not supported: frameworks would not see this agent's region and zone",
         &[flag("domain")],
     ),
     Group(
         Fate::Refused,
-        "tasks go on while an agent is restarted; `mesoraft agents drain` ends them",
+        "tasks keep running across an agent restart; use `mesoraft agents drain` to stop them",
         &[flag("recover").same_as(&["reconnect"])],
     ),
     Group(
@@ -416,26 +416,26 @@ pub(super) const AGENT: &[Group] = &[
     ),
 ];
 
-const NO_AUTHORIZERS: &str = "only the built-in authorizer exists, which takes its rules from `--acls`";
+const NO_AUTHORIZERS: &str = "only the built-in authorizer is supported; configure it with `--acls`";
 const NO_MODULES: &str = "modules cannot be loaded";
 
 const FIREWALL: Group = Group(
     Fate::Refused,
-    "no endpoint can be closed: put a proxy in front",
+    "endpoints cannot be disabled: use a reverse proxy",
     &[flag("firewall_rules")],
 );
-const HELP: Group = Group(Fate::Works, "for people", &[flag("help"), flag("version")]);
+const HELP: Group = Group(Fate::Works, "the output differs", &[flag("help"), flag("version")]);
 const HOSTNAME_LOOKUP: Group = Group(
     Fate::Ignored,
-    "names are not looked up: the default of `--hostname` is the advertised address",
+    "there is no DNS lookup: `--hostname` defaults to the advertised address",
     &[flag("hostname_lookup").same_as(&["false"])],
 );
 const IP_DISCOVERY: Group = Group(
     Fate::Works,
-    "its output takes the place of `--ip`",
+    "its output is used as `--ip`",
     &[IP_DISCOVERY_COMMAND],
 );
-const LOGGING_LEVEL: Group = Group(Fate::Differs, "`RUST_LOG` is finer", &[flag("logging_level")]);
+const LOGGING_LEVEL: Group = Group(Fate::Differs, "`RUST_LOG` gives finer control", &[flag("logging_level")]);
 const LOG_FILES: Group = Group(
     Fate::Ignored,
     "logs go to standard error",
@@ -448,7 +448,7 @@ const LOG_FILES: Group = Group(
 );
 const MEMORY_PROFILING: Group = Group(
     Fate::Ignored,
-    "there is no profiler of memory",
+    "memory profiling is not supported",
     &[flag("memory_profiling").same_as(&["false"])],
 );
 

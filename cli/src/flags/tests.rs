@@ -155,17 +155,17 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
         (
             "master --firewall-rules /etc/rules",
             &[],
-            "--firewall-rules: no endpoint can be closed",
+            "--firewall-rules: endpoints cannot be disabled",
         ),
         (
             "master",
             &[("MESOS_FIREWALL_RULES", "{}")],
-            "MESOS_FIREWALL_RULES: no endpoint can be closed",
+            "MESOS_FIREWALL_RULES: endpoints cannot be disabled",
         ),
         (
             "master --require_agent_domain",
             &[],
-            "--require_agent_domain: agents are taken whatever",
+            "--require_agent_domain: fault domains are not supported",
         ),
         (
             "agent --authorizer=org_example",
@@ -275,14 +275,14 @@ fn the_table_fits_the_flags_there_are() {
 
 /// The section of the manual about the flags of a program.
 fn manual(daemon: Daemon) -> String {
-    let mut text = String::from("| flag | | |\n| --- | --- | --- |\n");
+    let mut text = String::from("| flag | status | notes |\n| --- | --- | --- |\n");
     for group in daemon.groups() {
         let flags: Vec<String> = group.2.iter().map(|flag| written(group.0, flag)).collect();
         let fate = match group.0 {
             Fate::Works => "works",
             Fate::Differs => "differs",
             Fate::Ignored => "ignored",
-            Fate::Refused => "refused",
+            Fate::Refused => "rejected",
         };
         writeln!(text, "| {} | {fate} | {} |", flags.join(", "), group.1).unwrap();
     }
@@ -306,8 +306,8 @@ fn the_manual_has_the_table() {
     let page = std::fs::read_to_string(&path).unwrap();
     let mut new = page.clone();
     for (daemon, heading) in [
-        (Daemon::Master, "### Flags of masters"),
-        (Daemon::Agent, "### Flags of agents"),
+        (Daemon::Master, "### Master flags"),
+        (Daemon::Agent, "### Agent flags"),
     ] {
         let (before, section) = new
             .split_once(heading)
