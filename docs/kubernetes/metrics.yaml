@@ -1,5 +1,6 @@
-# Lets `kubectl top` and autoscalers see what pods use: the API server asks `mesoraft kubernetes` for metrics.k8s.io. Leave it out where a
-# metrics-server has that API already. The port is that of --port; the leading process writes its own address into the Service.
+# Registers `mesoraft kubernetes --nodes=tasks` as the metrics.k8s.io API, for `kubectl top` and autoscalers.
+# Do not apply it if metrics-server is installed. The port must match --port. The active instance points the Service
+# at its own address.
 apiVersion: v1
 kind: Service
 metadata: {name: mesoraft-metrics, namespace: kube-system}

@@ -1,4 +1,5 @@
-# The rights of `mesoraft kubernetes --nodes=kubelets` and of its nodes. The framework can read no Secret and create no pod.
+# Permissions for `mesoraft kubernetes --nodes=kubelets` and its nodes.
+# The framework cannot read Secrets or create pods.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: mesoraft-kubernetes, namespace: kube-system}
@@ -20,7 +21,7 @@ metadata: {name: mesoraft-nodes}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "mesoraft-nodes"}
 subjects: [{kind: ServiceAccount, name: mesoraft-kubernetes, namespace: kube-system}]
 ---
-# This role and its binding belong in the framework's --namespace.
+# This Role and its RoleBinding must be in the framework's --namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: mesoraft-nodes, namespace: kube-system}
@@ -36,28 +37,28 @@ metadata: {name: mesoraft-nodes, namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "mesoraft-nodes"}
 subjects: [{kind: ServiceAccount, name: mesoraft-kubernetes, namespace: kube-system}]
 ---
-# A kubelet with the bootstrap token may ask for a certificate,
+# Lets a kubelet with the bootstrap token request a client certificate.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: mesoraft-nodes-request}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:node-bootstrapper"}
 subjects: [{kind: Group, name: "system:bootstrappers:mesoraft"}]
 ---
-# gets it without a person approving,
+# Approves those requests automatically.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: mesoraft-nodes-join}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:certificates.k8s.io:certificatesigningrequests:nodeclient"}
 subjects: [{kind: Group, name: "system:bootstrappers:mesoraft"}]
 ---
-# and renews it.
+# Approves certificate renewals automatically.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: mesoraft-nodes-renew}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient"}
 subjects: [{kind: Group, name: "system:nodes"}]
 ---
-# kube-proxy uses the certificate of its kubelet.
+# kube-proxy authenticates with the kubelet's certificate.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: mesoraft-nodes-proxy}

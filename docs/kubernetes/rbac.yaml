@@ -1,4 +1,4 @@
-# Who `mesoraft kubernetes` is to the API server, with the rights it needs and no others.
+# Service account and minimum permissions for `mesoraft kubernetes --nodes=tasks`.
 #   kubectl apply -f rbac.yaml
 #   kubectl create token mesoraft-kubernetes --namespace=kube-system --duration=8760h    # for its kubeconfig
 apiVersion: v1
@@ -15,11 +15,11 @@ rules:
 - {apiGroups: [""], resources: [pods/binding], verbs: [create]}
 - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch, create, patch]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
-# Values that pods take from them.
+# For pods' environment variables and volumes.
 - {apiGroups: [""], resources: [configmaps, secrets], verbs: [get]}
 - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch, create, patch, delete]}
-# Slices name the Service they belong to as their owner.
+# EndpointSlices have an owner reference to their Service.
 - {apiGroups: [""], resources: [services/finalizers], verbs: [update]}
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
 ---
@@ -30,7 +30,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: mesoraft
 subjects:
 - {kind: ServiceAccount, name: mesoraft-kubernetes, namespace: kube-system}
 ---
-# Where --namespace is another one, this role and its binding belong there.
+# This Role and its RoleBinding must be in the framework's --namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: mesoraft-kubernetes, namespace: kube-system}
@@ -46,7 +46,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: mesoraft-kubern
 subjects:
 - {kind: ServiceAccount, name: mesoraft-kubernetes, namespace: kube-system}
 ---
-# By these Leases the control plane knows which nodes live.
+# These Leases are the node heartbeats.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: mesoraft-kubernetes, namespace: kube-node-lease}

@@ -1,9 +1,9 @@
-# For kube-scheduler --config: it asks the `mesoraft kubernetes --nodes=kubelets` of its own machine at every placement.
+# For kube-scheduler --config. Uses `mesoraft kubernetes --nodes=kubelets` on the same host as a scheduler extender.
 apiVersion: kubescheduler.config.k8s.io/v1
 kind: KubeSchedulerConfiguration
 clientConnection:
   kubeconfig: /etc/kubernetes/scheduler.conf
-# kube-scheduler does not see what other frameworks use, so a sample of the nodes may miss the one that has room.
+# kube-scheduler cannot see other frameworks' usage, so sampling could miss the only node with free resources.
 percentageOfNodesToScore: 100
 extenders:
 - urlPrefix: http://127.0.0.1:10261

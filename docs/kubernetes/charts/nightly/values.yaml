@@ -1,8 +1,8 @@
 image: redis:7
 schedule: "0 3 * * *"
-# The release of the chart `database`.
+# Release name of the `database` chart.
 database: database
-# Taken from Mesos only while the job runs.
+# Allocated from Mesos only while the job runs.
 resources:
   requests: {cpu: 100m}
   limits: {memory: 32Mi}

@@ -1,6 +1,6 @@
 image: busybox:1
 replicas: 2
-# The release of the chart `database`.
+# Release name of the `database` chart.
 database: database
 greeting: Hello
 resources:

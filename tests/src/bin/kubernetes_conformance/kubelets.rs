@@ -11,17 +11,17 @@ use cluster_tests::kube::fleet::Fleet;
 const CLUSTERS: [(&str, usize); 2] = [("Conformance && !Serial", 16), ("Conformance && Serial", 1)];
 /// A complete run fails below this.
 const PERCENT_MIN: usize = 95;
-const ABOUT: &str = "[nodes.md](nodes.md#conformance) says how they are run on kubelets, and with which images.";
+const ABOUT: &str = "These results are for stock kubelets. See the [test setup and images](nodes.md#conformance).";
 
 /// Why some cannot pass here, by parts of their names. Of other failures the page quotes the message.
 const REASONS: &[(&str, &str)] = &[
     (
         "ImageVolume should succeed",
-        "containerd 1.6 has no image volumes, and the image `kitten` is not among the local ones",
+        "containerd 1.6 has no image volumes, and the image `kitten` is not available locally",
     ),
     (
         "should not write to root filesystem",
-        "the write is refused, but the specification expects the words of busybox's shell, and the local image has bash",
+        "the write is denied, but the test expects busybox's error message and the local image uses bash",
     ),
 ];
 
@@ -45,7 +45,7 @@ pub(crate) fn run(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> 
             .map(|thread| thread.join())
     });
     for end in ends {
-        end.map_err(|_| anyhow!("the thread of a cluster has panicked"))??;
+        end.map_err(|_| anyhow!("a cluster thread panicked"))??;
     }
     let results = Results::read(results)?;
     println!("{results}");
@@ -53,11 +53,11 @@ pub(crate) fn run(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> 
     match patterns {
         [] => ensure!(
             results.passed() * 100 >= results.total() * PERCENT_MIN,
-            "fewer than {PERCENT_MIN} % have passed"
+            "fewer than {PERCENT_MIN} % of the tests passed"
         ),
         _ => ensure!(
             results.passed() > 0 && results.failed() == 0,
-            "none was selected, or some have failed"
+            "no test was selected, or some tests failed"
         ),
     }
     Ok(())

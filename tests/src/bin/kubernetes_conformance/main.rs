@@ -16,7 +16,7 @@ use cluster_tests::{image, network};
 const LEFT_OUT: &[(&str, &str)] = &[
     (
         "[sig-network]",
-        "needs a pod network, cluster DNS or kube-proxy: pods have the network of their host",
+        "needs a pod network, cluster DNS or kube-proxy: pods use the host network",
     ),
     ("[sig-storage] CSI", "needs a storage driver"),
     ("[sig-storage] PersistentVolumes", "needs a storage driver"),
@@ -25,53 +25,53 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("[sig-storage] VolumeAttributesClass", "needs a storage driver"),
     ("[sig-storage] CSIStorageCapacity", "needs a storage driver"),
     ("[sig-storage] Subpath", "needs init containers"),
-    ("[DRA]", "needs a driver of dynamic resources"),
+    ("[DRA]", "needs a dynamic resource allocation driver"),
     (
         "AdmissionWebhook",
-        "the API server calls a Service of the cluster, which takes kube-proxy",
+        "the API server calls an in-cluster Service, which needs kube-proxy",
     ),
     (
         "CustomResourceConversionWebhook",
-        "the API server calls a Service of the cluster, which takes kube-proxy",
+        "the API server calls an in-cluster Service, which needs kube-proxy",
     ),
     (
         "Aggregator",
-        "the API server calls a Service of the cluster, which takes kube-proxy",
+        "the API server calls an in-cluster Service, which needs kube-proxy",
     ),
     (
         "InitContainer",
-        "init containers are refused: the containers of a pod start together",
+        "init containers are not supported: a pod's containers start together",
     ),
-    ("Lifecycle Hook", "lifecycle hooks are refused: agents do not run them"),
-    ("PreStop", "lifecycle hooks are refused: agents do not run them"),
-    ("Ephemeral Containers", "containers cannot be added to a pod that runs"),
-    ("Pod InPlace Resize", "a pod that runs keeps its resources"),
-    ("RuntimeClass", "runtime classes are refused"),
-    ("Sysctls", "sysctls are refused"),
-    ("SchedulerPreemption", "nobody is evicted for others"),
+    ("Lifecycle Hook", "lifecycle hooks are not supported"),
+    ("PreStop", "lifecycle hooks are not supported"),
+    ("Ephemeral Containers", "containers cannot be added to a running pod"),
+    ("Pod InPlace Resize", "a running pod cannot be resized"),
+    ("RuntimeClass", "runtime classes are not supported"),
+    ("Sysctls", "sysctls are not supported"),
+    ("SchedulerPreemption", "preemption is not supported"),
     (
         "KubeletManagedEtcHosts",
-        "pods have the /etc/hosts of their host or image",
+        "pods use the /etc/hosts of their host or image",
     ),
-    ("ImageVolume", "images are no volumes"),
+    ("ImageVolume", "image volumes are not supported"),
     ("should be reflected in volume", WRITTEN_ONCE),
     ("should update labels on modification", WRITTEN_ONCE),
     ("should update annotations on modification", WRITTEN_ONCE),
     (
         "termination message",
-        "how a container ended is in its log, not in a file of its own",
+        "termination messages are not supported",
     ),
     (
         "TerminationMessage",
-        "how a container ended is in its log, not in a file of its own",
+        "termination messages are not supported",
     ),
-    ("tmpfs", "volumes in memory are refused"),
+    ("tmpfs", "memory-backed volumes are not supported"),
     ("allowPrivilegeEscalation", NOT_CONFINED),
     ("AllowPrivilegeEscalation", NOT_CONFINED),
     ("readOnlyRootFilesystem", NOT_CONFINED),
     ("read only busybox", NOT_CONFINED),
     ("privileged as false", NOT_CONFINED),
-    ("hostAliases", "pods have the /etc/hosts of their host or image"),
+    ("hostAliases", "pods use the /etc/hosts of their host or image"),
     ("StatefulSetBasic", SAME_PORT),
     ("Basic StatefulSet", SAME_PORT),
     ("StatefulSet", SAME_PORT),
@@ -81,51 +81,51 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("Probing container", SAME_PORT),
     (
         "failing subpath expansion",
-        "a variable without a value is empty, not an error",
+        "an unset variable expands to an empty string instead of failing",
     ),
     (
         "matching on DisruptionTarget",
-        "agents make no directories on their host (hostPath of type DirectoryOrCreate)",
+        "agents do not create host directories (hostPath of type DirectoryOrCreate)",
     ),
-    ("same hostPort", "it wants ports that agents here do not offer"),
-    ("subpath with", "such a pod is refused before it has a node"),
+    ("same hostPort", "needs ports that the test agents do not offer"),
+    ("subpath with", "the pod is rejected before it is bound to a node"),
     (
         "on default medium should have the correct mode",
-        "only mesoraft's agents open an emptyDir to all users",
+        "only mesoraft agents make an emptyDir world-writable",
     ),
     ("unprivileged when false", NOT_CONFINED),
     ("OIDC discovery", "needs cluster DNS"),
     (
         "environment variables for services",
-        "the cluster address of a Service leads nowhere without kube-proxy, so it is not told",
+        "Service environment variables are not set, because cluster IPs need kube-proxy",
     ),
     (
         "CustomResourceFieldSelectors",
-        "the API server calls a Service of the cluster, which takes kube-proxy",
+        "the API server calls an in-cluster Service, which needs kube-proxy",
     ),
     (
         "locally restarted",
-        "an emptyDir begins empty when the containers of a pod are started again",
+        "an emptyDir is cleared when the pod's containers restart",
     ),
     (
         "mount an API token into pods",
-        "tokens are made a moment before the pod has its node, which they would name",
+        "tokens are issued before the pod is bound, so they lack the node name",
     ),
-    ("retrieve and filter logs", "logs have no times"),
+    ("retrieve and filter logs", "logs have no timestamps"),
     (
         "exits should run with the expected status",
-        "volumes in memory are refused",
+        "memory-backed volumes are not supported",
     ),
     (
         "pod generation should start",
-        "init containers are refused: the containers of a pod start together",
+        "init containers are not supported: a pod's containers start together",
     ),
 ];
 
-const WRITTEN_ONCE: &str = "values of volumes are written once, when the container starts";
+const WRITTEN_ONCE: &str = "volume contents are written once, at container start";
 const NOT_CONFINED: &str =
-    "agents do not confine containers so; such pods are refused unless the operator says otherwise";
-const SAME_PORT: &str = "every pod of it wants the same port, and pods share the network of their host";
+    "agents do not enforce this security context, so such pods are rejected by default";
+const SAME_PORT: &str = "the test's pods all listen on the same port, and pods share the host network";
 
 /// Which images of the specifications are made of what: `agnhost` is Kubernetes's own test program, built here; where a web server is
 /// expected, a program that waits stands in for it.
@@ -168,7 +168,7 @@ fn main() -> Result<()> {
     let (mut flags, words): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|word| word.starts_with("--"));
     let [page, results, patterns @ ..] = &words[..] else {
-        bail!("expected the paths of the page and of the results to write");
+        bail!("expected two output paths: the page and the results file");
     };
     let resumes = flags.extract_if(.., |flag| flag == RESUME).count() > 0;
     let run = match flags.join(" ").as_str() {
@@ -203,8 +203,8 @@ fn on_tasks(page: &Path, results: &Path, patterns: &[&str]) -> Result<()> {
         at_once: 12,
     };
     selection.run(&stage.control_plane.kubeconfig(), results)?;
-    let about = "`cargo xtask conformance --nodes=tasks` runs them. The others are left out, each group for its reason; what it means \
-                 for pods is in [kubernetes.md](task-mode.md#what-a-container-is).";
+    let about = "`cargo xtask conformance --nodes=tasks` runs them. Skipped tests are grouped by reason.\n\
+                 See also the [supported pod features](task-mode.md#supported-pod-features).";
     let results = Results::read(results)?;
     println!("{results}");
     fs::write(page, results.page(about, LEFT_OUT))?;

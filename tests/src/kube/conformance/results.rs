@@ -39,7 +39,7 @@ impl Results {
                     .push(one_line(text(&line["message"])).chars().take(QUOTE_CHARS_MAX).collect()),
             }
         }
-        ensure!(!results.is_empty(), "no specification was found");
+        ensure!(!results.is_empty(), "the results file contains no tests");
         Ok(Results(results))
     }
 
@@ -78,7 +78,7 @@ impl Results {
         };
         let mut left_out: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (name, _) in self.those(false, false) {
-            let why = reason(name).unwrap_or("it was not selected or not reached, or skips itself on this cluster");
+            let why = reason(name).unwrap_or("not selected, not reached, or skipped by the test itself");
             left_out.entry(why).or_default().push(format!("* {name}\n"));
         }
         let left_out = left_out
@@ -87,14 +87,14 @@ impl Results {
         let sections: [(&str, String); 4] = [
             ("Failed", self.those(false, true).map(failure).collect()),
             ("Passed after a failure", self.those(true, true).map(failure).collect()),
-            ("Left out", left_out.collect()),
+            ("Skipped", left_out.collect()),
             (
                 "Passed",
                 self.those(true, false).map(|(name, _)| format!("* {name}\n")).collect(),
             ),
         ];
         let mut page = format!(
-            "# Conformance\n\nKubernetes 1.36.8 has {} end-to-end specifications that are tagged `[Conformance]`: {self}.\n{about}\n",
+            "# Conformance\n\nKubernetes 1.36.8 has {} `[Conformance]` tests: {self}.\n{about}\n",
             self.total()
         );
         for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {

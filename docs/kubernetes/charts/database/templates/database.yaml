@@ -21,7 +21,7 @@ spec:
       containers:
       - name: redis
         image: {{ .Values.image | quote }}
-        # Every pod of the cluster may connect.
+        # Accepts connections from every pod in the cluster.
         command: [redis-server, --dir, /data, --appendonly, "yes", --protected-mode, "no"]
         resources: {{ toJson .Values.resources }}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

@@ -18,7 +18,7 @@ spec:
   selector: {app: {{ .Release.Name | quote }}}
   ports: [{port: 80, targetPort: 8080}]
 ---
-# `mesoraft agents drain` and `kubectl drain` both keep to it.
+# `mesoraft agents drain` and `kubectl drain` both respect this budget.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
