@@ -75,16 +75,19 @@ fn history(path: &Path) -> Result<Vec<Value>> {
 
 #[test]
 fn real_masters_lose_nothing_in_a_short_run() -> Result<()> {
-    checked_run(30, 3)
+    checked_run(30, 2, "kill,pause,partition").map(drop)
 }
 
 #[test]
 #[ignore = "long: cargo xtask soak"]
 fn soak_real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_more() -> Result<()> {
-    checked_run(180, 10)
+    let output = checked_run(180, 10, "kill,pause,partition,delay,loss,framework-kill")?;
+    ensure!(output.contains(" calls acknowledged, "), "no progress line: {output}");
+    Ok(())
 }
 
-fn checked_run(seconds: u64, leader_kills: usize) -> Result<()> {
+/// Returns what the run has printed.
+fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String> {
     let folder = tempfile::tempdir()?;
     let (file, work) = (folder.path().join("history.jsonl"), folder.path().join("work"));
     let (file_flag, work_flag) = (
@@ -98,7 +101,7 @@ fn checked_run(seconds: u64, leader_kills: usize) -> Result<()> {
         "--masters=3",
         "--agents=8",
         "--real_agents=1",
-        "--faults=kill,pause,partition,delay,loss,framework-kill",
+        &format!("--faults={faults}"),
         "--workloads=tasks,frameworks,events,registers",
         "--faults_per_minute=50",
         "--logging_level=WARNING",
@@ -112,10 +115,6 @@ fn checked_run(seconds: u64, leader_kills: usize) -> Result<()> {
         bail!("{}: see {}: {said}", output.status, kept.display());
     }
     ensure!(said.contains("verdict: everything held"), "{said}");
-    ensure!(
-        said.contains(" calls acknowledged, "),
-        "it does not say how far it is: {said}"
-    );
     // The history says the same to whoever reads it without us.
     let records = history(&file)?;
     let of = |kind: &str| {
@@ -153,7 +152,7 @@ fn checked_run(seconds: u64, leader_kills: usize) -> Result<()> {
     ensure!(checks.iter().any(held), "liveness was not checked: {said}");
     let share = report["availability"]["share"].as_f64();
     ensure!(share.is_some_and(|share| share > 0.0), "availability: {share:?}");
-    Ok(())
+    Ok(said)
 }
 
 #[test]

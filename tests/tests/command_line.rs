@@ -142,7 +142,7 @@ fn what_cannot_be_heeded_is_said_by_name_and_exit_code() -> Result<()> {
             &["master", "--work_dir=/never/made"][..],
             ("MESOS_FIREWALL_RULES", "{}"),
             2,
-            "MESOS_FIREWALL_RULES: no endpoint can be closed",
+            "MESOS_FIREWALL_RULES: endpoints cannot be disabled",
         ),
         (
             &["agent", "--port=many"],

@@ -267,7 +267,7 @@ fn everything_that_the_threat_model_rules_out_has_a_test() -> Result<()> {
     let page = fs::read_to_string(root().join("docs/security/threat-model.md"))?;
     let mut sources = Command::new("grep");
     sources.args([
-        "-rhA1",
+        "-rhA2",
         "--include=*.rs",
         "test]",
         "tests/tests",

@@ -430,12 +430,12 @@ const HOSTNAME_LOOKUP: Group = Group(
     "there is no DNS lookup: `--hostname` defaults to the advertised address",
     &[flag("hostname_lookup").same_as(&["false"])],
 );
-const IP_DISCOVERY: Group = Group(
-    Fate::Works,
-    "its output is used as `--ip`",
-    &[IP_DISCOVERY_COMMAND],
+const IP_DISCOVERY: Group = Group(Fate::Works, "its output is used as `--ip`", &[IP_DISCOVERY_COMMAND]);
+const LOGGING_LEVEL: Group = Group(
+    Fate::Differs,
+    "`RUST_LOG` gives finer control",
+    &[flag("logging_level")],
 );
-const LOGGING_LEVEL: Group = Group(Fate::Differs, "`RUST_LOG` gives finer control", &[flag("logging_level")]);
 const LOG_FILES: Group = Group(
     Fate::Ignored,
     "logs go to standard error",

@@ -190,7 +190,7 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
         (
             "master",
             &[("MESOS_AUTHENTICATE", "1"), ("MESOS_AUTHENTICATE_FRAMEWORKS", "0")],
-            "MESOS_AUTHENTICATE and MESOS_AUTHENTICATE_FRAMEWORKS are one setting",
+            "MESOS_AUTHENTICATE and MESOS_AUTHENTICATE_FRAMEWORKS are the same setting",
         ),
     ] {
         let problem = understood(line, variables).unwrap_err();
@@ -305,10 +305,7 @@ fn the_manual_has_the_table() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compatibility.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let mut new = page.clone();
-    for (daemon, heading) in [
-        (Daemon::Master, "### Master flags"),
-        (Daemon::Agent, "### Agent flags"),
-    ] {
+    for (daemon, heading) in [(Daemon::Master, "### Master flags"), (Daemon::Agent, "### Agent flags")] {
         let (before, section) = new
             .split_once(heading)
             .unwrap_or_else(|| panic!("no section '{heading}'"));
