@@ -8,26 +8,52 @@ use cluster_tests::releases::unpack;
 use cluster_tests::wait::wait_until;
 use serde_json::json;
 
-/// Of the cluster that was stored.
-const CLUSTER_ID: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
+/// Cluster ids in the stored data.
+const CLUSTER_0_1: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
+const CLUSTER_0_2: &str = "ee0a59f0-9e73-4997-bcac-efae388b1784";
 
 #[test]
-fn an_agent_of_8f52d2f_comes_back_under_its_id_with_its_reservation_and_says_what_it_has_lost() -> Result<()> {
-    let mut cluster = Cluster::builder()
+fn master_and_agent_of_0_1_0_resume() -> Result<()> {
+    let cluster = with_agent("stored-by-8f52d2f-agent.tar.gz")?;
+    unpack("stored-by-8f52d2f-log.tar.gz", &cluster.master_folder(0))?;
+    agent_reregisters(cluster, CLUSTER_0_1)
+}
+
+#[test]
+fn master_and_agent_of_0_2_0_resume() -> Result<()> {
+    let cluster = with_agent("stored-by-ce03902-agent.tar.gz")?;
+    unpack("stored-by-ce03902-log.tar.gz", &cluster.master_folder(0))?;
+    agent_reregisters(cluster, CLUSTER_0_2)
+}
+
+#[test]
+fn a_backup_of_0_2_0_is_restored() -> Result<()> {
+    let mut cluster = with_agent("stored-by-ce03902-agent.tar.gz")?;
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/stored-by-ce03902.backup");
+    cluster.masters[0].set_flag("initial_state", backup);
+    agent_reregisters(cluster, CLUSTER_0_2)
+}
+
+fn with_agent(archive: &str) -> Result<Cluster> {
+    let cluster = Cluster::builder()
         .masters(1)
         .agents(1)
         .agent_flag("--hostname=web-7")
         .agent_flag("--attributes=rack:r1")
         .lay_out()?;
-    unpack("stored-by-8f52d2f-log.tar.gz", &cluster.master_folder(0))?;
-    unpack("stored-by-8f52d2f-agent.tar.gz", &cluster.folder().join("agent-1"))?;
+    unpack(archive, &cluster.folder().join("agent-1"))?;
+    Ok(cluster)
+}
+
+/// The agent keeps its id and its reservation, and reports the tasks that were killed with it.
+fn agent_reregisters(mut cluster: Cluster, cluster_id: &str) -> Result<()> {
     cluster.masters[0].set_flag("cluster", "gold");
     cluster.agents[0].set_flag("resources", "cpus:8;mem:8192;disk:20000;ports:[31000-32000]");
     cluster.masters[0].start()?;
     let port = cluster.leader_port()?;
     cluster.agents[0].start()?;
     cluster.wait_for_agents(1)?;
-    ensure!(master::active_agents(port)? == [format!("{CLUSTER_ID}-S0")]);
+    ensure!(master::active_agents(port)? == [format!("{cluster_id}-S0")]);
     let agents = master::operator(port, "GET_AGENTS")?;
     let reserved = agents["agents"][0]["total_resources"].as_array().into_iter().flatten();
     let reserved: Vec<_> = reserved
@@ -41,7 +67,7 @@ fn an_agent_of_8f52d2f_comes_back_under_its_id_with_its_reservation_and_says_wha
         "the tasks that were killed with the agent have failed",
         PATIENCE,
         || {
-            let tasks = master::tasks(port, "tasks", &format!("{CLUSTER_ID}-0002"))?;
+            let tasks = master::tasks(port, "tasks", &format!("{cluster_id}-0002"))?;
             let failed = tasks.iter().filter(|(_, state)| state == "TASK_FAILED").count();
             ensure!((tasks.len(), failed) == (5, 5), "{tasks:?}");
             Ok(true)

@@ -187,7 +187,7 @@ fn the_data_of_every_release_can_be_saved() -> Result<()> {
         let name = path.to_string_lossy();
         name.ends_with("-log.tar.gz") || name.ends_with("-snapshot.tar.gz")
     });
-    ensure!(archives.len() >= 2, "{archives:?}");
+    ensure!(archives.len() >= 4, "{archives:?}");
     for archive in archives {
         let folder = tempfile::tempdir()?;
         let unpacked = Command::new("tar")

@@ -113,3 +113,14 @@ async fn large_entries_of_b5081f9_are_read_from_their_file_and_from_the_journal(
     let registry = check("stored-by-b5081f9-large").await;
     assert_eq!(registry.weights().count(), 400);
 }
+
+#[tokio::test]
+async fn a_log_of_0_2_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-ce03902-log").await;
+    assert_eq!(registry.state_hash(), 0x3eb0_370a_a654_f23b_c490_f601_9290_320b);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_2_0_and_the_log_behind_it_give_every_record() {
+    check("stored-by-ce03902-snapshot").await;
+}

@@ -57,14 +57,8 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("should be reflected in volume", WRITTEN_ONCE),
     ("should update labels on modification", WRITTEN_ONCE),
     ("should update annotations on modification", WRITTEN_ONCE),
-    (
-        "termination message",
-        "termination messages are not supported",
-    ),
-    (
-        "TerminationMessage",
-        "termination messages are not supported",
-    ),
+    ("termination message", "termination messages are not supported"),
+    ("TerminationMessage", "termination messages are not supported"),
     ("tmpfs", "memory-backed volumes are not supported"),
     ("allowPrivilegeEscalation", NOT_CONFINED),
     ("AllowPrivilegeEscalation", NOT_CONFINED),
@@ -123,8 +117,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
 ];
 
 const WRITTEN_ONCE: &str = "volume contents are written once, at container start";
-const NOT_CONFINED: &str =
-    "agents do not enforce this security context, so such pods are rejected by default";
+const NOT_CONFINED: &str = "agents do not enforce this security context, so such pods are rejected by default";
 const SAME_PORT: &str = "the test's pods all listen on the same port, and pods share the host network";
 
 /// Which images of the specifications are made of what: `agnhost` is Kubernetes's own test program, built here; where a web server is
