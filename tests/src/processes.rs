@@ -5,8 +5,16 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+/// Raises this process's limit of open files, often 1024, to the hard limit and returns that.
+pub fn raise_open_files() -> Result<u64> {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+    Ok(hard)
+}
 
 /// Unit of times in `/proc`, the same on all machines that Linux runs on today. Source: proc(5), `USER_HZ`.
 const TICKS_PER_SECOND: f64 = 100.0;

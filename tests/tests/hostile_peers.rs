@@ -92,6 +92,7 @@ fn lie(port: u16, agent: &str, stop: &AtomicBool, told: &AtomicU64) -> Result<()
 
 #[test]
 fn a_flood_of_hostile_peers_moves_no_leadership_and_keeps_nobody_waiting() -> Result<()> {
+    cluster_tests::processes::raise_open_files()?;
     let mut cluster = Cluster::builder().agents(1).start()?;
     let leader = cluster.wait_for_leader()?;
     let port = cluster.port(leader);

@@ -310,7 +310,9 @@ fn the_manual_has_the_table() {
             .split_once(heading)
             .unwrap_or_else(|| panic!("no section '{heading}'"));
         let begins = section.find("| flag |").unwrap();
-        let ends = section[begins..].find("\n\n").unwrap() + begins + 1;
+        let ends = section[begins..]
+            .find("\n\n")
+            .map_or(section.len(), |length| begins + length + 1);
         new = format!(
             "{before}{heading}{}{}{}",
             &section[..begins],

@@ -9,7 +9,6 @@ use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::pki::Pki;
 use cluster_tests::wait::wait_until;
 use cluster_tests::{http, processes};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
@@ -132,8 +131,7 @@ fn only_a_valid_certificate_of_the_raft_authority_makes_a_member() -> Result<()>
 
 #[test]
 fn handshakes_that_never_end_are_bounded_and_lock_nobody_out() -> Result<()> {
-    let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, files, files)?;
+    processes::raise_open_files()?;
     let mut cluster = Cluster::builder().tls().start()?;
     let operator = pki(&cluster)?.flag("operator");
     let leader = cluster.wait_for_leader()?;

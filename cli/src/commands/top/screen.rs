@@ -173,7 +173,7 @@ impl Screen {
 }
 
 fn overview(view: &Overview) -> Vec<String> {
-    let leader = view.leader.as_ref().map_or("nobody", |leader| &leader.address);
+    let leader = view.leader.as_ref().map_or("no master", |leader| &leader.address);
     let quorum = &view.quorum;
     let head = [
         ("cluster", view.cluster.clone()),

@@ -1,4 +1,4 @@
-//! Questions to a leading master. Each reason is set up in `master-core` and, with real processes, in `tests/tests/explain.rs`.
+//! Questions to a leading master. Each reason is set up in `master-core` and, with real processes, in `tests/tests/cluster/explain.rs`.
 
 use libprocess::{Message, Upid};
 use master_core::allocator::{Finding, Shortage};

@@ -13,7 +13,7 @@ use bench::watchers::{self, Progress};
 use bench::{machine, masters};
 use clap::Parser;
 use cluster_tests::cluster::{Cluster, binary};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use cluster_tests::processes::raise_open_files;
 
 /// The goal for a change of the leader.
 const GOAL: Duration = Duration::from_secs(2);
@@ -168,13 +168,6 @@ fn cost_of_agents(cluster: &mut Cluster, agents: usize) -> Result<()> {
     );
     drop(fleet);
     Ok(())
-}
-
-/// Raises this process's limit of open files to what the host allows, which its masters then have, too.
-fn raise_open_files() -> Result<u64> {
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-    Ok(hard)
 }
 
 /// How many of the wanted sessions or agents there can be.

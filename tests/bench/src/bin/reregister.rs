@@ -12,8 +12,7 @@ use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
 use bench::{machine, masters, secured};
 use clap::Parser;
-use cluster_tests::processes::processor_time;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use cluster_tests::processes::{processor_time, raise_open_files};
 
 /// The goal: this long for [`GOAL_AGENTS`].
 const GOAL: Duration = Duration::from_secs(4);
@@ -66,8 +65,7 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let (_, open_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, open_files, open_files)?;
+    raise_open_files()?;
     let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
     let millis = measure(&arguments, arguments.tls, &mut goals)?;
     if arguments.restart {

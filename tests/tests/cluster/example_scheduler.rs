@@ -45,8 +45,8 @@ fn it_runs_tasks_through_a_failover_and_reports_failed_ones() -> Result<()> {
 #[test]
 fn the_manual_quotes_it_verbatim() {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let source = words(include_str!("../../client/examples/scheduler.rs"));
-    let blocks = include_str!("../../docs/frameworks.md").split("```");
+    let source = words(include_str!("../../../client/examples/scheduler.rs"));
+    let blocks = include_str!("../../../docs/frameworks.md").split("```");
     let excerpts: Vec<&str> = blocks.filter_map(|block| block.strip_prefix("rust\n")).collect();
     assert!(!excerpts.is_empty());
     for excerpt in excerpts {

@@ -1,0 +1,23 @@
+//! Scenarios on real clusters. They share one program because cargo runs programs one after another, and these tests
+//! mostly wait.
+
+mod agents_on_real_hosts;
+mod agents_out_of_use;
+mod captured_exchanges;
+mod chaos;
+mod command_line;
+mod compatibility;
+mod example_scheduler;
+mod explain;
+mod first_path;
+mod follower_proxy;
+mod hand_over;
+mod hostile_master;
+mod import;
+mod maintenance;
+mod members;
+mod quota;
+mod releases;
+mod reservations;
+mod scheduler_api;
+mod snapshot;
