@@ -49,7 +49,7 @@ fn budgets_count_for_a_while_when_an_agent_is_given_up_or_the_framework_torn_dow
     mesoraft("agents gone agent-1")?;
     fleet.event_says(
         "default",
-        "was given up, but its PodDisruptionBudget allows no eviction yet",
+        "was marked gone, but its PodDisruptionBudget allows no eviction yet",
     )?;
     only_the_budget_is_left(&fleet, "agent-1", &before)?;
     // The machine comes back as a new agent.
