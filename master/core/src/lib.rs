@@ -17,6 +17,7 @@ pub mod event;
 pub mod fixture;
 pub mod ids;
 pub mod outcome;
+mod patterns;
 pub mod prefetch;
 pub mod registry;
 pub mod resources;

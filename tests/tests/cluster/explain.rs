@@ -190,6 +190,18 @@ fn what_holds_a_framework_back() -> Result<()> {
     let choosy = Subscriber::open_call(port, &call)?;
     expect(port, &asked_by(&choosy)?, "constraints", "exclude this agent")?;
 
+    call["subscribe"]["offer_constraints"]["role_constraints"]["web"]["groups"][0]["attribute_constraints"][0] = json!({
+        "selector": {"pseudoattribute_type": "HOSTNAME"}, "predicate": {"text_matches": {"regex": r"db-\d+"}},
+    });
+    let by_pattern = Subscriber::open_call(port, &call)?;
+    expect(port, &asked_by(&by_pattern)?, "constraints", "exclude this agent")?;
+    let debug = http::get(port, "/allocator/offer_constraints_debug", http::TIMEOUT)?.json()?;
+    let shown = &debug["frameworks"][by_pattern.framework_id()?["value"].as_str().unwrap_or_default()];
+    assert_eq!(
+        shown["excluded_by_attribute_constraints"]["web"],
+        json!(cluster_tests::master::active_agents(port)?)
+    );
+
     let least = json!({"quantities": [{"quantities": {"cpus": {"value": 8.0}}}]});
     info["offer_filters"] = json!({"web": {"min_allocatable_resources": least}});
     let greedy = Subscriber::open(port, &info)?;

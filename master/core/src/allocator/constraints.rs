@@ -1,20 +1,48 @@
 //! Offer constraints: which agents a framework wants to be offered for a role.
-//!
-//! Regular expressions are RE2's. Only those without any special character are decided here (they are plain texts); for all
-//! others the agent is offered, for a framework has to look at its offers anyway. Never hides an agent it is not sure about.
 
 use super::facts::AgentFacts;
+use crate::ids::AgentId;
+use crate::patterns::Patterns;
 use proto::v1::scheduler::attribute_constraint::{Predicate, Selector, predicate, selector};
 use proto::v1::scheduler::offer_constraints::RoleConstraints;
+use std::collections::BTreeMap;
+
+/// The agents that a framework's offer constraints exclude, by role.
+pub fn excluded_agents<'a>(
+    by_role: &'a BTreeMap<String, RoleConstraints>,
+    agents: &'a [(AgentId, AgentFacts)],
+) -> impl Iterator<Item = (&'a str, Vec<&'a AgentId>)> {
+    let patterns = patterns_of(by_role);
+    by_role.iter().map(move |(role, constraints)| {
+        let excluded = agents
+            .iter()
+            .filter(|(_, facts)| !accepts(constraints, &patterns, facts));
+        (role.as_str(), excluded.map(|(id, _)| id).collect())
+    })
+}
+
+/// Compiles a framework's regular expressions. If validation would have rejected them, they exclude no agent.
+pub(super) fn patterns_of(by_role: &BTreeMap<String, RoleConstraints>) -> Patterns {
+    use predicate::Predicate as Kind;
+    let mut patterns = Patterns::default();
+    let groups = by_role.values().flat_map(|of_role| &of_role.groups);
+    let mut constraints = groups.flat_map(|group| &group.attribute_constraints);
+    let added = constraints.try_for_each(|constraint| match &constraint.predicate.predicate {
+        Some(Kind::TextMatches(wanted)) => patterns.add(&wanted.regex),
+        Some(Kind::TextNotMatches(wanted)) => patterns.add(&wanted.regex),
+        _ => Ok(()),
+    });
+    added.map(|()| patterns).unwrap_or_default()
+}
 
 /// True when the agent may be offered: one group all of whose constraints hold, or no constraints at all.
-pub(super) fn accepts(constraints: &RoleConstraints, agent: &AgentFacts) -> bool {
+pub(super) fn accepts(constraints: &RoleConstraints, patterns: &Patterns, agent: &AgentFacts) -> bool {
     constraints.groups.is_empty()
         || constraints.groups.iter().any(|group| {
             group
                 .attribute_constraints
                 .iter()
-                .all(|constraint| holds(&constraint.selector, &constraint.predicate, agent))
+                .all(|constraint| holds(&constraint.selector, &constraint.predicate, patterns, agent))
         })
 }
 
@@ -47,7 +75,7 @@ fn select<'a>(wanted: &Selector, agent: &'a AgentFacts) -> Found<'a> {
     text.map_or(Found::Missing, Found::Text)
 }
 
-fn holds(wanted: &Selector, predicate: &Predicate, agent: &AgentFacts) -> bool {
+fn holds(wanted: &Selector, predicate: &Predicate, patterns: &Patterns, agent: &AgentFacts) -> bool {
     use predicate::Predicate as Kind;
     let found = select(wanted, agent);
     match (&predicate.predicate, found) {
@@ -59,12 +87,7 @@ fn holds(wanted: &Selector, predicate: &Predicate, agent: &AgentFacts) -> bool {
         (Some(_), Found::NotText) => true,
         (Some(Kind::TextEquals(wanted)), Found::Text(text)) => text == wanted.value,
         (Some(Kind::TextNotEquals(wanted)), Found::Text(text)) => text != wanted.value,
-        (Some(Kind::TextMatches(wanted)), Found::Text(text)) => !is_plain(&wanted.regex) || text == wanted.regex,
-        (Some(Kind::TextNotMatches(wanted)), Found::Text(text)) => !is_plain(&wanted.regex) || text != wanted.regex,
+        (Some(Kind::TextMatches(wanted)), Found::Text(text)) => patterns.matches(&wanted.regex, text) != Some(false),
+        (Some(Kind::TextNotMatches(wanted)), Found::Text(text)) => patterns.matches(&wanted.regex, text) != Some(true),
     }
-}
-
-/// A pattern without special characters matches itself only.
-fn is_plain(regex: &str) -> bool {
-    !regex.contains(['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'])
 }

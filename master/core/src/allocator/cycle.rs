@@ -288,7 +288,7 @@ impl View<'_> {
             Some(Finding::AgentLacks("HIERARCHICAL_ROLE"))
         } else {
             let wanted = facts.constraints.get(&*self.owner.role)?;
-            (!constraints::accepts(wanted, agent)).then_some(Finding::Constraints)
+            (!constraints::accepts(wanted, &self.owner.patterns, agent)).then_some(Finding::Constraints)
         }
     }
 

@@ -1,7 +1,7 @@
 //! Frameworks: their roles (slots of the role tree), suppression, refusals, and what is counted for them.
 
 use super::facts::FrameworkFacts;
-use super::{Allocator, Finding, Requested, SlotOwner};
+use super::{Allocator, Finding, Requested, SlotOwner, constraints};
 use crate::ids::{AgentId, FrameworkId};
 use crate::resources::Resources;
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,13 +200,14 @@ impl Allocator {
     }
 
     fn ensure_subscribed_slots(&mut self, number: u32) {
-        let roles = self
-            .frameworks
-            .get(number)
-            .and_then(|f| f.facts.as_ref())
-            .map(|facts| facts.roles.clone());
-        for role in roles.unwrap_or_default() {
-            self.ensure_slot(number, &role);
+        let Some(facts) = self.facts_mut(number) else { return };
+        let patterns = Arc::new(constraints::patterns_of(&facts.constraints));
+        for role in facts.roles.clone() {
+            if let Some(slot) = self.ensure_slot(number, &role)
+                && let Some(owner) = &mut self.slots[slot as usize]
+            {
+                owner.patterns = patterns.clone();
+            }
         }
     }
 
@@ -223,6 +224,7 @@ impl Allocator {
         self.slots[slot as usize] = Some(SlotOwner {
             framework: number,
             role: role.clone(),
+            patterns: Arc::default(),
         });
         // The number may have been another client's before.
         self.reconsider(slot, true);

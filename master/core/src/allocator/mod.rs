@@ -26,15 +26,19 @@ mod quotas;
 mod role_tree;
 mod shuffle;
 mod slab;
+mod statistics;
 #[cfg(test)]
 mod tests;
 
+pub use constraints::excluded_agents;
 pub use explain::{Declined, Demand, EXPLAINED_FRAMEWORKS_MAX, Explained, Finding, Shortage};
 pub use facts::{AgentFacts, FrameworkFacts, MinAllocatable, framework_roles};
 pub use filters::{DEFAULT_REFUSE_SECONDS, MAX_REFUSE_SECONDS, MICROS_PER_SECOND, refuse_duration};
 pub use role_tree::DEFAULT_WEIGHT;
+pub use statistics::RoleStatistics;
 
 use crate::ids::{AgentId, FrameworkId};
+use crate::patterns::Patterns;
 use crate::resources::Resources;
 use agents::{Agent, exclusively};
 use cycle::Visibility;
@@ -113,6 +117,8 @@ pub enum Requested {
 struct SlotOwner {
     framework: u32,
     role: Arc<str>,
+    /// The regular expressions in the framework's offer constraints.
+    patterns: Arc<Patterns>,
 }
 
 /// The allocator; see the module's text.

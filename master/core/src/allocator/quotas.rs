@@ -182,7 +182,7 @@ impl Allocator {
         let numbers = self.quotas.roles.keys().zip(0..);
         let numbers: BTreeMap<&str, u32> = numbers.map(|(role, number)| (&**role, number)).collect();
         for owner in &self.slots {
-            headroom.add_slot(owner.as_ref().map(|SlotOwner { framework, role }| {
+            headroom.add_slot(owner.as_ref().map(|SlotOwner { framework, role, .. }| {
                 let framework = self.frameworks.get(*framework);
                 let facts = framework.and_then(|framework| framework.facts.as_ref());
                 let has_own_least = facts.is_some_and(|facts| facts.min_allocatable.contains_key(&**role));
