@@ -516,6 +516,13 @@ fn task_record(
     }
 }
 
+/// The order of labels does not matter.
 fn same_reservations(a: &Resource, b: &Resource) -> bool {
-    a.reservations == b.reservations
+    fn key(info: &proto::v1::resource::ReservationInfo) -> impl PartialEq {
+        let labels = info.labels.iter().flat_map(|labels| &labels.labels);
+        let mut labels: Vec<_> = labels.map(|label| (&label.key, label.value())).collect();
+        labels.sort_unstable();
+        (info.r#type, &info.role, &info.principal, labels)
+    }
+    a.reservations.iter().map(key).eq(b.reservations.iter().map(key))
 }

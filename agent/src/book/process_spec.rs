@@ -39,7 +39,12 @@ impl Book {
         }
         let image = self.image(entry.info.container.as_ref(), &command)?;
         let sandboxes = self.sandboxes(known, run, agent, is_group.then_some(task));
-        let volumes = volumes::read(entry.info.container.as_ref(), &sandboxes)?;
+        let mut volumes = volumes::read(entry.info.container.as_ref(), &sandboxes)?;
+        if is_group {
+            // A member has no link to its executor's volumes, but their mode applies to it.
+            volumes.mount_persistent(&run.info.resources, &self.layout, false);
+        }
+        volumes.mount_persistent(&entry.info.resources, &self.layout, image.is_some());
         let checks = checks::read(&entry.info)?;
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox);
@@ -122,7 +127,8 @@ impl Book {
         let command = run.info.command.clone().unwrap_or_default();
         let image = self.image(run.info.container.as_ref(), &command)?;
         let sandboxes = self.sandboxes(known, run, agent, None);
-        let volumes = volumes::read(run.info.container.as_ref(), &sandboxes)?;
+        let mut volumes = volumes::read(run.info.container.as_ref(), &sandboxes)?;
+        volumes.mount_persistent(&run.info.resources, &self.layout, image.is_some());
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox);
         let grace = run.info.shutdown_grace_period.map(|grace| grace.nanoseconds);

@@ -30,6 +30,30 @@ pub(super) struct Volumes {
     pub(super) secrets: Vec<SecretSlice<u8>>,
 }
 
+impl Volumes {
+    /// Mounts persistent volumes at their own directory where the sandbox's link is not enough: a link cannot be
+    /// read-only, and an image lacks its target. Other volumes that show a part of a read-only one become read-only too.
+    pub(super) fn mount_persistent(&mut self, resources: &[Resource], layout: &crate::store::Layout, has_image: bool) {
+        for resource in resources {
+            let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+            let is_read_only = mount.is_some_and(|mount| mount.mode() == volume::Mode::Ro);
+            let Some(directory) = layout.volume(resource).filter(|_| is_read_only || has_image) else {
+                continue;
+            };
+            for volume in &mut self.volumes {
+                if matches!(&volume.source, VolumeSource::Directory { root, .. } if *root == directory) {
+                    volume.is_read_only |= is_read_only;
+                }
+            }
+            self.volumes.push(Volume {
+                container_path: directory.clone(),
+                source: VolumeSource::Host { path: directory },
+                is_read_only,
+            });
+        }
+    }
+}
+
 /// Reads the volumes of a container.
 ///
 /// Errors: a sentence for the task's status that names the volume.

@@ -18,6 +18,7 @@ use proto::v1::tty_info::WindowSize;
 use super::Reporter;
 use super::cgroup::Cgroup;
 use super::checks::{self, Finding, Subject};
+use super::counter::Counter;
 use super::images;
 use super::launcher::{self, Input, Outputs, Surroundings};
 use super::reaper::Reaper;
@@ -67,7 +68,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     // First: the agent waits to be rid of them.
     let secrets = launcher::read_secrets(spec, &mut std::io::stdin().lock())?;
     checks::examine(&spec.checks)?;
-    let layer = Layer(directory.join(names::LAYER));
+    let layer = Layer(directory.join(names::LAYER), reporter);
     let with_image = match &spec.image {
         Some(image) => Some(images::apply(spec, image, layer.0.clone())?),
         None => None,
@@ -80,7 +81,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     }
     let spec = with_image.as_ref().unwrap_or(spec);
     let identity = launcher::identity_of(spec)?;
-    let logs = prepare_sandbox(spec, identity.as_ref())?;
+    let logs = prepare_sandbox(spec, identity.as_ref(), reporter)?;
     // What the task leaves behind when it ends becomes a child of this process instead of vanishing to init.
     nix::sys::prctl::set_child_subreaper(true).map_err(|error| format!("cannot adopt orphans: {error}"))?;
     let cgroup = match &spec.cgroup {
@@ -105,7 +106,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
         return Err(error);
     }
     let mut status = supervise(spec, pid, child, &inbox, events, reporter)?;
-    clean_up(pid, cgroup.as_ref());
+    let mut is_destroyed = clean_up(pid, cgroup.as_ref());
     if let Some(terminal) = terminal {
         terminal.finish();
     }
@@ -113,7 +114,11 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
         status.memory_limit_reached = cgroup.memory_limit_reached();
         if let Err(error) = cgroup.remove() {
             eprintln!("cannot remove the cgroup: {error}");
+            is_destroyed = false;
         }
+    }
+    if !is_destroyed {
+        reporter.count(Counter::DestroyFailed);
     }
     reporter.report(&status)
 }
@@ -128,14 +133,15 @@ fn await_release(agent: &mut impl Read) -> Result<(), String> {
 }
 
 /// What a process has changed of its image; goes with it.
-struct Layer(PathBuf);
+struct Layer<'a>(PathBuf, &'a Reporter<'a>);
 
-impl Drop for Layer {
+impl Drop for Layer<'_> {
     fn drop(&mut self) {
         // The kernel leaves a directory there that not even its owner may look into.
         std::fs::set_permissions(self.0.join("work/work"), Permissions::from_mode(0o700)).ok();
         if let Err(error) = beneath::remove(&self.0) {
             eprintln!("cannot remove {}: {error}", self.0.display());
+            self.1.count(Counter::LayerRemovalFailed);
         }
     }
 }
@@ -203,7 +209,7 @@ impl Logs {
 }
 
 /// Only the agent can write to the directories above a sandbox or a persistent volume. What is in them is the task's.
-fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Logs, String> {
+fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &Reporter<'_>) -> Result<Logs, String> {
     let sandbox = &spec.sandbox;
     if let Some(identity) = identity {
         std::os::unix::fs::chown(sandbox, Some(identity.uid), Some(identity.gid))
@@ -212,7 +218,10 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Lo
     // They are there also when a fetch fails.
     let logs = Logs::open(sandbox, identity)?;
     for (name, target) in &spec.links {
-        if let Some(identity) = identity {
+        // A reader must not take a shared volume away from the user who writes to it.
+        let mut mounts = spec.volumes.iter();
+        let is_read_only = mounts.any(|mount| mount.is_read_only && mount.container_path == *target);
+        if let Some(identity) = identity.filter(|_| !is_read_only) {
             std::os::unix::fs::chown(target, Some(identity.uid), Some(identity.gid))
                 .map_err(|error| format!("cannot chown {} to uid {}: {error}", target.display(), identity.uid))?;
         }
@@ -223,8 +232,9 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Lo
         return Ok(logs);
     }
     for item in &spec.fetch {
-        super::fetch::fetch(item, sandbox, identity)?;
+        super::fetch::fetch(item, sandbox, identity).inspect_err(|_| reporter.count(Counter::FetchFailed))?;
     }
+    reporter.count(Counter::FetchSucceeded);
     // An archive may have replaced them.
     Logs::open(sandbox, identity)
 }
@@ -422,7 +432,8 @@ fn kill_group(group: Pid) {
 }
 
 /// Kills whatever the process started and left behind: its cgroup, or every orphan that came to this process.
-pub(super) fn clean_up(pid: i32, cgroup: Option<&Cgroup>) {
+/// Returns whether all of them have ended.
+pub(super) fn clean_up(pid: i32, cgroup: Option<&Cgroup>) -> bool {
     if let Some(cgroup) = cgroup
         && let Err(error) = cgroup.kill()
     {
@@ -438,12 +449,13 @@ pub(super) fn clean_up(pid: i32, cgroup: Option<&Cgroup>) {
                 Ok(WaitStatus::StillAlive) => break,
                 Ok(_) => {}
                 // No children are left.
-                Err(_) => return,
+                Err(_) => return true,
             }
         }
         std::thread::sleep(SWEEP_PAUSE);
     }
     eprintln!("process {pid} left children that cannot be killed");
+    false
 }
 
 /// Direct children of this process, from `/proc`.

@@ -314,6 +314,15 @@ pub fn understanding(number: u16) -> AgentFacts {
     }
 }
 
+/// Raises the cluster version to `number`.
+pub fn raise_version(number: u32) -> crate::command::RaiseVersion {
+    let to = crate::version::ClusterVersion {
+        number,
+        raised_by: "test".into(),
+    };
+    crate::command::RaiseVersion { to }
+}
+
 /// A dynamically reserved amount.
 pub fn dynamic(name: &str, value: f64, role: &str) -> Resource {
     use proto::v1::resource::{ReservationInfo, reservation_info};

@@ -20,7 +20,14 @@ pub struct Feature {
 
 /// Every feature, each with a version of its own: the first has 1, the next one more than the last. Append-only. Version 0 is
 /// what commit 8f52d2f can do.
-pub const FEATURES: &[Feature] = &[RESTORATION, LEADERSHIP_HISTORY, ENCRYPTED_SECRETS, LARGE_FILES];
+pub const FEATURES: &[Feature] = &[
+    RESTORATION,
+    LEADERSHIP_HISTORY,
+    ENCRYPTED_SECRETS,
+    LARGE_FILES,
+    EQUIVALENT_RESOURCES,
+    EXACT_RESTORATION,
+];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
 pub const RESTORATION: Feature = Feature {
@@ -44,6 +51,18 @@ pub const ENCRYPTED_SECRETS: Feature = Feature {
 pub const LARGE_FILES: Feature = Feature {
     since: 4,
     name: "files for large entries",
+};
+
+/// Tasks and executors are recorded with their agent's description of a volume or reservation, if theirs is equivalent.
+pub const EQUIVALENT_RESOURCES: Feature = Feature {
+    since: 5,
+    name: "volumes with another path or mode",
+};
+
+/// A restored cluster has znode names of its own, and records no final state for tasks that ended after the snapshot.
+pub const EXACT_RESTORATION: Feature = Feature {
+    since: 6,
+    name: "leader detection and task history after a restore",
 };
 
 /// The version up to which this program can do everything.

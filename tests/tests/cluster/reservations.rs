@@ -300,3 +300,89 @@ fn reservations_of_operators_reach_an_agent_that_was_away_and_only_their_role() 
     );
     cluster.passed()
 }
+
+fn sharing(cluster: &mut Cluster) -> Result<Subscriber> {
+    let mut info = info("web");
+    info["capabilities"] =
+        json!([{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}, {"type": "SHARED_RESOURCES"}]);
+    Subscriber::open(cluster.leader_port()?, &info)
+}
+
+fn labelled(mut resource: Value, keys: [&str; 2]) -> Value {
+    resource["reservations"][0]["labels"] = json!({"labels": keys.map(|key| json!({"key": key}))});
+    resource
+}
+
+/// The volume of [`create_and_launch`], with its labels in another order and without its principal.
+fn shared_at(path: &str, mode: &str) -> Value {
+    let mut shared = labelled(volume(64.0, "store", "web"), ["a", "b"]);
+    shared["shared"] = json!({});
+    shared["disk"]["volume"] = json!({"container_path": path, "mode": mode});
+    shared
+}
+
+/// Creates a shared volume and launches tasks in one ACCEPT.
+fn create_and_launch(framework: &Subscriber, offer: &Value, tasks: &[Value]) -> Result<()> {
+    let mut created = shared_at("data", "RW");
+    created["disk"]["persistence"]["principal"] = json!("creator");
+    let operations = json!([
+        {"type": "RESERVE", "reserve": {"resources": [labelled(reserved("disk", 64.0, "web"), ["b", "a"])]}},
+        {"type": "CREATE", "id": {"value": "c"}, "create": {"volumes": [created]}},
+        {"type": "LAUNCH", "launch": {"task_infos": tasks}},
+    ]);
+    accept(framework, std::slice::from_ref(offer), &operations)?;
+    finished(framework, "c")
+}
+
+#[test]
+fn tasks_of_one_accept_use_a_shared_volume_under_their_own_paths() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
+    let framework = sharing(&mut cluster)?;
+    let (position, offer) = framework.wait_for_offer(0)?;
+    let mut waiter = task(
+        "waiter",
+        &offer,
+        "until [ -e in/end ]; do sleep 0.1; done",
+        &shared_at("in", "RW"),
+    );
+    // Its type is inferred.
+    waiter["health_check"] = json!({"command": {"value": "true"}});
+    let writer = task("writer", &offer, "touch out/file", &shared_at("out", "RW"));
+    create_and_launch(&framework, &offer, &[waiter, writer])?;
+    framework.follow("writer", "TASK_FINISHED", position)?;
+
+    let mut destroy = json!({"type": "DESTROY_VOLUMES", "destroy_volumes": {
+        "agent_id": offer["agent_id"], "volumes": [shared_at("any", "RW")],
+    }});
+    let (status, text) = operator(&mut cluster, &destroy)?;
+    ensure!(status == 400 && text.contains("not the creator"), "{status}: {text}");
+    destroy["destroy_volumes"]["volumes"][0]["disk"]["persistence"]["principal"] = json!("creator");
+    let (status, text) = operator(&mut cluster, &destroy)?;
+    ensure!(status == 400 && text.contains("in use"), "{status}: {text}");
+
+    // This offer stays open, so the waiter's resources come in a second one, with another copy of the volume.
+    let (next, open) = offer_with(&framework, "the volume", position, |offer| has_volume(offer, "store"))?;
+    let folder = volume_folder(&cluster, "web", "store");
+    std::fs::rename(folder.join("file"), folder.join("end"))?;
+    framework.follow("waiter", "TASK_FINISHED", position)?;
+    let (_, second) = offer_with(&framework, "another copy", next, |offer| has_volume(offer, "store"))?;
+    let destroy = json!([{"type": "DESTROY", "id": {"value": "d"}, "destroy": {"volumes": [shared_at("any", "RW")]}}]);
+    accept(&framework, &[second], &destroy)?;
+    finished(&framework, "d")?;
+    framework.wait_for("RESCIND", next, |event| event["rescind"]["offer_id"] == open["id"])?;
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root or user namespaces"]
+fn a_volume_is_read_only_for_the_task_that_asks_for_it() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
+    let framework = sharing(&mut cluster)?;
+    let (position, offer) = framework.wait_for_offer(0)?;
+    let read = "until [ -e in/file ]; do sleep 0.1; done; touch in/other 2>&1 | grep Read-only";
+    let reader = task("reader", &offer, read, &shared_at("in", "RO"));
+    let writer = task("writer", &offer, "touch out/file", &shared_at("out", "RW"));
+    create_and_launch(&framework, &offer, &[reader, writer])?;
+    framework.follow("reader", "TASK_FINISHED", position)?;
+    cluster.passed()
+}

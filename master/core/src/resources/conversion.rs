@@ -111,6 +111,11 @@ impl Resources {
         })
     }
 
+    /// The same resources without reservations.
+    pub(crate) fn unreserved(&self) -> Resources {
+        self.map_kinds(|kind| change_detail(kind, |detail| detail.reservations.clear()))
+    }
+
     /// The same quantities of nothing but names: no reservations, volumes, roles.
     pub fn quantities(&self) -> Resources {
         let mut plain = Resources::new();

@@ -3,6 +3,7 @@
 //!
 //! Cheap for the common case: a well-known unreserved resource carries no allocation but its role's.
 
+use super::equivalence::sorted_labels;
 use bytes::Bytes;
 use prost::Message;
 use proto::v1;
@@ -89,6 +90,13 @@ impl Reservation {
             labels: info
                 .and_then(|info| info.labels.as_ref())
                 .map(|labels| labels.encode_to_vec().into()),
+        }
+    }
+
+    pub(super) fn with_sorted_labels(&self) -> Self {
+        Reservation {
+            labels: self.labels().map(|labels| sorted_labels(labels).encode_to_vec().into()),
+            ..self.clone()
         }
     }
 

@@ -8,6 +8,7 @@ mod agent_total;
 mod conversion;
 mod convert;
 mod display;
+mod equivalence;
 mod flag;
 mod kind;
 mod role;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 pub use conversion::{Conversion, volume_fits};
 pub use convert::{downgrade_resource, upgrade_resource};
 pub use display::{WireText, format_number};
+pub use equivalence::Descriptions;
 pub use flag::{flag_items, parse_flag_items, parse_ranges};
 pub use kind::{Kind, Name, Reservation};
 
@@ -272,6 +274,13 @@ impl Resources {
     pub fn filter(&self, mut keep: impl FnMut(&Entry) -> bool) -> Resources {
         Resources {
             entries: self.entries.iter().filter(|entry| keep(entry)).cloned().collect(),
+        }
+    }
+
+    /// Removes the shared volumes and returns them.
+    pub fn take_shared(&mut self) -> Resources {
+        Resources {
+            entries: self.entries.extract_if(.., |entry| entry.kind.is_shared()).collect(),
         }
     }
 

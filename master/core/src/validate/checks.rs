@@ -11,6 +11,7 @@ pub(super) fn check(info: &v1::CheckInfo) -> Result<(), String> {
                 .command
                 .as_ref()
                 .ok_or("Expecting 'command' to be set for COMMAND check")?;
+            has_value(&check.command, "check")?;
             command(&check.command).map_err(|why| format!("Check's `CommandInfo` is invalid: {why}"))?;
         }
         Ok(check_info::Type::Http) => {
@@ -37,6 +38,7 @@ pub(super) fn health_check(info: &v1::HealthCheck) -> Result<(), String> {
                 .command
                 .as_ref()
                 .ok_or("Expecting 'command' to be set for COMMAND health check")?;
+            has_value(check, "health check")?;
             command(check).map_err(|why| format!("Health check's `CommandInfo` is invalid: {why}"))?;
         }
         Ok(health_check::Type::Http) => {
@@ -66,6 +68,14 @@ pub(super) fn health_check(info: &v1::HealthCheck) -> Result<(), String> {
         ("interval_seconds", info.interval_seconds),
         ("timeout_seconds", info.timeout_seconds),
     ])
+}
+
+fn has_value(info: &v1::CommandInfo, of: &str) -> Result<(), String> {
+    match (&info.value, info.shell()) {
+        (Some(_), _) => Ok(()),
+        (None, true) => Err(format!("Command {of} must contain 'shell command'")),
+        (None, false) => Err(format!("Command {of} must contain 'executable path'")),
+    }
 }
 
 fn absolute_path(path: Option<&str>, of: &str) -> Result<(), String> {

@@ -3,6 +3,7 @@
 use super::command::command;
 use super::container::container;
 use super::id_text;
+use super::same_executor::is_same;
 use super::task_resources::executor_resources;
 use crate::ids::{AgentId, ExecutorId, FrameworkId};
 use crate::registry::Registry;
@@ -84,6 +85,11 @@ pub(super) fn of_task(executor: &v1::ExecutorInfo, place: Place<'_>) -> Result<R
     if executor.command.is_none() {
         return Err("'ExecutorInfo.command' must be set".into());
     }
+    if resources.iter().any(|entry| entry.kind().is_shared()) {
+        return Err(format!(
+            "Executor resources {resources} should not contain any shared resources"
+        ));
+    }
     Ok(resources)
 }
 
@@ -150,11 +156,6 @@ fn common(executor: &v1::ExecutorInfo, place: Place<'_>) -> Result<Resources, St
         return Err("ExecutorInfo's 'shutdown_grace_period' must be non-negative".into());
     }
     let resources = executor_resources(&executor.resources)?;
-    if resources.iter().any(|entry| entry.kind().is_shared()) {
-        return Err(format!(
-            "Executor resources {resources} should not contain any shared resources"
-        ));
-    }
     if let Some(info) = &executor.command {
         command(info).map_err(|why| format!("Executor's `CommandInfo` is invalid: {why}"))?;
     }
@@ -172,39 +173,6 @@ fn common(executor: &v1::ExecutorInfo, place: Place<'_>) -> Result<Resources, St
         same_as_existing(executor, &existing)?;
     }
     Ok(resources)
-}
-
-/// Resources are compared as such; the framework id was filled in for the running one.
-pub(super) fn is_same(a: &v1::ExecutorInfo, b: &v1::ExecutorInfo) -> bool {
-    // Names every field, so that a new one cannot be forgotten, and copies none: this runs once per task.
-    fn bare(info: &v1::ExecutorInfo) -> impl PartialEq {
-        let v1::ExecutorInfo {
-            resources: _,
-            framework_id: _,
-            executor_id,
-            r#type,
-            name,
-            source,
-            data,
-            command,
-            container,
-            discovery,
-            shutdown_grace_period,
-            labels,
-        } = info;
-        let identity = (executor_id, r#type, name, source);
-        (
-            identity,
-            data,
-            command,
-            container,
-            discovery,
-            shutdown_grace_period,
-            labels,
-        )
-    }
-    let resources = |info: &v1::ExecutorInfo| Resources::from_proto(&info.resources).map(|all| all.unallocated());
-    bare(a) == bare(b) && resources(a) == resources(b)
 }
 
 fn same_as_existing(new: &v1::ExecutorInfo, existing: &v1::ExecutorInfo) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use super::executor::{self, Place, StartingExecutors};
 use super::task::{share_cgroups, task};
-use super::task_resources::{json, overlap};
+use super::task_resources::{disks_fit, json, not_mixed, overlap, unique_volumes};
 use super::{Refusal, id_text};
 use crate::ids::{AgentId, FrameworkId};
 use crate::registry::Registry;
@@ -48,13 +48,16 @@ pub fn launch(
 
 fn checked(place: Place<'_>, available: &Resources, info: &TaskInfo) -> Result<Resources, String> {
     resource_formats(info)?;
-    let mut total = task(info, place)?;
+    let descriptions = place.registry.descriptions(Some(available));
+    let as_offered = |resources| descriptions.translate(&resources).unwrap_or(resources);
+    let mut total = as_offered(task(info, place)?);
+    let mut of_new_executor: &[_] = &[];
     if info.command.is_some() == info.executor.is_some() {
         return Err("Task should have at least one (but not both) of CommandInfo or ExecutorInfo present".into());
     }
     if let Some(executor) = &info.executor {
         id_text(&executor.executor_id.value)?;
-        let resources = executor::of_task(executor, place)?;
+        let resources = as_offered(executor::of_task(executor, place)?);
         if overlap(&total, &resources) {
             return Err(format!(
                 "There are overlapping resources in the task resources {} and executor resources {}",
@@ -62,15 +65,23 @@ fn checked(place: Place<'_>, available: &Resources, info: &TaskInfo) -> Result<R
                 json(&executor.resources)
             ));
         }
+        unique_volumes(info.resources.iter().chain(&executor.resources))
+            .map_err(|why| format!("Task and its executor use duplicate persistence ID: {why}"))?;
+        let mut both = resources;
+        both.add(&total);
+        not_mixed(&both)
+            .map_err(|why| format!("Task and its executor mix revocable and non-revocable resources: {why}"))?;
         if place.existing(executor).is_none() {
-            total.add(&resources);
+            total = both;
+            of_new_executor = &executor.resources;
         }
     }
     if share_cgroups(info) == Some(false) {
         return Err("Only tasks in a task group may have 'share_cgroups' set to 'false'".into());
     }
     place.can_be_told(&total)?;
-    if !available.contains(&total) {
+    if !available.contains(&total) || !disks_fit(info.resources.iter().chain(of_new_executor), available, &descriptions)
+    {
         return Err(format!(
             "Total resources {total} required by task and its executor is more than available {available}"
         ));

@@ -3,7 +3,9 @@
 use super::Refusal;
 use super::executor::{self, Place, StartingExecutors};
 use super::launch::resource_formats;
+use super::same_executor::is_same;
 use super::task::{share_cgroups, task};
+use super::task_resources::{disks_fit, json, not_mixed, overlap, unique_volumes};
 use crate::ids::{AgentId, FrameworkId};
 use crate::registry::Registry;
 use crate::resources::{Resources, check_resource, format_number, thousandths_to_f64};
@@ -60,7 +62,10 @@ fn checked(
     executor: &ExecutorInfo,
     group: &TaskGroupInfo,
 ) -> Result<Resources, String> {
-    let of_executor = Resources::from_proto(&executor.resources).map_err(|error| error.0)?;
+    let descriptions = place.registry.descriptions(Some(available));
+    let as_offered = |resources| descriptions.translate(&resources).unwrap_or(resources);
+    let of_executor = as_offered(Resources::from_proto(&executor.resources).map_err(|error| error.0)?);
+    let mut has_overlap = false;
     let mut total = Resources::new();
     let mut ids = BTreeSet::new();
     for each in &group.tasks {
@@ -69,13 +74,11 @@ fn checked(
             return Err(format!("Task has duplicate ID: {id}"));
         }
         let resources = member(each, place).map_err(|why| format!("Task '{id}' is invalid: {why}"))?;
+        let resources = as_offered(resources);
+        has_overlap |= overlap(&resources, &total) || overlap(&resources, &of_executor);
         total.add(&resources);
         let executor_id = &executor.executor_id.value;
-        if each
-            .executor
-            .as_ref()
-            .is_some_and(|own| !executor::is_same(own, executor))
-        {
+        if each.executor.as_ref().is_some_and(|own| !is_same(own, executor)) {
             return Err(format!(
                 "The `ExecutorInfo` of task '{id}' is different from executor '{executor_id}'"
             ));
@@ -83,12 +86,28 @@ fn checked(
     }
     executor::of_group(executor, place)?;
     least_resources(executor, &of_executor)?;
-    same_sharing(executor, group, place)?;
-    if place.existing(executor).is_none() {
-        total.add(&of_executor);
+    let of_tasks = || group.tasks.iter().flat_map(|task| &task.resources);
+    unique_volumes(of_tasks().chain(&executor.resources))
+        .map_err(|why| format!("Task group and executor use duplicate persistence ID: {why}"))?;
+    let mut both = of_executor;
+    both.add(&total);
+    not_mixed(&both)
+        .map_err(|why| format!("Task group and executor mix revocable and non-revocable resources: {why}"))?;
+    if has_overlap {
+        let lists: Vec<String> = group.tasks.iter().map(|task| json(&task.resources)).collect();
+        return Err(format!(
+            "There are overlapping resources in the task group's task resources [ {} ] and/or executor resources {}",
+            lists.join(", "),
+            json(&executor.resources)
+        ));
     }
+    same_sharing(executor, group, place)?;
+    let (total, of_new_executor) = match place.existing(executor) {
+        None => (both, &executor.resources[..]),
+        Some(_) => (total, &[][..]),
+    };
     place.can_be_told(&total)?;
-    if !available.contains(&total) {
+    if !available.contains(&total) || !disks_fit(of_tasks().chain(of_new_executor), available, &descriptions) {
         return Err(format!(
             "Total resources {total} required by task group and its executor are more than available {available}"
         ));

@@ -20,6 +20,7 @@ mod operation;
 mod quota;
 mod resize;
 mod roles;
+mod same_executor;
 mod subscribe;
 mod task;
 mod task_resources;

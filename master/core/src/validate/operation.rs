@@ -9,6 +9,7 @@ use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, volume};
 
 use super::resize::{check_grow, check_shrink};
+use super::task_resources::usable;
 use super::{id_text, set_text};
 use crate::registry::{Agent, Framework};
 use crate::resources::{Resources, WireText, check_resource, thousandths_from_f64};
@@ -115,12 +116,15 @@ pub fn operation(agent: &Agent, framework: Option<&Framework>, operation: &Opera
 }
 
 fn check_list(resources: &[v1::Resource]) -> Result<(), String> {
+    usable(resources).map_err(|why| format!("Invalid resources: {why}"))
+}
+
+pub(super) fn check_disks_and_reservations(resources: &[v1::Resource]) -> Result<(), String> {
     for resource in resources {
-        check_disk(resource).map_err(|why| format!("Invalid resources: Invalid DiskInfo: {why}"))?;
+        check_disk(resource).map_err(|why| format!("Invalid DiskInfo: {why}"))?;
         if is_dynamic(resource) && resource.revocable.is_some() {
             return Err(format!(
-                "Invalid resources: Invalid ReservationInfo: Dynamically reserved resource {} cannot be created from \
-                 revocable resources",
+                "Invalid ReservationInfo: Dynamically reserved resource {} cannot be created from revocable resources",
                 WireText(resource)
             ));
         }
@@ -142,7 +146,7 @@ fn check_disk(resource: &v1::Resource) -> Result<(), String> {
     if resource.revocable.is_some() {
         return Err("Persistent volumes cannot be created from revocable resources".into());
     }
-    if resource.reservations.is_empty() {
+    if reservation_role(resource) == "*" {
         return Err("Persistent volumes cannot be created from unreserved resources".into());
     }
     let Some(volume) = &disk.volume else {
@@ -173,7 +177,7 @@ fn one_provider(resources: &[v1::Resource]) -> Result<(), String> {
     ))
 }
 
-/// Reservations that take the place of others: the quantities stay.
+/// Reservations that take the place of others: everything else stays.
 fn check_source(reserve: &operation::Reserve) -> Result<(), String> {
     let identical = |list: &[v1::Resource]| list.windows(2).all(|pair| pair[0].reservations == pair[1].reservations);
     if !identical(&reserve.source) {
@@ -182,7 +186,7 @@ fn check_source(reserve: &operation::Reserve) -> Result<(), String> {
     if !identical(&reserve.resources) {
         return Err("Invalid resources: Mixed reservations are not supported".into());
     }
-    let quantities = |list: &[v1::Resource]| Resources::from_proto(list).map(|list| list.quantities());
+    let quantities = |list: &[v1::Resource]| Resources::from_proto(list).map(|list| list.unreserved());
     let (source, target) = (quantities(&reserve.source), quantities(&reserve.resources));
     match (source, target) {
         (Ok(source), Ok(target)) if source == target => Ok(()),
@@ -397,17 +401,22 @@ fn has_provider(resource: Option<&v1::Resource>) -> bool {
 
 fn is_dynamic(resource: &v1::Resource) -> bool {
     let top = resource.reservations.last();
-    top.is_some_and(|top| top.r#type() == v1::resource::reservation_info::Type::Dynamic)
+    top.map_or(resource.reservation.is_some(), |top| {
+        top.r#type() == v1::resource::reservation_info::Type::Dynamic
+    })
 }
 
-fn reservation_role(resource: &v1::Resource) -> &str {
-    resource.reservations.last().map_or("*", |top| top.role())
+pub(super) fn reservation_role(resource: &v1::Resource) -> &str {
+    resource
+        .reservations
+        .last()
+        .map_or(resource.role.as_deref().unwrap_or("*"), |top| top.role())
 }
 
 fn allocation_role(resource: &v1::Resource) -> Option<&str> {
     resource.allocation_info.as_ref()?.role.as_deref()
 }
 
-fn persistence(resource: &v1::Resource) -> Option<&v1::resource::disk_info::Persistence> {
+pub(super) fn persistence(resource: &v1::Resource) -> Option<&v1::resource::disk_info::Persistence> {
     resource.disk.as_ref()?.persistence.as_ref()
 }

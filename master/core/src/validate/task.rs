@@ -3,7 +3,7 @@
 use super::executor::Place;
 use super::{checks, command::command, container::container, id_text, task_resources::task_resources};
 use crate::ids::TaskId;
-use crate::resources::{Resources, thousandths_from_f64};
+use crate::resources::{Resources, THOUSANDTHS_PER_UNIT, thousandths_from_f64};
 use proto::v1::{self, agent_info};
 
 /// Checks one task; the first rule that fails wins, in Mesos's order. Returns its resources.
@@ -73,14 +73,21 @@ fn limits(task: &v1::TaskInfo, resources: &Resources, place: Place<'_>) -> Resul
         ));
     }
     for (name, limit) in &task.limits {
-        let what = match name.as_str() {
-            "cpus" => "cpu",
-            "mem" => "memory",
+        // Mesos compares memory in whole megabytes.
+        let (what, title, unit) = match name.as_str() {
+            "cpus" => ("cpu", "CPU", 1),
+            "mem" => ("memory", "memory", THOUSANDTHS_PER_UNIT),
             _ => return Err("Only cpus and mem may be included in a task's resource limits".into()),
         };
+        let request = resources.scalar(name);
+        if request == 0 {
+            return Err(format!(
+                "When a {title} limit is specified, a {title} request must also be specified"
+            ));
+        }
         // Infinity means no limit.
         let unlimited = limit.value == f64::INFINITY;
-        if !unlimited && thousandths_from_f64(limit.value) < resources.scalar(name) {
+        if !unlimited && thousandths_from_f64(limit.value) < (request - request % unit).max(1) {
             return Err(format!(
                 "The {what} limit must be greater than or equal to the {what} request"
             ));

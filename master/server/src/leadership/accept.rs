@@ -43,11 +43,20 @@ pub(super) struct Pool {
     pub(super) starting: validate::StartingExecutors,
     /// Names this ACCEPT.
     pub(super) number: u64,
-    /// The part of `available` that operations have made.
+    /// The part of `available` that returns without a filter: the results of operations, and shared volumes in use.
     pub(super) produced: Resources,
     /// What operations have made that nothing else of this ACCEPT can use.
     pub(super) withheld: Resources,
     pub(super) reply: SharedReply,
+}
+
+impl Pool {
+    /// Takes a launch's resources and returns the exclusive part. Shared volumes stay available for further tasks.
+    fn take(&mut self, mut used: Resources) -> Resources {
+        self.produced.add(&used.take_shared());
+        self.available.take_available(&used);
+        used
+    }
 }
 
 /// The executors that a launch names, each once.
@@ -196,6 +205,7 @@ impl Leadership {
         for mut task in tasks {
             let admitted = validate::launch_format(&task).and_then(|()| self.authorize_task(pool, &task));
             complete_task(&mut task, &pool.framework_id, &pool.role);
+            infer_health_check_type(&mut task);
             if let Some(executor) = &task.executor {
                 self.decrypt_running(pool, executor);
             }
@@ -222,7 +232,7 @@ impl Leadership {
                     continue;
                 }
             };
-            pool.available.take_available(&used);
+            let used = pool.take(used);
             if let Some(executor) = &task.executor {
                 pool.starting.add(executor);
                 executors.add(executor);
@@ -310,7 +320,7 @@ impl Leadership {
         if task_group.tasks.is_empty() {
             return;
         }
-        pool.available.take_available(&used);
+        let used = pool.take(used);
         pool.starting.add(&executor);
         // The whole group stands or falls together, so that its sum is booked on the first task.
         let mut requested = Vec::new();
@@ -401,7 +411,12 @@ impl Leadership {
             .iter()
             .filter_map(|id| self.registry.executor(agent_id, framework_id, id))
             .map(|executor| &executor.resources);
-        let used: Resources = launched.iter().map(|task| &*task.resources).chain(started).sum();
+        let mut used: Resources = launched.iter().map(|task| &*task.resources).chain(started).sum();
+        let shared = used.take_shared();
+        if !shared.is_empty() {
+            // One offered copy serves any number of tasks, each of which holds its own.
+            self.allocator.use_unoffered(framework_id, agent_id, &shared);
+        }
         let mut unused: Resources = tasks.iter().map(|(_, resources)| resources).sum();
         let missing = unused.take_available(&used);
         let unoffered = self.allocator.allocated(framework_id, agent_id, &used);
@@ -518,6 +533,17 @@ fn complete_task(task: &mut TaskInfo, framework_id: &FrameworkId, role: &str) {
     if let Some(executor) = &mut task.executor {
         allocate_to(&mut executor.resources, role);
         executor.framework_id.get_or_insert_with(|| framework_id.to_proto());
+    }
+}
+
+/// Frameworks that are older than `HealthCheck.type` do not set it.
+fn infer_health_check_type(task: &mut TaskInfo) {
+    if let Some(check) = task.health_check.as_mut().filter(|check| check.r#type.is_none()) {
+        check.r#type = match (&check.command, &check.http) {
+            (Some(_), None) => Some(v1::health_check::Type::Command.into()),
+            (None, Some(_)) => Some(v1::health_check::Type::Http.into()),
+            _ => None,
+        };
     }
 }
 

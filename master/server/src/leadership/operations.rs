@@ -9,7 +9,7 @@ use libprocess::{HttpResponse, Upid};
 use master_core::command::{AcknowledgeOperationStatus, ApplyOperation, ResizeVolume, UpdateOperationStatus};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Operation, uuid_bytes};
-use master_core::resources::{Conversion, upgrade_resource};
+use master_core::resources::{Conversion, Descriptions, Resources, upgrade_resource};
 use master_core::{CommandKind, Encoded, Outcome, validate};
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, ResourceVersionUuid,
@@ -74,9 +74,8 @@ impl Leadership {
                 "Operation attempted with unsupported 'source': only operators can change reservations".to_owned(),
             );
         }
-        for resource in validate::operation_resources(operation) {
-            upgrade_resource(resource);
-        }
+        // Before authorization, which has to see the principal that really created a volume.
+        translate(operation, &pool.available);
         self.authorize_operation(pool, operation)?;
         let (Some(agent), Some(framework)) = (
             self.registry.agent(&pool.agent_id),
@@ -94,7 +93,17 @@ impl Leadership {
         }
         validate::operation(agent, Some(framework), operation).map_err(|why| format!("{why}; on {}", agent.named()))?;
         let conversions = Conversion::of(operation).map_err(|error| error.0)?;
-        pool.available.convert(&conversions).map_err(|error| error.0)?;
+        let mut converted = pool.available.clone();
+        converted.convert(&conversions).map_err(|error| error.0)?;
+        let mut consumed = conversions.iter().map(|conversion| &conversion.consumed);
+        if operation.r#type() == Type::Destroy
+            && let Some(volume) = consumed.find(|volume| converted.contains(volume))
+        {
+            return Err(format!(
+                "Persistent volume {volume} cannot be removed due to additional shared copies"
+            ));
+        }
+        pool.available = converted;
         for conversion in &conversions {
             pool.produced.take_available(&conversion.consumed);
             pool.produced.add(&conversion.converted);
@@ -154,12 +163,6 @@ impl Leadership {
             ..
         } = pool;
         available.add(&withheld);
-        if !self.remainders.has_operations(number) {
-            if !available.is_empty() {
-                self.recover_offered(&framework_id, &agent_id, &available, refuse);
-            }
-            return;
-        }
         let mut unused = available;
         let missing = unused.take_available(&produced);
         let mut left = produced;
@@ -169,7 +172,9 @@ impl Leadership {
             refuse,
             produced: left,
         };
-        if let Some(settled) = self.remainders.leave(number, rest) {
+        if !self.remainders.has_operations(number) {
+            self.accept_settled(&framework_id, &agent_id, Settled::Done(rest));
+        } else if let Some(settled) = self.remainders.leave(number, rest) {
             self.accept_settled(&framework_id, &agent_id, settled);
         }
     }
@@ -180,6 +185,7 @@ impl Leadership {
             self.operation_failed(operation);
             return;
         }
+        self.rescind_destroyed(&operation.agent_id, &operation.conversions);
         let converted = operation.conversions.iter().all(|conversion| {
             self.allocator.convert(
                 &operation.framework_id,
@@ -189,6 +195,29 @@ impl Leadership {
             )
         });
         self.operation_settled(operation, converted);
+    }
+
+    /// Rescinds the offers that still hold a copy of a destroyed shared volume.
+    fn rescind_destroyed(&mut self, agent_id: &AgentId, conversions: &[Conversion]) {
+        let consumed: Resources = conversions.iter().map(|conversion| &conversion.consumed).sum();
+        let destroyed = consumed.unallocated().take_shared();
+        if destroyed.is_empty() {
+            return;
+        }
+        let has_copy = |offered: Resources| {
+            offered
+                .iter()
+                .any(|entry| destroyed.scalar_entry(entry.kind()).is_some())
+        };
+        let outdated: Vec<_> = self
+            .offers
+            .iter()
+            .filter(|(_, offer)| offer.agent_id == *agent_id && has_copy(offer.resources.unallocated()))
+            .map(|(id, _)| id.clone())
+            .collect();
+        for offer_id in outdated {
+            self.rescind_refused(&offer_id, None);
+        }
     }
 
     /// An operation of an ACCEPT was not carried out, or nobody knows.
@@ -208,7 +237,9 @@ impl Leadership {
             self.agent_total_changed(agent_id);
             return;
         };
-        self.recover_offered(framework_id, agent_id, &rest.produced, None);
+        if !rest.produced.is_empty() {
+            self.recover_offered(framework_id, agent_id, &rest.produced, None);
+        }
         if !rest.unused.is_empty() {
             self.recover_offered(framework_id, agent_id, &rest.unused, rest.refuse);
         }
@@ -431,6 +462,23 @@ impl Leadership {
             agent_id: asked.agent_id.clone(),
             resource_provider_id: asked.resource_provider_id.clone(),
             ..OperationStatus::default()
+        }
+    }
+}
+
+/// Upgrades an operation's resources and describes them as `known` does, so that replicas and agents of every release
+/// find them.
+fn translate(operation: &mut offer::Operation, known: &Resources) {
+    let descriptions = Descriptions::of(known);
+    let names_existing_volumes = matches!(
+        operation.r#type(),
+        Type::Destroy | Type::GrowVolume | Type::ShrinkVolume
+    );
+    for resource in validate::operation_resources(operation) {
+        upgrade_resource(resource);
+        descriptions.translate_labels(resource);
+        if names_existing_volumes {
+            descriptions.translate_volume(resource);
         }
     }
 }

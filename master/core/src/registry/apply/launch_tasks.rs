@@ -17,7 +17,7 @@ use crate::event::Event;
 use crate::ids::{ExecutorId, TaskId};
 use crate::outcome::{Outcome, RefusedTask, Rejection};
 use crate::registry::{Agent, Executor, GroupLaunch, Launch, Registry, Task};
-use crate::resources::Resources;
+use crate::resources::{Descriptions, Resources};
 
 /// A task ready to be recorded, with its payload.
 struct Candidate {
@@ -70,7 +70,9 @@ impl Registry {
         let Some(framework_id) = self.framework(&command.framework_id).map(|framework| &framework.id) else {
             return Err(Rejection::UnknownFramework(command.framework_id.clone()));
         };
-        let agent_id = self.agent(&command.agent_id).map_or(&command.agent_id, |it| &it.id);
+        let agent = self.agent(&command.agent_id);
+        let agent_id = agent.map_or(&command.agent_id, |it| &it.id);
+        let descriptions = self.descriptions(agent.map(|it| &it.total));
         let malformed = |why: String| Rejection::Malformed { what: "task", why };
         let mut candidates: Vec<Candidate> = Vec::with_capacity(command.tasks.len());
         for payload in &command.tasks {
@@ -80,7 +82,7 @@ impl Registry {
             });
             let (info, resources) = match twin {
                 Some(twin) => twin,
-                None => with_resources(payload).map_err(malformed)?,
+                None => with_resources(payload, &descriptions).map_err(malformed)?,
             };
             let mut task = Task::launching(framework_id.clone(), agent_id.clone(), &info, resources, changes.now);
             self.share_resources(&mut task);
@@ -252,7 +254,7 @@ impl Registry {
                 reason: Reason::TaskInvalid,
                 message: error.to_string(),
             })?;
-            wanted.add(&resources);
+            wanted.add(&self.as_on_agent(&command.agent_id, resources));
         }
         if fits(agent, &wanted) {
             return Ok(());
@@ -281,7 +283,10 @@ impl Registry {
             id: id.clone(),
             framework_id: command.framework_id.clone(),
             agent_id: command.agent_id.clone(),
-            resources: Resources::from_proto(&executor.resources).unwrap_or_default(),
+            resources: self.as_on_agent(
+                &command.agent_id,
+                Resources::from_proto(&executor.resources).unwrap_or_default(),
+            ),
             info: Encoded::new(&executor),
             is_confirmed: false,
         });
@@ -309,10 +314,13 @@ impl Registry {
 }
 
 /// Errors: what of it makes no sense.
-fn with_resources(payload: &Encoded<TaskInfo>) -> Result<(TaskInfo, Arc<Resources>), String> {
+fn with_resources(
+    payload: &Encoded<TaskInfo>,
+    descriptions: &Descriptions<'_>,
+) -> Result<(TaskInfo, Arc<Resources>), String> {
     let info = payload.decode().map_err(|error| error.to_string())?;
     let resources = Resources::from_proto(&info.resources).map_err(|error| error.to_string())?;
-    Ok((info, Arc::new(resources)))
+    Ok((info, Arc::new(descriptions.translate(&resources).unwrap_or(resources))))
 }
 
 /// A task without its resources, if they are those of another. Most tasks of a launch are alike in that, and their resources are most

@@ -8,6 +8,7 @@ mod apply_operation;
 mod changes;
 mod deactivate_agent;
 mod drain_agent;
+mod equivalent_resources;
 mod executors_in_doubt;
 mod import_state;
 mod kill_task;
@@ -105,7 +106,7 @@ impl Registry {
             CommandKind::StopMaintenance(command) => self.stop_maintenance(command),
             CommandKind::ImportState(command) => self.import_state(command, changes),
             CommandKind::RestoreState(command) => self.restore_state(command, changes),
-            CommandKind::RaiseVersion(command) => self.raise_version(command),
+            CommandKind::RaiseVersion(command) => self.raise_version(command, changes),
             CommandKind::RecordRecovery(command) => Ok(self.record_recovery(command)),
             #[cfg(debug_assertions)]
             CommandKind::Rehearse(command) => Ok(self.rehearse(command)),

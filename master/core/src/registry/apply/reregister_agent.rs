@@ -218,7 +218,7 @@ impl Registry {
                 framework_id,
                 agent_id: command.agent_id.clone(),
                 info: encoded.clone(),
-                resources,
+                resources: self.as_on_agent(&command.agent_id, resources),
                 is_confirmed: true,
             });
         }
@@ -241,6 +241,9 @@ impl Registry {
         let Ok(mut reported) = Task::reported(framework_id.clone(), agent_id.clone(), report, changes.now) else {
             return;
         };
+        if let Some(resources) = self.descriptions_on(agent_id).translate(&reported.resources) {
+            reported.resources = Arc::new(resources);
+        }
         self.forget_outdated_namesake(&framework_id, &task_id, agent_id);
         if let Some(known) = self.task(&framework_id, &task_id).cloned() {
             if known.agent_id != *agent_id || known.is_terminal() {

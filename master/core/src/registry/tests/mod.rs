@@ -2,6 +2,7 @@
 
 mod agents;
 mod deactivation;
+mod equivalent_resources;
 mod events;
 mod executors;
 mod frameworks;

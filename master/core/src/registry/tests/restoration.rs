@@ -12,13 +12,14 @@ use crate::command::{
 };
 use crate::encoded::Encoded;
 use crate::fixture::{
-    Fixture, agent_facts, dynamic, framework_info, launch, machine, reserve, schedule, task_info, understanding,
-    uuid_of,
+    Fixture, agent_facts, dynamic, framework_info, launch, machine, raise_version, reserve, schedule, task_info,
+    understanding, uuid_of,
 };
 use crate::ids::{AgentId, FrameworkId};
 use crate::outcome::{Applied, Outcome, Rejection};
 use crate::registry::{Position, Registry, Restoration, RestorationParts};
 use crate::timestamp::Timestamp;
+use crate::version::EXACT_RESTORATION;
 
 /// The parts of a snapshot of `registry`, each with a few records.
 fn parts(registry: &Registry) -> Vec<RestoreState> {
@@ -63,7 +64,7 @@ fn launch_small(fixture: &mut Fixture, framework: &FrameworkId, agent: &AgentId,
 }
 
 /// An agent comes with these tasks; from an admitted one the whole report counts, too.
-fn back(fixture: &mut Fixture, agent: &AgentId, facts: AgentFacts, tasks: Vec<v1::Task>) -> Applied {
+pub(super) fn back(fixture: &mut Fixture, agent: &AgentId, facts: AgentFacts, tasks: Vec<v1::Task>) -> Applied {
     fixture.apply(ReregisterAgent {
         agent_id: agent.clone(),
         returns_from: ReturnsFrom::Unknown,
@@ -77,7 +78,7 @@ fn back(fixture: &mut Fixture, agent: &AgentId, facts: AgentFacts, tasks: Vec<v1
     })
 }
 
-fn task(framework: &FrameworkId, agent: &AgentId, id: &str, state: TaskState) -> v1::Task {
+pub(super) fn task(framework: &FrameworkId, agent: &AgentId, id: &str, state: TaskState) -> v1::Task {
     let info = task_info(agent, id, 0.1);
     v1::Task {
         name: info.name,
@@ -312,4 +313,28 @@ fn a_damaged_part_changes_nothing() {
     );
     assert!(fixture.registry.restoration().is_none());
     assert_ne!(hash, 0);
+}
+
+#[test]
+fn a_task_that_ended_after_the_snapshot_is_not_listed_unless_an_older_log_is_replayed() {
+    let mut former = Fixture::new();
+    let (framework, agent) = (former.framework(&[PartitionAware]), former.agent(0));
+    launch_small(&mut former, &framework, &agent, "t");
+    former.status(&framework, &agent, "t", TaskRunning, 1);
+    for (version, listed) in [
+        (EXACT_RESTORATION.since - 1, Some(TaskState::TaskGone)),
+        (EXACT_RESTORATION.since, None),
+    ] {
+        let mut fixture = restored(&former);
+        fixture.apply(raise_version(version));
+        assert_eq!(told(&back(&mut fixture, &agent, agent_facts(0), Vec::new())), []);
+        assert_eq!(fixture.registry.tasks().count(), 0);
+        assert_eq!(
+            fixture
+                .registry
+                .completed_task(&framework, &"t".into())
+                .map(|task| task.state),
+            listed
+        );
+    }
 }

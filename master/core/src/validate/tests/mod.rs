@@ -6,6 +6,7 @@ mod calls;
 mod group;
 mod operations;
 mod quota;
+mod resource_rules;
 mod subscription;
 mod tasks;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use libprocess::HttpResponse;
 use master_core::allocator::{DEFAULT_REFUSE_SECONDS, MICROS_PER_SECOND};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
-use master_core::resources::{Conversion, Resources, upgrade_resource};
+use master_core::resources::{Conversion, Resources};
 use master_core::{Outcome, validate};
 use proto::v1::offer;
 use proto::v1::offer::operation::Type;
@@ -102,8 +102,12 @@ impl Leadership {
             return Err(HttpResponse::text(400, "No agent found with specified ID"));
         };
         validate::operation_format(operation).map_err(|problem| HttpResponse::text(400, problem))?;
-        for resource in validate::operation_resources(operation) {
-            upgrade_resource(resource);
+        let authorized = creators(operation);
+        super::translate(operation, &agent.total);
+        if creators(operation) != authorized {
+            // The call was authorized for the principals that it named.
+            let problem = "Invalid DESTROY operation: 'disk.persistence.principal' is not the creator of the volume";
+            return Err(HttpResponse::text(400, problem));
         }
         let kind = operation.r#type();
         let is_valid = validate::operation(&agent, None, operation).and_then(|()| match principal {
@@ -168,6 +172,7 @@ impl Leadership {
         if !matches!(outcome, Outcome::OperationApplied { .. }) || !self.allocator.knows_agent(&operation.agent_id) {
             return;
         }
+        self.rescind_destroyed(&operation.agent_id, std::slice::from_ref(&operation.change));
         let Conversion { consumed, converted } = &operation.change;
         let is_done = was_held
             && !consumed.is_empty()
@@ -188,6 +193,14 @@ impl Leadership {
             .recover_used(&holder, &operation.agent_id, &operation.change.consumed);
         missing.is_empty()
     }
+}
+
+/// The principals in the volumes of a DESTROY.
+fn creators(operation: &offer::Operation) -> Vec<Option<String>> {
+    let volumes = operation.destroy.iter().flat_map(|destroy| &destroy.volumes);
+    volumes
+        .map(|volume| volume.disk.as_ref()?.persistence.as_ref()?.principal.clone())
+        .collect()
 }
 
 fn without(from: &Resources, part: &Resources) -> Resources {
