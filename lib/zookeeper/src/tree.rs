@@ -24,6 +24,9 @@ const NUMBERS_PER_TERM: u64 = 100;
 /// does no harm: there is never more than one node, and its number is another than the last.
 const TERMS_MAX: u64 = i32::MAX as u64 / NUMBERS_PER_TERM;
 
+/// 2020-01-01, from which the epochs of restored clusters count seconds.
+const EPOCH_ORIGIN_SECONDS: u64 = 1_577_836_800;
+
 /// Who leads, as the replicated log has it. Two announcements are in the order of term and node id: of two that lead in one term, in
 /// turn, the later has the greater id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +49,7 @@ pub struct Tree {
     node: String,
     /// The state of the tree as clients compare it. Grows with each leader; 32 bits are enough for it, while every real ensemble has the
     /// number of its own epoch above them. So a client that comes from one is told apart from one that is ahead of us.
+    /// A restored cluster has an epoch too.
     zxid: i64,
     announced_ms: i64,
     data: Bytes,
@@ -65,9 +69,27 @@ enum Place<'t> {
 impl Tree {
     /// The tree for a leader.
     pub fn new(directory: &ZnodePath, leader: Announcement) -> Tree {
+        Tree::numbered(directory, leader, 0, 0)
+    }
+
+    /// The tree for a leader of a cluster that was restored at this time, in milliseconds since 1970.
+    ///
+    /// Terms restart with a restore, while clients remember the former cluster's node and zxid. They would ignore a node
+    /// with the same name and be rejected for a higher zxid, so the time goes into both.
+    pub fn after_restore(directory: &ZnodePath, leader: Announcement, restored_ms: u64) -> Tree {
+        // The upper half of the numbers, which a cluster that was never restored does not reach.
+        let first_term = TERMS_MAX / 2 + restored_ms % (TERMS_MAX / 2);
+        let epoch = (restored_ms / 1_000).saturating_sub(EPOCH_ORIGIN_SECONDS);
+        Tree::numbered(directory, leader, first_term, epoch.clamp(1, i32::MAX as u64))
+    }
+
+    fn numbered(directory: &ZnodePath, leader: Announcement, first_term: u64, epoch: u64) -> Tree {
         let within_term = leader.node_id % NUMBERS_PER_TERM;
-        let number = (leader.term % TERMS_MAX) * NUMBERS_PER_TERM + within_term;
-        let zxid = leader.term.saturating_mul(NUMBERS_PER_TERM).saturating_add(within_term);
+        let number = (leader.term.wrapping_add(first_term) % TERMS_MAX) * NUMBERS_PER_TERM + within_term;
+        let zxid = leader
+            .term
+            .saturating_mul(NUMBERS_PER_TERM)
+            .saturating_add((epoch << 32) + within_term);
         Tree {
             directory: directory.clone(),
             node: format!("{directory}/json.info_{number:010}"),
@@ -229,6 +251,34 @@ mod tests {
         assert!(tree.is_behind(503));
         for seen in [0, -1, 502, 0x41_0000_0070] {
             assert!(!tree.is_behind(seen), "{seen}");
+        }
+    }
+
+    #[test]
+    fn each_restore_gives_the_same_leader_another_name_and_a_later_state() {
+        let mut former = vec![tree(1, 1), tree(900, 3)];
+        for restored_ms in [1_800_000_000_000, 1_800_000_002_000] {
+            let leader = Announcement {
+                term: 1,
+                node_id: 1,
+                announced_ms: 1_000,
+                data: Bytes::new(),
+            };
+            let restored = Tree::after_restore(&"/prod/mesos".parse().unwrap(), leader, restored_ms);
+            for former in &former {
+                assert_ne!(restored.leader_path(), former.leader_path());
+                assert!(restored.zxid() > former.zxid());
+            }
+            assert!(
+                restored
+                    .leader_path()
+                    .rsplit('_')
+                    .next()
+                    .unwrap()
+                    .parse::<i32>()
+                    .is_ok()
+            );
+            former.push(restored);
         }
     }
 

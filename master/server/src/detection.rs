@@ -16,7 +16,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use detection::{Announcement, Limits, Serving, Statistics, Tree, ZnodePath};
 use libprocess::Upid;
+use master_core::Registry;
 use master_core::registry::LeaderRecord;
+use master_core::version::EXACT_RESTORATION;
 use proto::v1::MasterInfo;
 use seams::{PeekAndUpdate, Seams};
 use tokio::sync::watch;
@@ -128,7 +130,7 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
     let mut last_leader = context.last_leader.subscribe();
     // A restarted replica may know it already.
     last_leader.mark_changed();
-    let mut tree = None;
+    let mut record = None;
     let mut good_until: Option<Instant> = None;
     let mut proof = prove(&context, Duration::ZERO);
     loop {
@@ -140,17 +142,19 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
             }
             () = reached(good_until) => good_until = None,
             Ok(()) = last_leader.changed() => {
-                tree = last_leader.peek_and_update().as_ref().and_then(|record| tree_of(&directory, record));
+                record.clone_from(&last_leader.peek_and_update());
                 // The one under way may wait for the leader before.
                 proof = prove(&context, Duration::ZERO);
             }
             Ok(()) = leader.changed() => {}
         }
         let leads = leader.peek_and_update().is_here();
+        // Built each time, because it also changes with the cluster version.
+        let tree = record
+            .as_ref()
+            .and_then(|record| tree_of(&directory, record, &context.published.load().registry));
         let next = Serving {
-            tree: tree
-                .clone()
-                .filter(|_| good_until.is_some_and(|until| until > Instant::now())),
+            tree: tree.filter(|_| good_until.is_some_and(|until| until > Instant::now())),
             leads,
         };
         publish(&context, &serving, next);
@@ -185,7 +189,7 @@ fn info_of(record: &LeaderRecord) -> Option<MasterInfo> {
     Some(info)
 }
 
-fn tree_of(directory: &ZnodePath, record: &LeaderRecord) -> Option<Arc<Tree>> {
+fn tree_of(directory: &ZnodePath, record: &LeaderRecord, registry: &Registry) -> Option<Arc<Tree>> {
     let info = info_of(record)?;
     let announcement = Announcement {
         term: record.term,
@@ -193,7 +197,12 @@ fn tree_of(directory: &ZnodePath, record: &LeaderRecord) -> Option<Arc<Tree>> {
         announced_ms: i64::try_from(record.announced_at.0 / 1_000).unwrap_or(i64::MAX),
         data: Bytes::from(proto::json::to_vec(&info)),
     };
-    Some(Arc::new(Tree::new(directory, announcement)))
+    // All members have to serve the same name, also during an upgrade.
+    let restoration = registry.restoration().filter(|_| registry.has(EXACT_RESTORATION));
+    Some(Arc::new(match restoration {
+        Some(restoration) => Tree::after_restore(directory, announcement, restoration.restored_at.0 / 1_000),
+        None => Tree::new(directory, announcement),
+    }))
 }
 
 #[cfg(test)]
@@ -258,7 +267,7 @@ mod tests {
             master: Encoded::new(&master),
             announced_at: Timestamp(1_000_000),
         };
-        let tree = tree_of(&"/mesos".parse().unwrap(), &record).unwrap();
+        let tree = tree_of(&"/mesos".parse().unwrap(), &record, &Registry::default()).unwrap();
         assert_eq!(tree.leader_path(), "/mesos/json.info_0000001203");
         let text = r#"{"id":"6a1c","ip":50462986,"port":5050,"pid":"master(12)@10.1.2.3:5050"}"#;
         assert_eq!(proto::json::to_vec(&info_of(&record).unwrap()), text.as_bytes());

@@ -3,13 +3,15 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::subscriber::{Subscriber, framework_info};
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{http, master, processes};
 use serde_json::{Value, json};
 
@@ -175,6 +177,59 @@ fn begin_anew(old: &mut Cluster, snapshot: &Path, info: &Value, agents: &[String
     let status = mesoraft(&["status", &format!("--master={}", new.addresses())])?;
     ensure!(String::from_utf8_lossy(&status.stdout).contains("restored  from a snapshot"));
     new.passed()
+}
+
+/// Lists `/mesos` as a ZooKeeper client that has seen the zxid `seen`. Returns the current zxid and the only child.
+fn leader_znode(port: u16, seen: i64) -> Result<(i64, String)> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut exchange = |fields: &[&[u8]]| -> Result<Vec<u8>> {
+        let request = fields.concat();
+        stream.write_all(&u32::try_from(request.len())?.to_be_bytes())?;
+        stream.write_all(&request)?;
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut reply = vec![0; u32::from_be_bytes(length).try_into()?];
+        stream.read_exact(&mut reply)?;
+        Ok(reply)
+    };
+    let int = i32::to_be_bytes;
+    // Connect: version, zxid, timeout, session, password. Then getChildren: xid, opcode, path, no watch.
+    exchange(&[&int(0), &seen.to_be_bytes(), &int(10_000), &[0; 8], &int(16), &[0; 16]])?;
+    let reply = exchange(&[&int(1), &int(8), &int(6), b"/mesos", &[0]])?;
+    Ok((
+        i64::from_be_bytes(reply[4..12].try_into()?),
+        String::from_utf8(reply[24..].to_vec())?,
+    ))
+}
+
+#[test]
+fn a_restore_in_place_changes_the_znode_and_invents_no_state_for_a_task_that_ended() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).detection().start()?;
+    let (port, zk_port) = (cluster.leader_port()?, cluster.zk_port(0));
+    let framework = Subscriber::open(port, &framework_info("service"))?;
+    launch(&framework, cluster.folder(), "ended", 0)?;
+    let backup = cluster.folder().join("backup.snapshot").display().to_string();
+    printed(&["snapshot", "save", &backup, &format!("--master=127.0.0.1:{port}")])?;
+    let position = framework.events().len();
+    framework.accepted(json!({"type": "KILL", "kill": {"task_id": {"value": "ended"}}}))?;
+    framework.follow("ended", "TASK_KILLED", position)?;
+    wait_until("the agent has the acknowledgement", PATIENCE, || {
+        Ok(master::operator(cluster.agent_port(0), "GET_TASKS")?["completed_tasks"][0].is_object())
+    })?;
+    let (zxid, former) = leader_znode(zk_port, 0)?;
+
+    cluster.masters[0].kill9()?;
+    fs::remove_dir_all(cluster.master_folder(0).join("replicated_log"))?;
+    cluster.masters[0].set_flag("initial_state", &backup);
+    cluster.masters[0].start()?;
+    // Also for a client that saw many more terms of the former cluster.
+    let (_, name) = wait_for("the znode", PATIENCE, || Ok(leader_znode(zk_port, zxid + 10_000).ok()))?;
+    assert_ne!(name, former);
+    cluster.wait_for_agents(1)?;
+    let tasks = master::operator(port, "GET_TASKS")?.to_string();
+    ensure!(!tasks.contains("ended"), "{tasks}");
+    cluster.passed()
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::changes::Verdict;
 use crate::command::ReregisterAgent;
 use crate::ids::{AgentId, FrameworkId, TaskId};
 use crate::registry::{KillRequest, Registry, Task};
+use crate::version::EXACT_RESTORATION;
 
 /// Tasks by name, with the kill that was asked for.
 pub(super) type Kills = BTreeMap<(FrameworkId, TaskId), Option<Arc<KillRequest>>>;
@@ -65,6 +66,8 @@ impl Registry {
                     ..task.clone()
                 });
             }
+            // Its final state is unknown, and any other would contradict what its framework has acknowledged.
+            None if self.has(EXACT_RESTORATION) => {}
             None => {
                 let verdict = Verdict {
                     state: TaskState::TaskGone,
