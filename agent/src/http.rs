@@ -5,6 +5,7 @@
 mod access;
 mod files;
 mod guard;
+mod help;
 mod monitoring;
 mod sessions;
 
@@ -54,6 +55,8 @@ enum Endpoint {
     Browse,
     Read,
     Download,
+    Sandboxes,
+    Help,
 }
 
 impl Endpoint {
@@ -61,6 +64,7 @@ impl Endpoint {
     fn guarded_path(self) -> Option<&'static str> {
         match self {
             Endpoint::Statistics => Some("/monitor/statistics"),
+            Endpoint::Sandboxes => Some("/files/debug"),
             Endpoint::Containers => Some("/containers"),
             Endpoint::Metrics | Endpoint::Prometheus => Some("/metrics/snapshot"),
             _ => None,
@@ -70,7 +74,7 @@ impl Endpoint {
     /// `None`: open to everybody.
     fn realm(self) -> Option<Realm> {
         match self {
-            Endpoint::Executor | Endpoint::Health | Endpoint::Version => None,
+            Endpoint::Executor | Endpoint::Health | Endpoint::Help | Endpoint::Version => None,
             Endpoint::Operator => Some(Realm::Readwrite),
             Endpoint::State
             | Endpoint::Statistics
@@ -79,6 +83,7 @@ impl Endpoint {
             | Endpoint::Prometheus
             | Endpoint::Browse
             | Endpoint::Read
+            | Endpoint::Sandboxes
             | Endpoint::Download => Some(Realm::Readonly),
         }
     }
@@ -92,7 +97,7 @@ pub(crate) struct Port {
     files: Files,
     sessions: Sessions,
     clock: Arc<dyn Clock>,
-    access: Access,
+    pub(crate) access: Access,
 }
 
 impl Port {
@@ -110,6 +115,9 @@ impl Port {
             .route("/version", Endpoint::Version)
             .route("/metrics/snapshot", Endpoint::Metrics)
             .route("/metrics", Endpoint::Prometheus)
+            .route("/help", Endpoint::Help)
+            .route("/files/debug", Endpoint::Sandboxes)
+            .route("/files/debug.json", Endpoint::Sandboxes)
             .route("/files/browse", Endpoint::Browse)
             .route("/files/browse.json", Endpoint::Browse)
             .route("/files/read", Endpoint::Read)
@@ -166,6 +174,8 @@ impl Port {
             Endpoint::Containers => self.container_usage(rights, true).await,
             Endpoint::Metrics => self.metrics_snapshot().await,
             Endpoint::Prometheus => self.metrics_for_prometheus().await,
+            Endpoint::Sandboxes => self.ask(rights, Question::Sandboxes).await,
+            Endpoint::Help => self.routes.help(&request, |endpoint| help::describe(*endpoint)),
             Endpoint::Health => HttpResponse::new(200),
             Endpoint::Version => HttpResponse::ok(JSON, json!({"version": MESOS_VERSION}).to_string()),
             Endpoint::Browse => self.files.browse(self.name_in(rights, &request).await).await,

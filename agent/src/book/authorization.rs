@@ -1,5 +1,6 @@
 //! What the ACLs of this agent need from its book: whose each container is, what a caller sees, which launches are refused.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use audit::Entry;
@@ -30,6 +31,25 @@ impl Book {
             }));
         }
         all
+    }
+
+    /// The sandboxes that the caller may read: each path that `/files` accepts, and its directory.
+    pub(super) fn sandboxes_seen(&self, rights: &Rights) -> BTreeMap<String, String> {
+        let mut paths = BTreeMap::new();
+        for (id, framework) in &self.frameworks {
+            // Oldest first, so that an executor's newest run decides about `latest`.
+            for run in framework.completed.iter().chain(framework.executors.values()) {
+                let latest = format!("/frameworks/{id}/executors/{}/runs/latest", run.id());
+                if rights.allows(Action::AccessSandboxes, Some(executor_user(&run.info, &framework.info))) {
+                    let sandbox = self.layout.sandbox(&run.agent_id, id, run.id(), &run.container_id);
+                    let sandbox = sandbox.display().to_string();
+                    paths.extend([latest, sandbox.clone()].map(|path| (path, sandbox.clone())));
+                } else {
+                    paths.remove(&latest);
+                }
+            }
+        }
+        paths
     }
 
     /// The frameworks that the caller may see.

@@ -13,6 +13,8 @@ use crate::http::respond;
 /// What is asked.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
+    /// `/files/debug`.
+    Sandboxes,
     /// Legacy `/state`.
     State,
     /// A read of the operator API, and whether the answer is JSON.
@@ -23,6 +25,7 @@ impl Book {
     /// Answers a question.
     pub(crate) fn view(&self, question: &Question, rights: &Rights) -> HttpResponse {
         match question {
+            Question::Sandboxes => HttpResponse::ok("application/json", json!(self.sandboxes_seen(rights)).to_string()),
             Question::State => json_response(&self.state(rights)),
             Question::Operator(call, is_json) => match self.operator(call, rights) {
                 Some(response) => respond(&response, *is_json),

@@ -17,9 +17,6 @@ use crate::store::layout::file_name;
 /// Most bytes of one read; as in Mesos, 16 pages.
 const READ_BYTES_MAX: u64 = 16 * 4096;
 
-/// Most bytes of one download; longer files are read in parts.
-const DOWNLOAD_BYTES_MAX: u64 = 256 * 1024 * 1024;
-
 /// Longest name that is looked up, as on Linux.
 const PATH_BYTES_MAX: usize = 4_096;
 
@@ -221,11 +218,14 @@ impl Files {
 
     /// `GET /files/download?path=`.
     pub(crate) async fn download(&self, name: Name) -> HttpResponse {
-        let content = self
-            .blocking(move |files| read(files.resolve(&name)?, 0, DOWNLOAD_BYTES_MAX))
-            .await;
-        match content {
-            Ok((_, data)) => HttpResponse::ok("application/octet-stream", data),
+        let open = move |files: Files| {
+            let file_name = name.shown.rsplit('/').next().unwrap_or_default();
+            let file = files.resolve(&name)?.read();
+            file.and_then(|file| HttpResponse::download(file, file_name))
+                .map_err(|error| HttpResponse::text(400, error.to_string()))
+        };
+        match self.blocking(open).await {
+            Ok(response) => response,
             Err(refused) if refused.status == 403 => HttpResponse::status(403),
             Err(refused) => refused,
         }

@@ -11,7 +11,7 @@
 //! | `service.rs`, `turn.rs`, `response.rs`, `headers.rs` | what a process implements, receives and answers |
 //! | `token.rs`, `cross_origin.rs` | who really sent a message or a request |
 //! | `server/` | the port: connections, answers, streams |
-//! | `routes.rs`, `percent.rs` | path and query rules |
+//! | `routes.rs`, `percent.rs`, `help.rs` | path and query rules; `/help` |
 //! | `links/` | outbound messages and the news that a peer has gone |
 //! | `spares.rs` | connections that are opened before they are needed |
 //! | `client/` | the HTTP client for our own use |
@@ -33,6 +33,7 @@ mod date;
 pub mod fuzzing;
 mod gzip;
 mod headers;
+mod help;
 mod limits;
 mod links;
 mod message;

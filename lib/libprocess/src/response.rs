@@ -44,10 +44,16 @@ pub enum Body {
     Written(BodyWriter),
 }
 
-type Writing = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync;
+pub(crate) type Writing = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync;
 
 /// What writes a [`Body::Written`].
-pub struct BodyWriter(pub(crate) Box<Writing>);
+pub struct BodyWriter(pub(crate) BodySource);
+
+pub(crate) enum BodySource {
+    Function(Box<Writing>),
+    /// A file and the number of bytes to send; see [`HttpResponse::download`].
+    File(std::fs::File, usize),
+}
 
 impl fmt::Debug for BodyWriter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -129,13 +135,25 @@ impl HttpResponse {
         response
     }
 
+    /// `200` with a file as an attachment called `name`. It is streamed up to its current size, which is sent as
+    /// `Content-Length`, so that a client notices an incomplete download. Errors: the size cannot be read.
+    pub fn download(file: std::fs::File, name: &str) -> io::Result<Self> {
+        let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+        let name = name.replace(|it: char| !it.is_ascii_alphanumeric() && !".-".contains(it), "_");
+        let mut response = HttpResponse::new(200)
+            .header("Content-Type", "application/octet-stream")
+            .header("Content-Disposition", format!("attachment; filename={name}"));
+        response.body = Body::Written(BodyWriter(BodySource::File(file, length)));
+        Ok(response)
+    }
+
     /// `200` with a body of any length. `write` gets an error once the reader has gone.
     pub fn written(
         content_type: &'static str,
         write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
         let mut response = HttpResponse::new(200).header("Content-Type", content_type);
-        response.body = Body::Written(BodyWriter(Box::new(write)));
+        response.body = Body::Written(BodyWriter(BodySource::Function(Box::new(write))));
         response
     }
 

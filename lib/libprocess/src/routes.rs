@@ -53,6 +53,15 @@ impl<T> Routes<T> {
         self
     }
 
+    /// Every route as its actor, its path within the actor and its handler, in no particular order.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &str, &T)> {
+        self.by_actor.iter().flat_map(|(actor, routes)| {
+            routes
+                .iter()
+                .map(move |(path, handler)| (actor.as_str(), path.as_str(), handler))
+        })
+    }
+
     /// Whether `id` (decoded) is an actor of this table.
     pub fn has_actor(&self, id: &str) -> bool {
         self.actors.contains(id)

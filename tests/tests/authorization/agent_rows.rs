@@ -17,6 +17,7 @@ pub(crate) fn reads(stage: &Stage) -> Result<Vec<Row>> {
         ("view_executors", "name-of-executor", "/state GET_STATE GET_EXECUTORS"),
         ("view_tasks", "name-of-the-task", "/state GET_STATE GET_TASKS"),
         ("view_containers", "the-task", "/containers /monitor/statistics GET_CONTAINERS"),
+        ("access_sandboxes", "the-task", "/files/debug"),
         ("view_flags", "work_dir", "/state"),
     ]);
     let paths = [
@@ -25,6 +26,7 @@ pub(crate) fn reads(stage: &Stage) -> Result<Vec<Row>> {
         "/monitor/statistics",
         "/metrics/snapshot",
         "/metrics",
+        "/files/debug",
     ];
     rows.extend(paths.map(|path| Agent.read(path).guarded("get_endpoints", 200, FORBIDDEN)));
     let sandbox = stage.sandbox("the-task");

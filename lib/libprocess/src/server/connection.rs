@@ -30,7 +30,7 @@ use crate::date::DateCache;
 use crate::gzip::{self, InflateError};
 use crate::limits::Limits;
 use crate::message;
-use crate::response::{Body, HttpResponse, write_field};
+use crate::response::{Body, BodySource, BodyWriter, HttpResponse, write_field};
 use crate::service::{Message, Service};
 
 /// Most bytes of answers to messages that wait for a peer which does not read them, before no further message is taken.
@@ -48,7 +48,7 @@ pub(super) struct Connection {
     pub(super) peer: SocketAddr,
     pub(super) service: Arc<dyn Service>,
     clock: Arc<dyn Clock>,
-    blocking: Blocking,
+    pub(super) blocking: Blocking,
     date: DateCache,
     /// When the first byte of the request that is being received arrived.
     request_began: Option<Instant>,
@@ -328,7 +328,13 @@ impl Connection {
                 self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
                 return self.stream(chunks, self.service.aborts_on_stop(&response), next).await;
             }
-            Body::Written(writer) => {
+            Body::Written(BodyWriter(BodySource::File(file, length))) => {
+                self.put_head(&response, Length::Bytes(length), keep_alive, &answer_to);
+                self.transport.flush(self.limits.write_stall_timeout).await;
+                let length = if answer_to.is_head { 0 } else { length };
+                return self.send_file(file, length, next).await;
+            }
+            Body::Written(BodyWriter(BodySource::Function(writer))) => {
                 // HTTP/1.0 knows no chunks, and HEAD asks for the length.
                 let may_chunk = !answer_to.is_old && !answer_to.is_head;
                 match written::begin(self.blocking, writer, may_chunk, answer_to.accepts_gzip).await {

@@ -3,18 +3,19 @@
 //! Unlike a stream, such a body is one document: it goes on for a peer that has half-closed and while the server stops, and
 //! must never end with the final chunk unless it is whole.
 
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 
 use bytes::{BufMut, Bytes};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use seams::Blocking;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
-use tracing::error;
+use tracing::{error, info};
 
 use super::connection::{Connection, Next};
 use crate::codec::put_text;
-use crate::response::BodyWriter;
+use crate::response::Writing;
 
 /// Longest body that is sent with its length.
 const WHOLE_BYTES_MAX: usize = 4 << 20;
@@ -39,14 +40,14 @@ pub(super) enum Begun {
 /// Has the body written until it is whole or known to be long. With `may_chunk` false it is always whole.
 pub(super) async fn begin(
     blocking: Blocking,
-    writer: BodyWriter,
+    writer: Box<Writing>,
     may_chunk: bool,
     compresses: bool,
 ) -> io::Result<Begun> {
     if !may_chunk || blocking == Blocking::Inline {
         let whole = move || {
             let mut body = Vec::new();
-            writer.0(&mut body).map(|()| Begun::Whole(body.into()))
+            writer(&mut body).map(|()| Begun::Whole(body.into()))
         };
         return blocking.run(whole).await?;
     }
@@ -60,7 +61,7 @@ pub(super) async fn begin(
             chunks: None,
             turn: None,
         };
-        let written = writer.0(&mut sink);
+        let written = writer(&mut sink);
         if let Err(error) = sink.finish(written)
             && error.kind() != io::ErrorKind::BrokenPipe
         {
@@ -144,6 +145,28 @@ impl Write for Sink {
 }
 
 impl Connection {
+    /// Sends `left` bytes of a file behind the head. A slow reader holds one piece in memory, and no thread.
+    pub(super) async fn send_file(&mut self, mut file: File, mut left: usize, next: Next) -> Next {
+        while left > 0 && !self.transport.is_broken {
+            let read = move || {
+                let mut piece = vec![0; left.min(CHUNK_BYTES)];
+                file.read_exact(&mut piece).map(|()| (file, piece))
+            };
+            let piece;
+            (file, piece) = match self.blocking.run(read).await {
+                Ok(Ok(read)) => read,
+                Ok(Err(error)) | Err(error) => {
+                    info!(%error, "aborted a download: the file has shrunk or cannot be read");
+                    return Next::Abort;
+                }
+            };
+            left -= piece.len();
+            self.transport.put_body(piece.into());
+            self.transport.flush(self.limits.write_stall_timeout).await;
+        }
+        if self.transport.is_broken { Next::Abort } else { next }
+    }
+
     /// Sends a long body behind its head. Dropping `chunks` ends its writer.
     pub(super) async fn send_chunks(&mut self, mut chunks: Chunks, next: Next) -> Next {
         while !self.transport.is_broken {

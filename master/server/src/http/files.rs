@@ -7,11 +7,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use authorization::Action;
-use bytes::Bytes;
 use libprocess::{HttpRequest, HttpResponse};
 use proto::v1::master::{Call, Response, response};
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use super::answer::{json as json_answer, parameters};
 use super::caller::{Caller, forbidden};
@@ -22,9 +20,6 @@ const LOG: &str = "/master/log";
 
 /// Longest part read in one go: 16 pages, as in Mesos.
 const READ_BYTES_MAX: u64 = 16 * 4_096;
-
-/// Parts of a download that wait for its reader.
-const DOWNLOAD_PARTS: usize = 4;
 
 /// What the older endpoints do, by path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +109,7 @@ pub(super) async fn endpoint(
     match endpoint {
         // The log is a file: there is nothing below it.
         Endpoint::Browse | Endpoint::Debug => json_answer(&parameters, &json!([])),
-        Endpoint::Download => download(context, path),
+        Endpoint::Download => download(context, path).await.unwrap_or_else(|error| failed(&error)),
         Endpoint::Read => {
             let (offset, length) = match wanted {
                 Wanted::Size => (0, 0),
@@ -158,37 +153,14 @@ fn wanted(parameters: &super::answer::Parameters) -> Result<Wanted, String> {
     Ok(u64::try_from(offset).map_or(Wanted::Size, |offset| Wanted::Part { offset, length }))
 }
 
-/// The whole file, part by part: no more of it is in memory than its reader has room for.
-fn download(context: &Context, path: PathBuf) -> HttpResponse {
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-    let (parts, received) = mpsc::channel(DOWNLOAD_PARTS);
-    let blocking = context.seams.blocking;
-    tokio::spawn(async move {
-        let mut offset = 0;
-        loop {
-            let path = path.clone();
-            let part = move || {
-                let mut file = File::open(path)?;
-                file.seek(SeekFrom::Start(offset))?;
-                let mut data = Vec::new();
-                file.take(READ_BYTES_MAX).read_to_end(&mut data).map(|_| data)
-            };
-            let data: Vec<u8> = match blocking.run(part).await {
-                Ok(Ok(data)) if !data.is_empty() => data,
-                Ok(Err(error)) | Err(error) => {
-                    tracing::info!(%error, "a log download was interrupted");
-                    return;
-                }
-                Ok(Ok(_)) => return,
-            };
-            offset += data.len() as u64;
-            if parts.send(Bytes::from(data)).await.is_err() {
-                return;
-            }
-        }
-    });
-    let disposition = format!("attachment; filename={}", name.unwrap_or_default());
-    HttpResponse::stream("application/octet-stream", received).header("Content-Disposition", disposition)
+async fn download(context: &Context, path: PathBuf) -> io::Result<HttpResponse> {
+    let open = move || {
+        HttpResponse::download(
+            File::open(&path)?,
+            &path.file_name().unwrap_or_default().to_string_lossy(),
+        )
+    };
+    context.seams.blocking.run(open).await?
 }
 
 /// LIST_FILES or READ_FILE. Errors: the answer.

@@ -10,6 +10,7 @@ mod files;
 mod flags;
 mod gauges;
 mod guard;
+mod help;
 mod legacy;
 mod limits;
 mod logging;

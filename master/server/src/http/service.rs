@@ -17,7 +17,7 @@ use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
-    files, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
+    files, help, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
     system, weights,
 };
 use crate::actor::{self, Context, Input};
@@ -41,6 +41,7 @@ pub(super) enum Route {
     Redirect,
     /// Answered by every replica itself.
     Health,
+    Help,
     Version,
     Flags,
     MetricsSnapshot,
@@ -76,7 +77,7 @@ impl Route {
     fn realm(self) -> Option<Realm> {
         match self {
             // Load balancers, and clients that look for the leader.
-            Route::Health | Route::Version | Route::Redirect => None,
+            Route::Health | Route::Help | Route::Version | Route::Redirect => None,
             Route::Scheduler => Some(Realm::Scheduler),
             Route::Operator
             // It holds what tasks were given, secrets included.
@@ -182,6 +183,7 @@ impl Edge {
     async fn answer(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         match route {
             Route::Health => return HttpResponse::new(200),
+            Route::Help => return self.routes.help(&request, |route| help::describe(*route)),
             Route::Version => return legacy::version(&request),
             Route::Flags => return legacy::flags(&self.context, &request),
             Route::MetricsSnapshot => return Box::pin(metrics::snapshot(&self.context, &request)).await,
@@ -307,6 +309,7 @@ fn routes() -> Routes<Route> {
         .route(pages::path::PREFIX, Route::Page)
         .route(pages::path::ACTION, Route::PageAction)
         .route("/health", Route::Health)
+        .route("/help", Route::Help)
         .route("/version", Route::Version)
         .route("/metrics/snapshot", Route::MetricsSnapshot)
         .route("/metrics", Route::Prometheus)
@@ -458,6 +461,7 @@ mod tests {
         for (path, realm) in [
             ("/health", None),
             ("/version", None),
+            ("/help/master/state", None),
             ("/redirect", None),
             ("/api/v1/scheduler", Some(Realm::Scheduler)),
             ("/api/v1", Some(Realm::Readwrite)),
