@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::detector::Leader;
 use crate::processes::{self, Change, Supervisors};
 use crate::registration::Registration;
+use crate::supervisor::counter::Counter;
 use crate::supervisor::spec::{Phase, ProcessStatus};
 
 /// Time without a ping after which the agent looks for the leader anew, unless the master says otherwise.
@@ -399,6 +400,9 @@ impl Actor {
     }
 
     fn process_changed(&mut self, change: &Change) {
+        if let Some(counter) = Counter::parse(&change.process) {
+            return self.book.count(counter);
+        }
         let Some(directory) = self.book.directory_of(&change.process) else {
             return;
         };

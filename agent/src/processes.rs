@@ -22,7 +22,7 @@ use crate::supervisor::spec::{ProcessStatus, names, start_ticks};
 /// A process may have a new status.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
-    /// Its name.
+    /// Its name, or that of a [`Counter`](crate::supervisor::counter::Counter) to increment.
     pub(crate) process: String,
     /// Its supervisor has ended: no further status follows.
     pub(crate) has_ended: bool,

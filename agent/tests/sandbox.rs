@@ -3,7 +3,7 @@
 
 mod support;
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 
 use libprocess::{HttpClient, Request};
 use proto::v1::task_status::Reason;
@@ -114,6 +114,44 @@ async fn the_sandbox_of_a_task_beyond_those_kept_is_removed_and_the_others_stay(
     }
     support::wait_until(|| !executors.join("first").exists() && !executors.join("second").exists()).await;
     assert_eq!(stdout("third"), "third\n");
+    let agent = master.agent.as_ref().unwrap().address.to_string();
+    let counted = async {
+        while !get(&agent, "/metrics")
+            .await
+            .1
+            .contains("gc_path_removals_succeeded_total 2\n")
+        {}
+    };
+    tokio::time::timeout(support::STEP, counted).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_download_of_any_size_is_complete_or_fails_visibly() {
+    const SIZE: u64 = 257 << 20;
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut master = Master::start().await;
+    let _agent = AgentProcess::start(work_dir.path(), master.address);
+    master.register().await;
+    master.run(shell("t", "true"));
+    master.until("t", TaskState::TaskFinished).await;
+    let path = support::sandbox_of(work_dir.path(), "t").join("large");
+    let file = std::fs::File::create(&path).unwrap();
+    let agent = master.agent.as_ref().unwrap().address.to_string();
+    let client = HttpClient::new(Seams::real());
+    let download = || client.request(&agent, Request::get(format!("/files/download?path={}", path.display())));
+
+    file.write_all_at(b"end", SIZE - 3).unwrap();
+    let content = download().await.unwrap().body.collect(usize::MAX).await.unwrap();
+    assert!(content.len() as u64 == SIZE && content.ends_with(b"end"));
+
+    // More than fits into memory.
+    file.set_len(1 << 40).unwrap();
+    let mut response = download().await.unwrap();
+    assert_eq!(response.headers.get("Content-Length"), Some("1099511627776"));
+    file.set_len(0).unwrap();
+    while let Ok(piece) = response.body.chunk().await {
+        assert!(piece.is_some(), "a truncated download ended cleanly");
+    }
 }
 
 #[tokio::test]

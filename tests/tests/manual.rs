@@ -230,6 +230,8 @@ fn every_metric_exists() -> Result<()> {
         "registrar/",
         "detection/",
         "allocator/",
+        "containerizer/",
+        "gc/",
         "tls/",
     ];
     let named = code

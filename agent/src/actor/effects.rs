@@ -100,8 +100,11 @@ impl Actor {
             }
             Effect::RemoveVolume { path, aside } => processes::remove_volume(&path, aside),
             Effect::RemoveSandbox { path } => {
+                let removals = self.book.begin_sandbox_removal();
                 tokio::task::spawn_blocking(move || {
-                    if let Err(error) = remove_with_empty_parents(&path, SANDBOX_LEVELS) {
+                    let removed = remove_with_empty_parents(&path, SANDBOX_LEVELS);
+                    removals.end(removed.is_ok());
+                    if let Err(error) = removed {
                         let error: &dyn std::error::Error = &error;
                         tracing::warn!(error, path = %path.display(), "cannot remove a sandbox");
                     }

@@ -2,12 +2,35 @@
 //!
 //! Source: Mesos `src/slave/metrics.cpp`; what mesos_exporter and the integrations of Datadog and collectd look for is all there.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
 use metrics::Sample;
+use proto::v1::task_status::{Reason, Source};
 use proto::v1::{Resource, TaskState};
 use tokio::time::Instant;
 
-use super::{Book, ExecutorState, TaskEntry};
+use super::{Book, ExecutorState, ProcessOwner, TaskEntry};
 use crate::resources::scalar_total;
+use crate::supervisor::counter::Counter;
+
+/// Sandbox removals, which run on other threads.
+#[derive(Debug, Default)]
+pub(crate) struct Removals {
+    running: AtomicU64,
+    succeeded: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl Removals {
+    pub(crate) fn end(&self, has_succeeded: bool) {
+        let outcome = if has_succeeded { &self.succeeded } else { &self.failed };
+        outcome.fetch_add(1, Ordering::Relaxed);
+        self.running.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 /// Since the process started.
 #[derive(Debug)]
@@ -25,6 +48,10 @@ pub(super) struct Counts {
     pub(super) valid_framework_messages: u64,
     pub(super) invalid_framework_messages: u64,
     pub(super) container_launch_errors: u64,
+    pub(super) updates_by_reason: BTreeMap<(TaskState, Source, Reason), u64>,
+    of_supervisors: [u64; Counter::ALL.len()],
+    removals: Arc<Removals>,
+    recovery_time: Duration,
 }
 
 impl Counts {
@@ -43,6 +70,10 @@ impl Counts {
             valid_framework_messages: 0,
             invalid_framework_messages: 0,
             container_launch_errors: 0,
+            updates_by_reason: BTreeMap::new(),
+            of_supervisors: [0; Counter::ALL.len()],
+            removals: Arc::default(),
+            recovery_time: Duration::ZERO,
         }
     }
 
@@ -84,6 +115,20 @@ impl Counts {
 }
 
 impl Book {
+    pub(crate) fn count(&mut self, counter: Counter) {
+        self.counts.of_supervisors[counter as usize] += 1;
+    }
+
+    pub(crate) fn set_recovery_time(&mut self, time: Duration) {
+        self.counts.recovery_time = time;
+    }
+
+    /// Counts a removal as pending until [`Removals::end`].
+    pub(crate) fn begin_sandbox_removal(&self) -> Arc<Removals> {
+        self.counts.removals.running.fetch_add(1, Ordering::Relaxed);
+        self.counts.removals.clone()
+    }
+
     /// Everything measured, except the machine itself.
     pub(crate) fn metrics(&self) -> Vec<Sample> {
         let runs = || self.frameworks.values().flat_map(|known| known.executors.values());
@@ -107,7 +152,17 @@ impl Book {
             .into();
         let uptime = self.counts.since.elapsed().as_secs_f64();
         all.push(Sample::gauge("slave/uptime_secs", uptime));
+        all.push(Sample::gauge(
+            "slave/recovery_time_secs",
+            self.counts.recovery_time.as_secs_f64(),
+        ));
         all.extend(self.counts.samples());
+        for ((state, source, reason), count) in &self.counts.updates_by_reason {
+            let name = ["slave", state.as_str_name(), source.as_str_name(), reason.as_str_name()].join("/");
+            all.push(Sample::counter(name.to_ascii_lowercase(), *count));
+        }
+        all.extend(self.containerizer_samples());
+        all.extend(self.gc_samples());
         all.extend(metrics::tls::samples(&*self.seams.network));
         let live = tasks.iter().filter(|entry| !entry.is_terminal());
         let of_tasks = live.flat_map(|entry| &entry.info.resources);
@@ -115,6 +170,47 @@ impl Book {
         let used: Vec<&Resource> = of_tasks.chain(running.flat_map(|run| &run.info.resources)).collect();
         all.extend(self.resource_samples(&used));
         all
+    }
+
+    fn containerizer_samples(&self) -> Vec<Sample> {
+        let image = |owner: &ProcessOwner| {
+            let run = self.frameworks.get(&owner.framework)?.executors.get(&owner.executor)?;
+            let container = match &owner.task {
+                Some(task) => &run.tasks.get(task)?.info.container,
+                None => &run.info.container,
+            };
+            container.as_ref()?.mesos.as_ref()?.image.as_ref()
+        };
+        let with_image = self.processes.values().filter_map(image).count();
+        let mut samples = vec![
+            Sample::gauge(
+                "containerizer/mesos/filesystem/containers_new_rootfs",
+                with_image as f64,
+            ),
+            // This agent has no fetcher cache, XFS quotas or bind backend.
+            Sample::gauge("containerizer/fetcher/cache_size_total_bytes", 0.0),
+            Sample::gauge("containerizer/fetcher/cache_size_used_bytes", 0.0),
+            Sample::gauge("containerizer/mesos/disk/project_ids_free", 0.0),
+            Sample::gauge("containerizer/mesos/disk/project_ids_total", 0.0),
+            Sample::counter("containerizer/mesos/provisioner/bind/remove_rootfs_errors", 0),
+        ];
+        samples.extend(Counter::ALL.map(|it| Sample::counter(it.name(), self.counts.of_supervisors[it as usize])));
+        samples
+    }
+
+    fn gc_samples(&self) -> [Sample; 4] {
+        let removals = &self.counts.removals;
+        let scheduled: usize = self.frameworks.values().map(|known| known.completed.len()).sum();
+        let pending = scheduled as u64 + removals.running.load(Ordering::Relaxed);
+        [
+            Sample::gauge("gc/path_removals_pending", pending as f64),
+            Sample::counter("gc/path_removals_succeeded", removals.succeeded.load(Ordering::Relaxed)),
+            Sample::counter("gc/path_removals_failed", removals.failed.load(Ordering::Relaxed)),
+            Sample::gauge(
+                "slave/executor_directory_max_allowed_age_secs",
+                self.config.gc_delay.as_secs_f64(),
+            ),
+        ]
     }
 
     /// Revocable resources are there for exporters that ask for them: this agent offers none.

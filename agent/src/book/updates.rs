@@ -72,6 +72,9 @@ impl Book {
         }
         entry.task.state = status.state;
         let new_state = status.state;
+        let cause = status
+            .reason
+            .map(|_| (status.state(), status.source(), status.reason()));
         let mut kept = status.clone();
         kept.data = None;
         match entry.task.statuses.last_mut() {
@@ -94,6 +97,9 @@ impl Book {
         };
         let is_oldest = !is_shut_down && entry.stream.push(update);
         self.counts.task(new_state);
+        if let Some(cause) = cause {
+            *self.counts.updates_by_reason.entry(cause).or_default() += 1;
+        }
         if is_terminal(new_state) {
             self.resize_executor(framework, &executor_id);
         }

@@ -8,6 +8,7 @@
 
 pub(crate) mod cgroup;
 mod checks;
+pub(crate) mod counter;
 mod fetch;
 mod images;
 mod launcher;
@@ -29,6 +30,7 @@ use std::process::ExitCode;
 pub use launcher::LAUNCH;
 
 use crate::store::atomic;
+use counter::Counter;
 use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
 
 /// Name of the hidden subcommand that runs [`executor_main`].
@@ -152,8 +154,13 @@ impl Reporter<'_> {
             false => atomic::write_volatile(&path, &text),
         };
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        self.poke();
+        self.poke(&self.spec.container_id);
         Ok(())
+    }
+
+    /// Increments a metric of the agent, if one listens.
+    fn count(&self, counter: Counter) {
+        self.poke(counter.name());
     }
 
     /// The agent has made `processes/<p>` without waiting for the disk.
@@ -163,9 +170,9 @@ impl Reporter<'_> {
     }
 
     /// An agent that is not there reads the status file when it starts; one whose pipe stays full finds it in its sweep.
-    fn poke(&self) {
+    fn poke(&self, name: &str) {
         use std::os::unix::fs::OpenOptionsExt;
-        let line = format!("{}\n", self.spec.container_id);
+        let line = format!("{name}\n");
         for _ in 0..NOTIFY_ATTEMPTS {
             let pipe = std::fs::OpenOptions::new()
                 .write(true)

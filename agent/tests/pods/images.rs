@@ -125,6 +125,10 @@ async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
     assert!(listing.ends_with(&format!("marker\n{SECRET}\n")), "{listing}");
 
     let address = master.agent.as_ref().unwrap().address.to_string();
+    let http = libprocess::HttpClient::new(Seams::real());
+    let metrics = http.request(&address, libprocess::Request::get("/metrics")).await;
+    let metrics = metrics.unwrap().body.collect(1 << 20).await.unwrap();
+    assert!(String::from_utf8_lossy(&metrics).contains("containers_new_rootfs 1\n"));
     let client = AgentClient::new(address, Encoding::Protobuf, &Seams::real());
     let container = running_container(&running);
     let mut session = client

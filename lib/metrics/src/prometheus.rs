@@ -42,32 +42,49 @@ fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
 }
 
 fn converted(sample: &Sample) -> (Series, f64, Kind) {
-    let (series, value) = allocator_timer(sample).unwrap_or_else(|| (series(sample), sample.value));
+    let (series, value) = timer(sample).unwrap_or_else(|| (series(sample), sample.value));
     (series, value, sample.kind)
 }
 
 /// `allocator/mesos/allocation_run_ms/p99` is in seconds here, with the statistic as a label.
-fn allocator_timer(sample: &Sample) -> Option<(Series, f64)> {
-    let (which, statistic) = sample
-        .name
-        .strip_prefix("allocator/mesos/allocation_")?
-        .split_once("_ms")?;
+fn timer(sample: &Sample) -> Option<(Series, f64)> {
+    let is_timer = |name: &str| name.starts_with("allocator/mesos/allocation_") || name.starts_with("registrar/state_");
+    let (stem, statistic) = sample.name.split_once("_ms").filter(|(stem, _)| is_timer(stem))?;
     let (unit, labels, value) = match statistic.strip_prefix('/').unwrap_or("last") {
         "count" => ("samples", String::new(), sample.value),
         statistic => ("seconds", format!("{{statistic=\"{statistic}\"}}"), sample.value / 1e3),
     };
-    let name = format!("mesoraft_allocator_mesos_allocation_{which}_{unit}");
+    let name = format!("mesoraft_{}_{unit}", stem.replace('/', "_"));
     Some((Series { name, labels }, value))
 }
 
 /// `frameworks/batch/messages_received` has the principal, which may be any text, as a label.
 fn principal_messages(name: &str) -> Option<Series> {
     let (principal, what) = name.strip_prefix("frameworks/")?.rsplit_once("/messages_")?;
-    let principal = principal.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
     Some(Series {
         name: format!("mesoraft_frameworks_messages_{what}_total"),
-        labels: format!("{{principal=\"{principal}\"}}"),
+        labels: label("principal", principal),
     })
+}
+
+/// The role is a label, because `a/b` and `a-b` would otherwise be one series.
+fn role_gauge(name: &str) -> Option<Series> {
+    let families = [
+        ("allocator/mesos/roles/", "/shares/dominant"),
+        ("allocator/mesos/offer_filters/roles/", "/active"),
+    ];
+    families.iter().find_map(|(prefix, suffix)| {
+        let role = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        Some(Series {
+            name: format!("mesoraft_{prefix}{}", &suffix[1..]).replace('/', "_"),
+            labels: label("role", role),
+        })
+    })
+}
+
+fn label(name: &str, value: &str) -> String {
+    let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    format!("{{{name}=\"{value}\"}}")
 }
 
 /// Families whose next segment is a label: `raft/peer/2/reachable` is `mesoraft_raft_peer_reachable{peer="2"}`.
@@ -82,7 +99,10 @@ fn split_label(name: &str) -> Option<(String, String)> {
 }
 
 fn series(sample: &Sample) -> Series {
-    if let Some(series) = task_reason(&sample.name).or_else(|| principal_messages(&sample.name)) {
+    if let Some(series) = [task_reason, principal_messages, role_gauge]
+        .iter()
+        .find_map(|convert| convert(&sample.name))
+    {
         return series;
     }
     let (path, labels) = split_label(&sample.name).unwrap_or_else(|| (sample.name.clone(), String::new()));
@@ -105,13 +125,16 @@ fn series(sample: &Sample) -> Series {
 
 /// `master/task_failed/source_executor/reason_command_executor_failed` is one metric with three labels.
 fn task_reason(name: &str) -> Option<Series> {
-    let mut parts = name.strip_prefix("master/task_")?.split('/');
+    let (process @ ("master" | "slave"), rest) = name.split_once("/task_")? else {
+        return None;
+    };
+    let mut parts = rest.split('/');
     let (state, source, reason) = (parts.next()?, parts.next()?, parts.next()?);
     let source = source.strip_prefix("source_")?;
     let reason = reason.strip_prefix("reason_")?;
     let labels = format!("{{reason=\"{reason}\",source=\"{source}\",state=\"{state}\"}}");
     Some(Series {
-        name: "mesoraft_master_task_updates_total".to_owned(),
+        name: format!("mesoraft_{process}_task_updates_total"),
         labels,
     })
 }
@@ -127,6 +150,9 @@ mod tests {
             Sample::gauge("allocator/mesos/allocation_run_ms/count", 7.0),
             Sample::gauge("allocator/mesos/allocation_run_ms/p99", 500.0),
             Sample::counter("frameworks/a/\"b\\\n/messages_received", 3),
+            Sample::gauge("allocator/mesos/roles/a/b_ms/shares/dominant", 0.5),
+            Sample::gauge("registrar/state_store_ms/max", 4.0),
+            Sample::counter("slave/task_failed/source_agent/reason_x", 1),
         ]);
         let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(
@@ -135,7 +161,10 @@ mod tests {
                 "mesoraft_allocator_mesos_allocation_run_samples 7",
                 r#"mesoraft_allocator_mesos_allocation_run_seconds{statistic="last"} 0.002"#,
                 r#"mesoraft_allocator_mesos_allocation_run_seconds{statistic="p99"} 0.5"#,
-                r#"mesoraft_frameworks_messages_received_total{principal="a/\"b\\\n"} 3"#
+                r#"mesoraft_allocator_mesos_roles_shares_dominant{role="a/b_ms"} 0.5"#,
+                r#"mesoraft_frameworks_messages_received_total{principal="a/\"b\\\n"} 3"#,
+                r#"mesoraft_registrar_state_store_seconds{statistic="max"} 0.004"#,
+                r#"mesoraft_slave_task_updates_total{reason="x",source="agent",state="failed"} 1"#,
             ]
         );
     }

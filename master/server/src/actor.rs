@@ -158,7 +158,11 @@ enum State {
     /// This replica won `term` of a new cluster, which first takes over what it was given to begin with.
     Importing { term: u64 },
     /// This replica won `term` and has proposed its announcement.
-    Announcing { term: u64, master_id: String },
+    Announcing {
+        term: u64,
+        master_id: String,
+        since: Instant,
+    },
     /// The announcement is applied.
     Leading(Box<Leadership>),
 }
@@ -346,7 +350,7 @@ fn batch_applied(context: &Arc<Context>, state: &mut State, retired: &mut Retire
     for command in &batch.commands {
         retired.applied(command.id, &command.applied.outcome);
     }
-    if let State::Announcing { term, master_id } = state {
+    if let State::Announcing { term, master_id, since } = state {
         let announcement = ProposalId { term: *term, number: 0 };
         let Some(at) = batch.commands.iter().position(|command| command.id == announcement) else {
             // Entries of a former leadership of this replica, applied again after a restart.
@@ -364,6 +368,7 @@ fn batch_applied(context: &Arc<Context>, state: &mut State, retired: &mut Retire
             "leading"
         );
         context.metrics.elected(true);
+        context.metrics.registrar.fetched(*since);
         context.metrics.event(Event::LeadershipBegun);
         let mut leadership = Leadership::new(
             context.clone(),
@@ -488,7 +493,11 @@ fn announce(context: &Arc<Context>, term: u64) -> State {
             }
         });
     match queued {
-        Ok(()) => State::Announcing { term, master_id },
+        Ok(()) => State::Announcing {
+            term,
+            master_id,
+            since: Instant::now(),
+        },
         // The queue is full of what an earlier leadership proposed; the next status change tries again.
         Err(_) => State::Following,
     }

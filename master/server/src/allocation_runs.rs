@@ -1,40 +1,17 @@
 //! How often the allocator runs, for how long, and how long a run waits: Mesos's `allocator/mesos/allocation_run*`.
 
-use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use metrics::Sample;
 use tokio::time::Instant;
 
-/// Statistics are over the runs of this time, as in Mesos.
-const WINDOW: Duration = Duration::from_secs(3_600);
-
-/// And over so many of them at most, the latest.
-const RUNS_MAX: usize = 1_000;
-
-const STATISTICS: [(&str, f64); 8] = [
-    ("min", 0.0),
-    ("p50", 0.5),
-    ("p90", 0.9),
-    ("p95", 0.95),
-    ("p99", 0.99),
-    ("p999", 0.999),
-    ("p9999", 0.9999),
-    ("max", 1.0),
-];
-
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    due: Instant,
-    began: Instant,
-    ended: Instant,
-}
+use crate::metrics::timer::Timer;
 
 #[derive(Clone, Debug, Default)]
 struct Measured {
     count: u64,
-    latest: VecDeque<Run>,
+    durations: Timer,
+    latencies: Timer,
     requests: usize,
     requested_at: Option<Instant>,
 }
@@ -55,8 +32,8 @@ impl AllocationRuns {
     pub(crate) fn record(&self, due: Instant, began: Instant, ended: Instant) {
         let mut measured = self.lock();
         measured.count += 1;
-        measured.latest.truncate(RUNS_MAX - 1);
-        measured.latest.push_front(Run { due, began, ended });
+        measured.durations.record(began, ended);
+        measured.latencies.record(due, began);
     }
 
     pub(crate) fn samples(&self, now: Instant) -> Vec<Sample> {
@@ -67,15 +44,12 @@ impl AllocationRuns {
             // Its older name.
             Sample::gauge("allocator/event_queue_dispatches", measured.requests as f64),
         ];
-        let runs = || measured.latest.iter().take_while(|run| now - run.ended <= WINDOW);
-        samples.extend(timer(
-            "allocator/mesos/allocation_run_ms",
-            runs().map(|run| run.ended - run.began),
-        ));
-        samples.extend(timer(
-            "allocator/mesos/allocation_run_latency_ms",
-            runs().map(|run| run.began - run.due),
-        ));
+        samples.extend(measured.durations.samples("allocator/mesos/allocation_run_ms", now));
+        samples.extend(
+            measured
+                .latencies
+                .samples("allocator/mesos/allocation_run_latency_ms", now),
+        );
         samples
     }
 
@@ -84,28 +58,15 @@ impl AllocationRuns {
     }
 }
 
-/// The latest time under `name` and statistics below it. Without any all are 0, so that exporters find them on followers too.
-fn timer(name: &str, latest_first: impl Iterator<Item = Duration>) -> Vec<Sample> {
-    let mut times: Vec<f64> = latest_first.map(|time| time.as_nanos() as f64 / 1e6).collect();
-    let mut samples = vec![
-        Sample::gauge(name, times.first().copied().unwrap_or(0.0)),
-        Sample::gauge(format!("{name}/count"), times.len() as f64),
-    ];
-    times.sort_by(f64::total_cmp);
-    samples.extend(STATISTICS.map(|(statistic, share)| {
-        let rank = (share * times.len() as f64).ceil() as usize;
-        let time = times.get(rank.saturating_sub(1)).copied();
-        Sample::gauge(format!("{name}/{statistic}"), time.unwrap_or(0.0))
-    }));
-    samples
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use master_core::fixture::Fixture;
 
     use super::*;
     use crate::leadership::fixture::{Led, master};
+    use crate::metrics::timer::WINDOW;
 
     fn value(samples: &[Sample], name: &str) -> f64 {
         let name = format!("allocator/mesos/{name}");

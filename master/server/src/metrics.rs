@@ -1,15 +1,19 @@
 //! Counters of this replica. Names are Mesos's where Mesos has the metric; the endpoint adds what the registry and Raft
 //! know (`http/metrics.rs`).
 
+mod registrar;
+pub(crate) mod timer;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use master_core::CommandKind;
 use proto::v1::TaskStatus;
-use proto::v1::scheduler::call;
+use proto::v1::scheduler::{Call, call};
 
 use crate::allocation_runs::AllocationRuns;
+use registrar::RegistrarMetrics;
 
 /// Distinct names kept for messages and reasons; peers choose message names, so that the table must not grow with them.
 const NAMES_MAX: usize = 512;
@@ -21,6 +25,7 @@ pub(crate) const SLOW_EVENT_STREAMS: &str = "master/operator_event_streams_too_s
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) allocation_runs: AllocationRuns,
+    pub(crate) registrar: RegistrarMetrics,
     elected: AtomicBool,
     dropped_messages: AtomicU64,
     named: Mutex<BTreeMap<String, u64>>,
@@ -76,11 +81,21 @@ pub(crate) enum Event {
     ToFrameworkValid,
     /// That framework is unknown.
     ToFrameworkInvalid,
+    /// An ACCEPT contained a LAUNCH operation.
+    LaunchReceived,
+    /// An agent was marked unreachable because it did not reregister after a failover.
+    RecoveredAgentRemoved,
+    /// An agent was marked unreachable for any reason.
+    RemovedAsUnhealthy,
+    /// A new agent registered at an agent's address.
+    RemovedAsReplaced,
+    /// An agent unregistered, or its machine went down for maintenance.
+    RemovedAsUnregistered,
 }
 
 impl Event {
     /// The metrics, in the order of the variants. Those from `slave_registrations` on, and `slave_reregistrations`, are Mesos's.
-    const NAMES: [&'static str; 22] = [
+    const NAMES: [&'static str; 27] = [
         "master/leaderships_begun",
         "master/leaderships_ended",
         "master/slaves_nudged",
@@ -103,6 +118,11 @@ impl Event {
         "master/invalid_framework_to_executor_messages",
         "master/valid_executor_to_framework_messages",
         "master/invalid_executor_to_framework_messages",
+        "master/messages_launch_tasks",
+        "master/recovery_slave_removals",
+        "master/slave_removals/reason_unhealthy",
+        "master/slave_removals/reason_registered",
+        "master/slave_removals/reason_unregistered",
     ];
 }
 
@@ -110,6 +130,7 @@ impl Default for Metrics {
     fn default() -> Self {
         Metrics {
             allocation_runs: AllocationRuns::default(),
+            registrar: RegistrarMetrics::default(),
             elected: AtomicBool::default(),
             dropped_messages: AtomicU64::default(),
             named: Mutex::default(),
@@ -149,8 +170,20 @@ impl Metrics {
         self.dropped_messages.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn scheduler_call(&self, kind: call::Type) {
+    pub(crate) fn scheduler_call(&self, call: &Call) {
+        let kind = call.r#type();
         self.count(format!("master/messages_{}", kind.as_str_name().to_ascii_lowercase()));
+        if let (call::Type::Accept, Some(accept)) = (kind, &call.accept) {
+            let launches = accept.operations.iter().filter(|operation| operation.launch.is_some());
+            self.events(Event::LaunchReceived, launches.count());
+        }
+        if let (call::Type::Subscribe, Some(subscribe)) = (kind, &call.subscribe) {
+            let name = match &subscribe.framework_info.id {
+                Some(id) if !id.value.is_empty() => "master/messages_reregister_framework",
+                _ => "master/messages_register_framework",
+            };
+            self.count(name.to_owned());
+        }
     }
 
     /// A libprocess message by its protobuf name; unknown names are not counted by name.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use master_core::resources::{Resources, THOUSANDTHS_PER_UNIT};
+use master_core::resources::{Resources, THOUSANDTHS_PER_UNIT, Value};
 
 /// Thousandths by name, without zeros. Wide enough for every agent to claim the largest amount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,19 @@ impl Sums {
     pub(crate) fn count(&mut self, resources: &Resources, times: i128) {
         for entry in resources.iter() {
             self.add(entry.kind().name(), i128::from(entry.scalar()) * times);
+        }
+    }
+
+    /// Adds scalars, and the number of items in ranges and sets.
+    pub(crate) fn add_quantities(&mut self, resources: &Resources) {
+        let unit = i128::from(THOUSANDTHS_PER_UNIT);
+        for entry in resources.iter() {
+            let quantity = match entry.value() {
+                Value::Ranges(ranges) => i128::from(ranges.count()) * unit,
+                Value::Set(items) => items.len() as i128 * unit,
+                Value::Scalar(_) | Value::Shared(_) => i128::from(entry.scalar()),
+            };
+            self.add(entry.kind().name(), quantity);
         }
     }
 

@@ -34,6 +34,8 @@ pub(crate) fn reads(stage: &Stage) -> Result<Vec<Row>> {
         ("view_frameworks", id, &["/ui/frameworks", "/ui/tasks", "/ui/events", agent, &why_not][..]),
         ("view_frameworks", "disconnected", &["/"]),
         ("view_tasks", "the-task", &["/ui/tasks", "/ui/tasks?q=name-of", "/ui/events", agent, framework]),
+        ("view_frameworks", "name-of-the-task", &["/ui/tasks-by-name"]),
+        ("view_tasks", "name-of-the-task", &["/ui/tasks-by-name"]),
         ("view_roles", ROLE, &["/ui/roles"]),
         ("view_roles", "DYNAMIC", &[agent]),
     ];

@@ -52,8 +52,11 @@ fn the_longest_lists_are_served() -> Result<()> {
         200,
         "",
     )?;
-    let listed = http::get(port, "/roles", PATIENCE)?.json()?;
-    ensure!(listed["roles"].as_array().map(Vec::len) == Some(10_000));
+    let listed = http::get(port, "/roles", PATIENCE)?.text();
+    ensure!(
+        listed.matches("\"name\"").count() == 16 * 10_000,
+        "each role is listed with its ancestors"
+    );
     expect(call(port, &framework, json!({"type": "TEARDOWN"}))?, 202, "")?;
     check_peak(&mut cluster.masters[0], PEAK_BYTES_MAX)?;
     cluster.passed()

@@ -102,6 +102,11 @@ impl AgentFilters {
             .map(|refusal| (&refusal.refused, refusal.until))
     }
 
+    /// The slot of each refusal that is still in force.
+    pub(super) fn active_slots(&self, now: u64) -> impl Iterator<Item = u32> {
+        self.refusals.iter().filter(move |it| it.until > now).map(|it| it.slot)
+    }
+
     /// The slot of that refusal.
     pub(super) fn first_to_end(&self) -> Option<u32> {
         self.first_to_end.map(|first| first.slot)

@@ -214,6 +214,12 @@ impl RoleTree {
         self.slots.get(index as usize)?.as_ref().map(|slot| &slot.allocated)
     }
 
+    /// The weighted dominant share of all frameworks in the slot's role, without its sub-roles.
+    pub(super) fn role_share(&self, index: u32, names: &Names) -> Option<f64> {
+        let leaf = &self.nodes[self.slots.get(index as usize)?.as_ref()?.leaf as usize];
+        Some(share(&leaf.allocated, &self.total, &self.excluded, names) / self.nodes[leaf.parent as usize].weight)
+    }
+
     /// Computes every share and order again if totals or weights changed since the last time.
     pub(super) fn refresh(&mut self, names: &Names) {
         if !std::mem::take(&mut self.stale) {

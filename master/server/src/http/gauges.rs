@@ -118,6 +118,24 @@ fn resources(state: Option<&SoftState>, gauges: &mut Gauges) {
             sum.1 = sum.1.saturating_add(amount)
         });
     }
+    let mut offered_or_used = sums.clone();
+    for offer in state.iter().flat_map(|state| state.offers.values()) {
+        add(&mut offered_or_used, &offer.resources, |sum, amount| {
+            sum.1 = sum.1.saturating_add(amount)
+        });
+    }
+    for name in RESOURCES {
+        let [regular, revocable] = [false, true].map(|revocable| offered_or_used[&(name, revocable)]);
+        for (what, amount) in [
+            ("total", regular.0.saturating_add(revocable.0)),
+            ("offered_or_allocated", regular.1.saturating_add(revocable.1)),
+        ] {
+            gauges.push((
+                format!("allocator/mesos/resources/{name}/{what}"),
+                thousandths_to_f64(amount),
+            ));
+        }
+    }
     for ((name, revocable), (total, used)) in sums {
         let name = if revocable {
             format!("master/{name}_revocable")
@@ -216,6 +234,8 @@ mod tests {
             ("master/cpus_percent", 0.275),
             ("master/mem_used", 128.0),
             ("master/gpus_percent", 0.0),
+            ("allocator/mesos/resources/cpus/total", 4.0),
+            ("allocator/mesos/resources/cpus/offered_or_allocated", 2.1),
             ("allocator/mesos/quota/roles/web/resources/cpus/guarantee", 0.5),
             ("allocator/mesos/quota/roles/web/resources/cpus/limit", 3.0),
             ("allocator/mesos/quota/roles/web/resources/cpus/consumed", 1.1),

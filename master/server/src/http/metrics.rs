@@ -16,17 +16,20 @@ use super::gauges::{self, Gauges};
 use crate::actor::{self, Context};
 
 /// Counters that exist from the start, so that their first event is an increase and not a new series.
-const COUNTERS: [&str; 23] = [
+const COUNTERS: [&str; 29] = [
     "master/dropped_messages",
     "master/messages_accept",
     "master/messages_acknowledge",
     "master/messages_authenticate",
+    "master/messages_deactivate_framework",
     "master/messages_decline",
     "master/messages_executor_to_framework",
     "master/messages_exited_executor",
     "master/messages_kill",
     "master/messages_reconcile",
+    "master/messages_register_framework",
     "master/messages_register_slave",
+    "master/messages_reregister_framework",
     "master/messages_reregister_slave",
     "master/messages_revive",
     "master/messages_status_update",
@@ -35,11 +38,27 @@ const COUNTERS: [&str; 23] = [
     "master/messages_unregister_slave",
     "master/messages_update_slave",
     crate::metrics::SLOW_EVENT_STREAMS,
+    "master/tasks_dropped",
     "master/tasks_error",
     "master/tasks_failed",
     "master/tasks_finished",
+    "master/tasks_gone",
+    "master/tasks_gone_by_operator",
     "master/tasks_killed",
     "master/tasks_lost",
+];
+
+/// Mesos counts these scheduler calls under the names of the v0 messages that they replaced.
+const V0_NAMES: [(&str, &str); 9] = [
+    ("acknowledge", "status_update_acknowledgement"),
+    ("decline", "decline_offers"),
+    ("kill", "kill_task"),
+    ("message", "framework_to_executor"),
+    ("reconcile", "reconcile_tasks"),
+    ("request", "resource_request"),
+    ("revive", "revive_offers"),
+    ("suppress", "suppress_offers"),
+    ("teardown", "unregister_framework"),
 ];
 
 /// What this replica has counted since it was started, by name.
@@ -53,6 +72,10 @@ pub(crate) fn counters(context: &Context) -> BTreeMap<String, u64> {
     for what in ["scheduled", "completed", "canceled"] {
         let count = counters.get(&format!("master/slave_unreachable_{what}")).copied();
         counters.insert(format!("master/slave_shutdowns_{what}"), count.unwrap_or(0));
+    }
+    for (call, message) in V0_NAMES {
+        let calls = counters.get(&format!("master/messages_{call}")).copied();
+        *counters.entry(format!("master/messages_{message}")).or_default() += calls.unwrap_or(0);
     }
     for (event, count) in context.log.counters().all() {
         counters.insert(format!("raft/{}", event.name()), count);
@@ -85,9 +108,17 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     // Before the actor is asked: by the time it answers, what waited is through.
     all.extend(context.mailbox.samples());
     all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));
-    let (state, traffic) = actor::ask(context, |it| (it.soft_state(), it.traffic())).await.unzip();
-    all.extend(traffic.unwrap_or_default());
+    let (state, samples) = actor::ask(context, |it| (it.soft_state(), it.samples())).await.unzip();
+    all.extend(samples.unwrap_or_default());
     all.extend(gauges::cluster(state.as_ref()).into_iter().map(gauge));
+    let registry = context.published.load().registry.clone();
+    all.extend(
+        context
+            .metrics
+            .registrar
+            .samples(context.seams.blocking, registry)
+            .await,
+    );
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
@@ -126,6 +157,9 @@ fn process_gauges(elected: bool, uptime_micros: u64, status: &Status) -> Gauges 
         // Mesos's names for two of these.
         ("registrar/log/ensemble_size", status.voters.len() as f64),
         ("registrar/log/recovered", flag(status.running)),
+        // mesos_exporter expects the overlay network module of DC/OS, which does not exist here.
+        ("overlay/log/ensemble_size", 0.0),
+        ("overlay/log/recovered", 0.0),
     ]
     .into_iter()
     .map(|(name, value)| (name.to_owned(), value))

@@ -1,5 +1,5 @@
 //! Roles as readers see them: those somebody subscribes to, holds or has reserved something for, and those with a quota
-//! or a weight.
+//! or a weight, with their ancestors and the roles of `--roles`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,25 @@ use master_core::allocator::DEFAULT_WEIGHT;
 use master_core::ids::FrameworkId;
 use master_core::registry::Quota;
 use master_core::resources::Resources;
+use proto::limits::ROLE_LEVELS_MAX;
 
 use super::reservations::reserved_by_role;
 use super::view::View;
+use crate::sums::Sums;
 
 /// One role.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Role<'a> {
     /// Frameworks that subscribe to it or hold something in it.
     pub(super) frameworks: Vec<&'a FrameworkId>,
     /// What its tasks and executors use.
-    pub(super) allocated: Resources,
+    pub(super) allocated: Sums,
     /// What is offered to its frameworks.
-    pub(super) offered: Resources,
+    pub(super) offered: Sums,
     /// What is reserved for it.
-    pub(super) reserved_total: Resources,
-    /// The part of that which nobody uses.
-    pub(super) reserved: Resources,
+    pub(super) reserved: Sums,
+    /// What counts against its quota: allocations that are not revocable, and unused reservations.
+    pub(super) consumed: Sums,
     /// What an operator set.
     weight: Option<f64>,
     /// What it is guaranteed and limited to.
@@ -38,10 +40,8 @@ impl Role<'_> {
     }
 
     /// Allocated and offered.
-    pub(super) fn held(&self) -> Resources {
-        let mut all = self.allocated.clone();
-        all.add(&self.offered);
-        all
+    pub(super) fn held(&self) -> Sums {
+        [&self.allocated, &self.offered].into_iter().sum()
     }
 }
 
@@ -70,8 +70,11 @@ impl<'a> Roles<'a> {
             for name in names.filter(|name| seen.insert((*name).to_owned())) {
                 let role = roles.entry(name.to_owned()).or_default();
                 role.frameworks.push(id);
-                role.allocated.add(&part_of(&in_use, name));
-                role.offered.add(&part_of(&framework.offered, name));
+                let allocated = part_of(&in_use, name);
+                role.allocated.add_quantities(&allocated);
+                role.consumed
+                    .add_quantities(&allocated.filter(|entry| !entry.kind().is_revocable()));
+                role.offered.add_quantities(&part_of(&framework.offered, name));
             }
         }
         for agent in view.agents() {
@@ -82,10 +85,10 @@ impl<'a> Roles<'a> {
                     .filter(|entry| entry.kind().reservation_role() == Some(name))
                     .unallocated();
                 let role = roles.entry(name.to_owned()).or_default();
-                role.reserved_total.add(&part);
+                role.reserved.add_quantities(&part);
                 let mut unused = part;
                 unused.take_available(&used);
-                role.reserved.add(&unused);
+                role.consumed.add_quantities(&unused);
             }
         }
         let registry = &view.state.registry;
@@ -95,28 +98,39 @@ impl<'a> Roles<'a> {
         for weight in registry.weights() {
             roles.entry(weight.role.to_string()).or_default().weight = Some(weight.weight);
         }
+        for name in &view.state.configured_roles {
+            roles.entry(name.clone()).or_default();
+        }
         Roles {
             roles,
             rights: &view.rights,
         }
     }
 
-    /// Those that the caller may see, in the order of their names.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
-        self.all().filter(|(name, _)| self.rights.sees_role(name))
+    /// Those that the caller may see, in the order of their names. Amounts include all descendants, hidden ones too.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Role<'a>)> {
+        let names: BTreeSet<&str> = self.roles.keys().flat_map(|name| lineage(name)).collect();
+        let visible = names.into_iter().filter(|name| self.rights.sees_role(name));
+        visible.map(|name| (name, self.with_descendants(name)))
     }
 
-    /// A role and those below it, hidden ones too.
-    pub(super) fn subtree(&self, name: &str) -> impl Iterator<Item = &Role<'a>> {
+    fn with_descendants(&self, name: &str) -> Role<'a> {
+        let mut role = self.roles.get(name).cloned().unwrap_or_default();
         // `0` follows `/` in ASCII.
-        let below = self.roles.range(format!("{name}/")..format!("{name}0"));
-        self.roles.get(name).into_iter().chain(below.map(|(_, role)| role))
+        for (_, below) in self.roles.range(format!("{name}/")..format!("{name}0")) {
+            role.allocated.merge(&below.allocated);
+            role.offered.merge(&below.offered);
+            role.reserved.merge(&below.reserved);
+            role.consumed.merge(&below.consumed);
+        }
+        role
     }
+}
 
-    /// Hidden ones too.
-    fn all(&self) -> impl Iterator<Item = (&str, &Role<'a>)> {
-        self.roles.iter().map(|(name, role)| (name.as_str(), role))
-    }
+/// A role's ancestors and the role. Earlier releases accepted any depth, so the number of ancestors needs a limit.
+fn lineage(role: &str) -> impl Iterator<Item = &str> {
+    let ancestors = role.match_indices('/').map(|(end, _)| &role[..end]);
+    ancestors.take(ROLE_LEVELS_MAX - 1).chain([role])
 }
 
 /// What of `resources` is allocated to the role, without saying so.

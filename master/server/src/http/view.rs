@@ -10,6 +10,7 @@ use master_core::prefetch::{ends, entries, prefetched};
 use master_core::registry::{Agent, CompletedFramework, Deactivation, Executor, Framework, Task};
 use master_core::resources::Resources;
 use master_core::timestamp::Timestamp;
+use proto::v1::scheduler::OfferConstraints;
 
 use super::visible::Visible;
 use crate::leadership::soft_state::{AgentSoftState, OfferSoftState, SoftState};
@@ -35,6 +36,8 @@ pub(super) struct FrameworkView<'a> {
     pub(super) active: bool,
     /// The address of its last scheduler, if that was a v0 driver.
     pub(super) pid: Option<&'a str>,
+    /// The offer constraints of its subscription with this leadership.
+    pub(super) offer_constraints: Option<&'a OfferConstraints>,
     /// Known, but not subscribed with this leadership.
     pub(super) recovered: bool,
     /// When it was removed, for completed ones.
@@ -193,6 +196,7 @@ impl<'a> View<'a> {
             pid: soft.and_then(|soft| soft.pid.as_deref()),
             recovered: framework.recovered || soft.is_none_or(|soft| soft.subscribed_at.is_none()),
             removed_at: None,
+            offer_constraints: soft.and_then(|soft| soft.offer_constraints.as_ref()),
             offered: offers.iter().map(|(_, offer)| &offer.resources).sum(),
             executors,
             offers,
@@ -230,6 +234,7 @@ fn completed_framework(completed: &CompletedFramework) -> FrameworkView<'_> {
         active: false,
         pid: None,
         recovered: false,
+        offer_constraints: None,
         removed_at: Some(completed.removed_at),
         offered: Resources::new(),
         executors: &[],

@@ -49,7 +49,7 @@ impl Leadership {
             closed,
             reply,
         } = call;
-        self.context.metrics.scheduler_call(kind);
+        self.context.metrics.scheduler_call(&call);
         if kind == call::Type::Subscribe {
             match call.subscribe {
                 Some(subscribe) => {

@@ -84,7 +84,7 @@ impl Leadership {
             return;
         }
         let kind = call.r#type();
-        self.context.metrics.scheduler_call(kind);
+        self.context.metrics.scheduler_call(&call);
         if kind == call::Type::Subscribe {
             if let Some(subscribe) = call.subscribe {
                 self.driver_subscribes(from, subscribe, force);

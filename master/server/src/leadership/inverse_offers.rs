@@ -78,6 +78,15 @@ impl Leadership {
         concerned
     }
 
+    pub(super) fn outstanding_inverse_offers(&self) -> BTreeMap<FrameworkId, Vec<InverseOffer>> {
+        let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
+        for (id, asked) in self.inverse_offers.outstanding() {
+            let offers = by_framework.entry(asked.1.clone()).or_default();
+            offers.extend(self.inverse_offer(id, asked));
+        }
+        by_framework
+    }
+
     fn inverse_offer(&self, id: &OfferId, (agent_id, framework_id): &Asked) -> Option<InverseOffer> {
         let agent = self.registry.agent(agent_id)?;
         let connection = self.agents.get(agent_id).filter(|agent| agent.is_connected())?;

@@ -30,10 +30,11 @@ mod held_back;
 mod inverse_offers;
 mod launch_messages;
 mod launch_sizes;
+mod measurements;
 mod moved_agents;
 pub(crate) mod names;
 mod nudge;
-mod offers;
+pub(crate) mod offers;
 pub(crate) mod operations;
 mod planted_bugs;
 mod proposals;
@@ -248,6 +249,7 @@ impl Leadership {
     /// Takes in what was committed and applied, in log order, and performs its effects.
     pub(crate) fn batch(&mut self, batch: Batch) {
         self.led_at(self.led_when_committing(&batch));
+        self.measure_batch(&batch);
         self.registry = batch.registry;
         self.applied_index = batch.upto.index;
         for command in batch.commands {

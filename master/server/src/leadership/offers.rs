@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use libprocess::Upid;
+use master_core::Registry;
 use master_core::allocator::{Requested, refuse_duration};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
+use master_core::registry::{Agent, Executor};
 use master_core::resources::Resources;
 use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::scheduler::{Event, call, event};
@@ -115,26 +117,14 @@ impl Leadership {
                 resource.allocation_info = None;
             }
         }
-        let executor_ids = agent
-            .executors
-            .keys()
-            .filter(|(framework_id, _)| *framework_id == offer.framework_id)
-            .map(|(_, executor_id)| executor_id.to_proto())
-            .collect();
         Some(v1::Offer {
-            id: offer_id.to_proto(),
-            framework_id: offer.framework_id.to_proto(),
-            agent_id: offer.agent_id.to_proto(),
-            hostname: agent.info.hostname.clone(),
-            url: Some(agent_url(agent.hostname(), connection.pid())),
             resources,
-            attributes: agent.info.attributes.clone(),
-            executor_ids,
             allocation_info: multi_role.then(|| v1::resource::AllocationInfo {
                 role: Some(offer.role.clone()),
             }),
-            domain: agent.info.domain.clone(),
-            unavailability: self.registry.machine_of(agent).map(|machine| machine.unavailability()),
+            ..bare_offer(&self.registry, offer_id, &framework.id, agent, connection.pid(), |_| {
+                true
+            })
         })
     }
 
@@ -258,6 +248,36 @@ impl Leadership {
                 self.take_back(&offer, None);
             }
         }
+    }
+}
+
+/// An offer without its resources and role, whose format differs between the scheduler and operator APIs.
+pub(crate) fn bare_offer(
+    registry: &Registry,
+    id: &OfferId,
+    framework_id: &FrameworkId,
+    agent: &Agent,
+    pid: &Upid,
+    is_visible: impl Fn(&Executor) -> bool,
+) -> v1::Offer {
+    let executor_ids = agent
+        .executors
+        .iter()
+        .filter(|((owner, _), executor)| owner == framework_id && is_visible(executor))
+        .map(|((_, executor_id), _)| executor_id.to_proto())
+        .collect();
+    v1::Offer {
+        id: id.to_proto(),
+        framework_id: framework_id.to_proto(),
+        agent_id: agent.id.to_proto(),
+        hostname: agent.info.hostname.clone(),
+        url: Some(agent_url(agent.hostname(), pid)),
+        resources: Vec::new(),
+        attributes: agent.info.attributes.clone(),
+        executor_ids,
+        allocation_info: None,
+        domain: agent.info.domain.clone(),
+        unavailability: registry.machine_of(agent).map(|machine| machine.unavailability()),
     }
 }
 

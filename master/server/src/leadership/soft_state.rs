@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use master_core::Registry;
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
-use proto::v1::MasterInfo;
 use proto::v1::allocator::InverseOfferStatus;
+use proto::v1::scheduler::OfferConstraints;
+use proto::v1::{InverseOffer, MasterInfo};
 use tokio::sync::watch;
 
 use super::Leadership;
@@ -24,6 +25,10 @@ pub(crate) struct SoftState {
     pub(crate) offers: BTreeMap<OfferId, OfferSoftState>,
     /// What frameworks answered to inverse offers, by agent.
     pub(crate) inverse_offer_statuses: BTreeMap<AgentId, Vec<InverseOfferStatus>>,
+    /// Inverse offers awaiting a response.
+    pub(crate) inverse_offers: BTreeMap<FrameworkId, Vec<InverseOffer>>,
+    /// `--roles` and the default role; empty without that flag.
+    pub(crate) configured_roles: Vec<String>,
     /// Commands on their way through the log.
     pub(crate) proposals: usize,
 }
@@ -49,6 +54,7 @@ pub(crate) struct FrameworkSoftState {
     /// Microseconds of the wall clock.
     pub(crate) subscribed_at: Option<u64>,
     pub(crate) suppressed_roles: Vec<String>,
+    pub(crate) offer_constraints: Option<OfferConstraints>,
 }
 
 /// An agent's connection.
@@ -103,6 +109,7 @@ impl Leadership {
                         pid: connection.driver().map(ToString::to_string),
                         subscribed_at: connection.subscribed_at(),
                         suppressed_roles: connection.suppressed_roles(),
+                        offer_constraints: connection.offer_constraints().cloned(),
                     };
                     (id.clone(), soft)
                 })
@@ -133,6 +140,11 @@ impl Leadership {
                 })
                 .collect(),
             inverse_offer_statuses: self.inverse_offers.statuses(),
+            inverse_offers: self.outstanding_inverse_offers(),
+            configured_roles: match &self.context.config.roles {
+                Some(roles) => roles.iter().cloned().chain(["*".to_owned()]).collect(),
+                None => Vec::new(),
+            },
             proposals: self.proposals.len(),
         }
     }

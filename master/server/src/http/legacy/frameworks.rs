@@ -81,8 +81,10 @@ impl FrameworkJson<'_> {
         if let Some(labels) = &framework.info.labels {
             map.serialize_entry("labels", &Labels(labels))?;
         }
-        // This master knows no offer constraints yet.
-        map.serialize_entry("offer_constraints", &NoMembers)?;
+        match self.framework.offer_constraints {
+            Some(constraints) => map.serialize_entry("offer_constraints", constraints)?,
+            None => map.serialize_entry("offer_constraints", &NoMembers)?,
+        }
         map.end()
     }
 }

@@ -89,20 +89,6 @@ impl Serialize for Totals<'_> {
     }
 }
 
-/// Scalars only, by name, without those there are none of (`/roles`).
-pub(super) struct Quantities<'a>(pub(super) &'a Resources);
-
-impl Serialize for Quantities<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
-        for entry in self.0.iter().filter(|entry| entry.scalar() > 0) {
-            let sum = sums.entry(entry.kind().name()).or_default();
-            *sum = sum.saturating_add(entry.scalar());
-        }
-        serializer.collect_map(sums.into_iter().map(|(name, sum)| (name, thousandths_to_f64(sum))))
-    }
-}
-
 /// The reserved part by role, each as [`Totals`].
 pub(super) struct Reserved<'a>(pub(super) &'a Resources);
 
@@ -187,13 +173,6 @@ mod tests {
             json(&Totals(&resources)),
             r#"{"disk":0.0,"mem":0.0,"gpus":0.0,"cpus":1.0,"cpus_revocable":2.0}"#
         );
-    }
-
-    #[test]
-    fn quantities_leave_out_what_there_is_none_of() {
-        let resources = Resources::from_proto(&[scalar("mem", 24.0), ranges("ports", &[(1, 2)])]).unwrap();
-        assert_eq!(json(&Quantities(&resources)), r#"{"mem":24.0}"#);
-        assert_eq!(json(&Quantities(&Resources::new())), "{}");
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! `/roles`: who subscribes to a role and what it holds.
 
 use master_core::registry::{Amounts, Quota};
-use master_core::resources::{Resources, thousandths_to_f64};
+use master_core::resources::thousandths_to_f64;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
-use super::resources::Quantities;
 use crate::http::roles::{Role, Roles};
+use crate::sums::Sums;
 
 /// The body of `/roles`.
 pub(super) struct RolesJson<'a>(pub(super) &'a Roles<'a>);
@@ -17,28 +17,15 @@ impl Serialize for RolesJson<'_> {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry(
             "roles",
-            &List(|| roles.iter().map(|(name, role)| RoleJson { roles, name, role })),
+            &List(|| roles.iter().map(|(name, role)| RoleJson { name, role })),
         )?;
         map.end()
     }
 }
 
 struct RoleJson<'a> {
-    roles: &'a Roles<'a>,
     name: &'a str,
-    role: &'a Role<'a>,
-}
-
-impl RoleJson<'_> {
-    /// What counts against the role's quota: what it and the roles below it hold.
-    fn consumed(&self) -> Resources {
-        let mut sum = Resources::new();
-        for role in self.roles.subtree(self.name) {
-            sum.add(&role.allocated.filter(|entry| !entry.kind().is_revocable()));
-            sum.add(&role.reserved);
-        }
-        sum
-    }
+    role: Role<'a>,
 }
 
 impl Serialize for RoleJson<'_> {
@@ -51,13 +38,13 @@ impl Serialize for RoleJson<'_> {
             &QuotaJson {
                 name: self.name,
                 quota: self.role.quota,
-                consumed: &self.consumed(),
+                consumed: &self.role.consumed,
             },
         )?;
-        map.serialize_entry("resources", &Quantities(&self.role.held()))?;
-        map.serialize_entry("allocated", &Quantities(&self.role.allocated))?;
-        map.serialize_entry("offered", &Quantities(&self.role.offered))?;
-        map.serialize_entry("reserved", &Quantities(&self.role.reserved_total))?;
+        map.serialize_entry("resources", &self.role.held().amounts())?;
+        map.serialize_entry("allocated", &self.role.allocated.amounts())?;
+        map.serialize_entry("offered", &self.role.offered.amounts())?;
+        map.serialize_entry("reserved", &self.role.reserved.amounts())?;
         map.serialize_entry(
             "frameworks",
             &List(|| self.role.frameworks.iter().map(|id| id.as_str())),
@@ -69,7 +56,7 @@ impl Serialize for RoleJson<'_> {
 struct QuotaJson<'a> {
     name: &'a str,
     quota: Option<&'a Quota>,
-    consumed: &'a Resources,
+    consumed: &'a Sums,
 }
 
 impl Serialize for QuotaJson<'_> {
@@ -79,7 +66,7 @@ impl Serialize for QuotaJson<'_> {
         map.serialize_entry("role", self.name)?;
         map.serialize_entry("guarantee", &of(|quota| &quota.guarantees))?;
         map.serialize_entry("limit", &of(|quota| &quota.limits))?;
-        map.serialize_entry("consumed", &Quantities(self.consumed))?;
+        map.serialize_entry("consumed", &self.consumed.amounts())?;
         map.end()
     }
 }

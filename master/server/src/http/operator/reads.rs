@@ -2,8 +2,8 @@
 
 use master_core::registry::Agent;
 use master_core::resources::upgrade_resource;
+use proto::ext::resource::scalar;
 use proto::v1::master::response::{self, get_agents, get_executors, get_frameworks};
-use proto::v1::scheduler::OfferConstraints;
 use proto::v1::{self, master::call};
 
 use super::event_message;
@@ -12,7 +12,9 @@ use crate::http::endpoint_format::endpoint_format;
 use crate::http::roles::Roles;
 use crate::http::view::{AgentView, FrameworkView, View};
 use crate::http::visible::Visible;
+use crate::leadership::offers::bare_offer;
 use crate::leadership::stream::MediaType;
+use crate::sums::Sums;
 
 /// The body for a call that reads the state; `None` for any other call.
 pub(super) fn body(kind: call::Type, media_type: MediaType, view: &View<'_>) -> Option<Vec<u8>> {
@@ -117,29 +119,32 @@ fn framework_message(view: &View<'_>, shown: &FrameworkView<'_>) -> get_framewor
         offers: offers(view, shown),
         allocated_resources: endpoint_format(&view.used_by(shown)),
         offered_resources: endpoint_format(&shown.offered),
-        offer_constraints: Some(OfferConstraints::default()),
-        ..get_frameworks::Framework::default()
+        inverse_offers: view
+            .state
+            .inverse_offers
+            .get(&framework.id)
+            .cloned()
+            .unwrap_or_default(),
+        offer_constraints: Some(shown.offer_constraints.cloned().unwrap_or_default()),
     })
 }
 
 fn offers(view: &View<'_>, framework: &FrameworkView<'_>) -> Vec<v1::Offer> {
-    let message = |id: &master_core::ids::OfferId, offer: &crate::leadership::soft_state::OfferSoftState| {
-        let agent = view.state.registry.agent(&offer.agent_id);
-        v1::Offer {
-            id: id.to_proto(),
-            framework_id: offer.framework_id.to_proto(),
-            agent_id: offer.agent_id.to_proto(),
-            hostname: agent.map(|agent| agent.hostname().to_owned()).unwrap_or_default(),
-            attributes: agent.map(|agent| agent.info.attributes.clone()).unwrap_or_default(),
-            domain: agent.and_then(|agent| agent.info.domain.clone()),
+    let registry = &view.state.registry;
+    let messages = framework.offers.iter().filter_map(|(id, offer)| {
+        let agent = registry.agent(&offer.agent_id)?;
+        let pid = &view.state.agents.get(&offer.agent_id)?.pid;
+        Some(v1::Offer {
             resources: endpoint_format(&offer.resources),
             allocation_info: Some(v1::resource::AllocationInfo {
                 role: Some(offer.role.clone()),
             }),
-            ..v1::Offer::default()
-        }
-    };
-    framework.offers.iter().map(|(id, offer)| message(id, offer)).collect()
+            ..bare_offer(registry, id, &offer.framework_id, agent, pid, |executor| {
+                view.shows(executor)
+            })
+        })
+    });
+    messages.collect()
 }
 
 fn agents(to: &mut Writer, view: &View<'_>) {
@@ -176,9 +181,17 @@ fn roles(to: &mut Writer, view: &View<'_>) {
         name: name.to_owned(),
         weight: role.weight(),
         frameworks: role.frameworks.iter().map(|id| id.to_proto()).collect(),
-        resources: role.held().filter(|entry| entry.scalar() > 0).to_proto(),
+        resources: standard_scalars(&role.held()),
     });
     to.list(1, "roles", messages);
+}
+
+/// As in Mesos, GET_ROLES has only the resources that are scalars on every agent.
+fn standard_scalars(sums: &Sums) -> Vec<v1::Resource> {
+    let names = sums
+        .names()
+        .filter(|name| ["cpus", "disk", "gpus", "mem"].contains(name));
+    names.map(|name| scalar(name, sums.get(name))).collect()
 }
 
 #[cfg(test)]
@@ -266,6 +279,15 @@ mod tests {
             keys(&state["get_state"]["get_executors"]["executors"][0]),
             "agent_id executor_info"
         );
+    }
+
+    #[test]
+    fn an_offer_names_the_agents_url_and_the_frameworks_executors() {
+        let state = &json(call::Type::GetState)["get_state"];
+        let offer = &state["get_frameworks"]["frameworks"][0]["offers"][0];
+        assert_eq!(offer["url"]["address"]["ip"], "192.0.2.10");
+        let executor = &state["get_executors"]["executors"][0]["executor_info"];
+        assert_eq!(offer["executor_ids"], serde_json::json!([executor["executor_id"]]));
     }
 
     #[test]

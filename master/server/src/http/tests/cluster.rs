@@ -289,6 +289,7 @@ pub(in crate::http) fn soft_state() -> SoftState {
         pid: None,
         subscribed_at: Some(START * 1_000_000),
         suppressed_roles: Vec::new(),
+        offer_constraints: None,
     };
     let offer = OfferSoftState {
         framework_id: "c-0000".into(),
@@ -304,6 +305,8 @@ pub(in crate::http) fn soft_state() -> SoftState {
         agents: BTreeMap::from([("c-S0".into(), agent)]),
         offers: BTreeMap::from([("m-O0".into(), offer)]),
         inverse_offer_statuses: BTreeMap::new(),
+        inverse_offers: BTreeMap::new(),
+        configured_roles: Vec::new(),
         proposals: 0,
     }
 }

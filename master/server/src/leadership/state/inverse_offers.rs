@@ -21,6 +21,10 @@ pub(crate) struct InverseOffers {
 }
 
 impl InverseOffers {
+    pub(crate) fn outstanding(&self) -> &BTreeMap<OfferId, Asked> {
+        &self.outstanding
+    }
+
     /// The answers, by agent.
     pub(crate) fn statuses(&self) -> BTreeMap<AgentId, Vec<InverseOfferStatus>> {
         let mut statuses: BTreeMap<AgentId, Vec<InverseOfferStatus>> = BTreeMap::new();
