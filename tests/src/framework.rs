@@ -248,6 +248,11 @@ pub fn singularity() -> Result<PathBuf> {
     client("MESORAFT_SINGULARITY", "singularity")
 }
 
+/// The interpreter that has Toil: `MESORAFT_TOIL_PYTHON`, or the one that `cargo xtask clients` has set up.
+pub fn toil_python() -> Result<PathBuf> {
+    client("MESORAFT_TOIL_PYTHON", "toil/venv/bin/python")
+}
+
 /// A program made of mesos-go: `durable`, or a command that it brings, such as `msh`. In `MESORAFT_MESOS_GO`, or where `cargo xtask
 /// clients` builds them.
 pub fn mesos_go(program: &str) -> Result<PathBuf> {

@@ -1,5 +1,5 @@
 //! Sets up the framework clients that the cluster tests run against: pymesos from PyPI in a Python environment of
-//! its own, mesos-framework from npm (`node.rs`) and Singularity from Maven Central (`singularity.rs`).
+//! its own, Toil (`toil.rs`), mesos-framework from npm (`node.rs`) and Singularity from Maven (`singularity.rs`).
 //!
 //! The environment lies under `target/clients/python/<key>`, where the key is a hash of everything it is made from
 //! (pinned requirements, interpreter, this recipe); `target/clients/python/current` points at it. A finished
@@ -11,6 +11,7 @@
 
 mod node;
 mod singularity;
+mod toil;
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -50,6 +51,8 @@ pub(crate) struct Clients {
     pub(crate) node_modules: PathBuf,
     /// The folder that has the jars of Singularity.
     pub(crate) singularity: PathBuf,
+    /// The interpreter of the environment that has Toil.
+    pub(crate) toil: PathBuf,
 }
 
 /// Makes sure that the clients are installed. Idempotent; a second call does nothing and needs no network.
@@ -58,6 +61,7 @@ pub(crate) fn install() -> Result<Clients> {
         python: install_python()?,
         node_modules: node::install()?,
         singularity: singularity::install()?,
+        toil: toil::install()?,
     })
 }
 

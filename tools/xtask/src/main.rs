@@ -103,7 +103,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "clients" => {
             let clients = clients::install()?;
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
-            println!("{}", clients.singularity.display());
+            println!("{}\n{}", clients.singularity.display(), clients.toil.display());
             println!("{}", mesos_go::build()?.display());
             println!("{}", kube::build()?.display());
             Ok(true)

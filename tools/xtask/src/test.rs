@@ -174,6 +174,7 @@ fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
         ("MESORAFT_PYTHON", clients.python),
         ("MESORAFT_NODE_MODULES", clients.node_modules),
         ("MESORAFT_SINGULARITY", clients.singularity),
+        ("MESORAFT_TOIL_PYTHON", clients.toil),
         ("MESORAFT_MESOS_GO", mesos_go::build()?),
         ("MESORAFT_KUBE", kube::build_for_nodes()?),
     ])

@@ -2,6 +2,8 @@
 //! of short ones, and is judged by what its program wrote down: one framework id, no task started again, one end for
 //! each short task, new launches after each disturbance, and no storm of requests.
 
+mod toil;
+
 use std::process::Command;
 use std::time::Duration;
 
