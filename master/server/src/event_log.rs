@@ -166,6 +166,17 @@ impl EventLog {
         self.recent().events.iter().rev().take(count).cloned().collect()
     }
 
+    /// The events of the command with this timestamp, if they are still kept.
+    pub(crate) fn of_command(&self, at: Timestamp) -> Vec<Arc<LoggedEvent>> {
+        let events = &self.recent().events;
+        let first = events.partition_point(|event| event.at < at);
+        events
+            .range(first..)
+            .take_while(|event| event.at == at)
+            .cloned()
+            .collect()
+    }
+
     /// Whether a stream can go on behind `position`: nothing that follows is forgotten, and this log has come so far.
     pub(crate) fn can_resume(&self, position: EventPosition) -> bool {
         let recent = self.recent();

@@ -6,7 +6,21 @@ const RETRY_MS = 1000;
 const SILENCE_MS = 12000;
 const PROBE_MS = 3000;
 const LOG_CHARACTERS_MAX = 500000;
+const LOG_NODES_MAX = 20000;
 const MOVED = "#moved";
+// The path prefix that a reverse proxy has added, or "".
+const PREFIX = new URL("..", document.currentScript.src).pathname.slice(0, -1);
+// Terminal escape sequences, as in `src/ansi.rs`, and one that the next piece of a log may complete.
+const SEQUENCE = /(\x1b(?:\][^\x07\x1b\n]*\x07?|(?:\[[ -?]*|[ -/]*)[0-~]?))/;
+const INCOMPLETE = /\x1b(?:\][^\x07\x1b\n]{0,2000}|\[[ -?]{0,100}|[ -/]{0,10})$/;
+// Readable on the log's background, which is dark in both themes.
+const PALETTE = ["#7b8499", "#f47067", "#57c978", "#e0b341", "#6ca4f8", "#c792ea", "#4cc9d4", "#d5dbe8",
+  "#98a2b8", "#ff9b9b", "#8ae8a5", "#f7d774", "#9cc2ff", "#e2b8ff", "#8be9f0", "#ffffff"];
+const STYLES = {
+  1: { fontWeight: "bold" }, 2: { opacity: "0.7" }, 3: { fontStyle: "italic" }, 4: { textDecoration: "underline" },
+  22: { fontWeight: "", opacity: "" }, 23: { fontStyle: "" }, 24: { textDecoration: "" },
+  39: { color: "" }, 49: { backgroundColor: "" },
+};
 
 const byId = (id) => document.getElementById(id);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -40,15 +54,15 @@ function probe(host) {
 }
 
 async function leaveIfGone(signal) {
-  if (await probe(location.host)) return;
+  if (await probe(location.host + PREFIX)) return;
   const others = document.body.dataset.masters.split(" ").filter((host) => host && host !== location.host);
   const other = (await Promise.all(others.map(probe))).find(Boolean);
   // The second look is for a load balancer, which has turned to another master by then.
   await sleep(RETRY_MS);
-  if (!other || (await probe(location.host)) || signal.aborted) return;
+  if (!other || (await probe(location.host + PREFIX)) || signal.aborted) return;
   // Only once: without a leader the other master takes seconds to answer, and each new attempt would cancel the last.
   session.abort();
-  location.replace(`//${other}${location.pathname}${location.search}${MOVED}`);
+  location.replace(`//${other}${location.pathname.slice(PREFIX.length)}${location.search}${MOVED}`);
 }
 
 // Applies the updates of one stream; resolves when that has ended.
@@ -90,12 +104,49 @@ async function followPage(signal) {
   }
 }
 
-function append(log, text) {
+// One of a terminal's 256 colors: 16 named ones, a 6×6×6 cube, and grays.
+function color(index) {
+  if (index < 16) return PALETTE[index];
+  const cube = (step) => [0, 95, 135, 175, 215, 255][Math.floor((index - 16) / step) % 6];
+  return `rgb(${[36, 6, 1].map((step) => (index < 232 ? cube(step) : (index - 232) * 10 + 8))})`;
+}
+
+// The style after an escape sequence. Only numbers are taken from the log.
+function restyle(style, sequence) {
+  if (!/^\x1b\[[0-9;:]*m$/.test(sequence)) return style;
+  const codes = sequence.slice(2, -1).split(/;|:+/).map(Number);
+  while (codes.length) {
+    const code = codes.shift();
+    const [tens, digit] = [Math.floor(code / 10), code % 10];
+    if (code === 0) style = {};
+    else if (code in STYLES) Object.assign(style, STYLES[code]);
+    else if ([3, 4, 9, 10].includes(tens)) {
+      let value = color(tens > 4 ? digit + 8 : digit);
+      if (digit === 8) value = codes.shift() === 5 ? color(codes.shift()) : `rgb(${codes.splice(0, 3)})`;
+      if (tens % 2) style.color = value;
+      // Translucent, so that text of any color stays readable.
+      else style.backgroundColor = `color-mix(in srgb, ${value} 35%, transparent)`;
+    }
+  }
+  return style;
+}
+
+function append(log, piece) {
   const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 30;
-  log.append(text);
-  for (let excess = log.textContent.length - LOG_CHARACTERS_MAX; excess > 0; log.firstChild.remove()) {
-    excess -= log.firstChild.length;
-    if (log.childNodes.length === 1) break;
+  const terminal = (log.terminal ??= { style: {}, held: "" });
+  const text = terminal.held + piece;
+  terminal.held = text.match(INCOMPLETE)?.[0] ?? "";
+  text.slice(0, text.length - terminal.held.length).split(SEQUENCE).forEach((part, index) => {
+    if (index % 2) terminal.style = restyle(terminal.style, part);
+    else if (part) {
+      const span = log.appendChild(document.createElement("span"));
+      span.textContent = part;
+      Object.assign(span.style, terminal.style);
+    }
+  });
+  let excess = log.textContent.length - LOG_CHARACTERS_MAX;
+  for (let nodes = log.childNodes.length; nodes > LOG_NODES_MAX || (excess > 0 && nodes > 1); nodes--) {
+    excess -= log.removeChild(log.firstChild).textContent.length;
   }
   if (atEnd) log.scrollTop = log.scrollHeight;
 }
@@ -108,7 +159,9 @@ async function followLog(signal) {
   while (log?.isConnected && log.dataset.follow && !signal.aborted) {
     try {
       const from = log.dataset.offset ? `offset=${log.dataset.offset}` : "tail=65536";
-      const response = await fetch(`${location.origin}${log.dataset.follow}&${from}`, { signal });
+      // Not relative to the document's URL: `fetch` rejects one that contains credentials.
+      const source = new URL(`${log.dataset.follow}&${from}`, location.origin + location.pathname);
+      const response = await fetch(source, { signal });
       notice.textContent = response.ok ? "" : await response.text();
       if ([400, 401, 403].includes(response.status)) return;
       if (response.ok) {
@@ -145,7 +198,13 @@ if (location.hash === MOVED) {
   byId("notice").textContent = news;
   history.replaceState(null, "", location.pathname + location.search);
 }
-if (byId("log")?.dataset.follow && !location.search.includes("offset=")) byId("log").scrollTop = byId("log").scrollHeight;
+if (byId("log")) {
+  const log = byId("log");
+  const text = log.textContent;
+  log.replaceChildren();
+  append(log, text);
+  if (!log.dataset.follow || location.search.includes("offset=")) log.scrollTop = 0;
+}
 byId("live").addEventListener("click", () => {
   paused = !paused;
   restart();

@@ -19,6 +19,8 @@ pub const FRAMEWORKS: &str = "/ui/frameworks";
 pub const FRAMEWORK: &str = "/ui/framework";
 /// A [`List`](crate::view::List) of [`TaskRow`](crate::view::TaskRow); takes `q`, `framework`, `agent`, `state`, `sort`, `offset`, `limit`.
 pub const TASKS: &str = "/ui/tasks";
+/// A [`List`](crate::view::List) of [`TasksByName`](crate::view::TasksByName); takes the filters of [`TASKS`].
+pub const TASKS_BY_NAME: &str = "/ui/tasks-by-name";
 /// [`Task`](crate::view::Task); takes `framework`, `id`, `launched_at`, `log`.
 pub const TASK: &str = "/ui/task";
 /// [`Directory`](crate::view::Directory); takes `framework`, `id`, `path`, `offset`, `limit`.
@@ -62,6 +64,15 @@ pub fn with(path: &str, parameters: &[(&str, &str)]) -> String {
         query if query.is_empty() => path.to_owned(),
         query => format!("{path}?{query}"),
     }
+}
+
+/// `target` as a URL relative to the page at `from`. It stays valid under any path prefix that a reverse proxy adds.
+pub fn relative(from: &str, target: &str) -> String {
+    let root = match from.matches('/').count() {
+        0 | 1 => "./".to_owned(),
+        slashes => "../".repeat(slashes - 1),
+    };
+    root + target.trim_start_matches('/')
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Values as people read them, on a page or in a terminal.
 
-use crate::view::{Amounts, Time};
+use std::collections::BTreeSet;
+
+use crate::view::{AgentState, Amounts, Measurement, Time};
 
 /// Whether a character can move a cursor, begin a line or reverse the text around it.
 fn is_unprintable(character: char) -> bool {
@@ -79,6 +81,36 @@ pub fn amounts(amounts: &Amounts) -> String {
         .iter()
         .map(|(name, value)| format!("{} {name}", amount(name, *value)));
     each.collect::<Vec<_>>().join(", ")
+}
+
+/// The actual usage of a resource: `?` if it is unknown, and followed by `*` if one of the [`usage_notes`] qualifies it.
+pub fn used(resource: &str, usage: &Measurement) -> String {
+    match usage.get(resource) {
+        None => "?".to_owned(),
+        Some(value) if usage.note.is_some() => amount(resource, value) + "*",
+        Some(value) => amount(resource, value),
+    }
+}
+
+/// The footnotes for the marks that [`used`] adds, each once.
+pub fn usage_notes<'a>(usages: impl IntoIterator<Item = &'a Measurement>) -> Vec<String> {
+    let notes = usages.into_iter().filter_map(|usage| {
+        let mark = if usage.cpus.or(usage.mem).is_some() {
+            "*"
+        } else {
+            "? Usage unknown:"
+        };
+        Some(format!("{mark} {}", usage.note.as_ref()?))
+    });
+    notes.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// `agent disconnected`: why a task's state is only the last known one.
+pub fn absence(agent: AgentState) -> String {
+    match agent {
+        AgentState::Recovered => "agent not reregistered".to_owned(),
+        state => format!("agent {state}"),
+    }
 }
 
 /// `12 ms`, `3.5 s`, `4 min`, `2 h`, `7 days`.

@@ -10,7 +10,7 @@ use cluster_tests::http::{self, Response};
 use cluster_tests::subscriber::framework_info;
 use serde_json::json;
 
-use crate::{Scheduler, expect_refusal, get, task, view};
+use crate::{Scheduler, expect_refusal, get, task, view, view_when};
 
 fn sign_in(principal: &str) {
     http::authorize(Some(&format!(
@@ -45,6 +45,7 @@ fn start() -> Result<Cluster> {
         "view_frameworks": deny("guest", "users"),
         "view_roles": deny("guest", "roles"),
         "access_sandboxes": deny("viewer", "users"),
+        "view_containers": deny("viewer", "users"),
         "teardown_frameworks": deny("viewer", "framework_principals"),
         "drain_agents": deny("viewer", "agents"),
         "update_quotas": deny("viewer", "roles"),
@@ -59,7 +60,7 @@ fn start() -> Result<Cluster> {
     agent.set_flag("http_credentials", &of_agent);
     agent.set_flag(
         "acls",
-        &json!({"access_sandboxes": deny("intern", "users")}).to_string(),
+        &json!({"access_sandboxes": deny("intern", "users"), "view_containers": deny("intern", "users")}).to_string(),
     );
     for node in [master, agent] {
         node.set_flag("authenticate_http_readonly", "true");
@@ -71,7 +72,14 @@ fn start() -> Result<Cluster> {
 
 fn a_guest_sees_nothing(scheduler: &Scheduler, agent: &str, port: u16) -> Result<()> {
     let of_agent = format!("/ui/agent?id={agent}");
-    for page in ["/ui/tasks", "/ui/frameworks", "/ui/roles", "/ui/events", &of_agent] {
+    for page in [
+        "/ui/tasks",
+        "/ui/tasks-by-name",
+        "/ui/frameworks",
+        "/ui/roles",
+        "/ui/events",
+        &of_agent,
+    ] {
         for (principal, sees) in [("ops", true), ("guest", false)] {
             sign_in(principal);
             let shown = view(port, page)?.to_string();
@@ -93,6 +101,29 @@ fn a_guest_sees_nothing(scheduler: &Scheduler, agent: &str, port: u16) -> Result
     )?;
     expect_refusal(&get(port, "/ui/why-not?role=covert")?, 403, "ACLs")?;
     expect_refusal(&get(port, "/ui/action?action=quota&id=covert")?, 403, "ACLs")
+}
+
+/// `ops` comes first, so that its sample is in the leader's cache when the others ask.
+fn usage_and_commands_follow_the_acls(scheduler: &Scheduler, port: u16) -> Result<()> {
+    let page = scheduler.page("task", "covert") + "&details=true";
+    sign_in("ops");
+    ensure!(view_when(port, &page, |shown| shown["usage"]["mem"].is_number())?["command"] == "sleep 1000");
+    ensure!(view(port, "/?details=true")?["usage"]["mem"].is_number());
+    for (principal, page, words) in [
+        ("viewer", page.as_str(), "master's ACLs"),
+        ("intern", &page, "its ACLs hide it"),
+        ("stranger", &page, "does not accept"),
+        ("guest", "/?details=true", "master's ACLs"),
+    ] {
+        sign_in(principal);
+        let first = view(port, page)?;
+        let settled = view_when(port, page, |shown| shown["usage"]["note"].to_string().contains(words))?;
+        for shown in [first, settled] {
+            ensure!(shown["usage"]["mem"].is_null(), "{principal}: {shown}");
+            ensure!(principal != "viewer" || shown["command"].is_null(), "{shown}");
+        }
+    }
+    Ok(())
 }
 
 fn changes_need_the_right_and_our_origin(scheduler: &Scheduler, agent: &str, port: u16) -> Result<()> {
@@ -154,6 +185,7 @@ fn pages_files_and_changes_are_guarded_as_the_api_is() -> Result<()> {
         sign_in(principal);
         expect_refusal(&get(port, &files)?, 403, words)?;
     }
+    usage_and_commands_follow_the_acls(&scheduler, port)?;
     a_guest_sees_nothing(&scheduler, agent, port)?;
     changes_need_the_right_and_our_origin(&scheduler, agent, port)?;
     cluster_tests::wait::wait_until("the kill is in the audit log", PATIENCE, || {

@@ -19,7 +19,7 @@ const SHORT: &str = "\"'><script>hacked=1<x-evil>&lt#?%41\u{202e}";
 const FLAWS: &str = "[
     window.hacked && 'a script has run',
     document.querySelector('x-evil, body script, [onerror], a[href^=javascript]') && 'text has become markup',
-    [...document.querySelectorAll('title, main :not(pre):not(:has(pre))')].some(it => it.textContent.includes('\\u202e')) && 'text is reversed',
+    [...document.querySelectorAll('title, main :not(pre, pre > span):not(:has(pre))')].some(it => it.textContent.includes('\\u202e')) && 'text is reversed',
     document.documentElement.scrollWidth > innerWidth && 'the page is wider than the screen',
     document.body.offsetHeight > 5000 && 'the page is flooded',
     performance.getEntriesByType('navigation')[0].responseStatus != 200 && document.body.innerText,
@@ -112,8 +112,8 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
         let Some(next) = waiting.pop() else { break };
         browser.open(port, &next)?;
     }
-    // Fourteen pages, an explanation, and the previews of all actions but "reactivate".
-    ensure!(seen.len() == 22, "{seen:#?}");
+    // Fifteen pages, an explanation, and the previews of all actions but "reactivate".
+    ensure!(seen.len() == 23, "{seen:#?}");
     register_with_version(port, &format!("1.12.0-{SHORT}"))?;
     let second = wait_for("the second agent", PATIENCE, || {
         Ok(view(port, "/slaves")?["slaves"][1]["id"].as_str().map(str::to_owned))

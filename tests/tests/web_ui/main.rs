@@ -5,7 +5,9 @@ mod browser;
 mod files;
 mod hostile;
 mod pictures;
+mod proxy;
 mod tour;
+mod workload;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::PATIENCE;
@@ -22,6 +24,15 @@ fn view(port: u16, path: &str) -> Result<Value> {
     let answer = get(port, path)?;
     ensure!(answer.status == 200, "{path}: {} {}", answer.status, answer.text());
     answer.json()
+}
+
+/// The JSON of a page, once it satisfies `condition`.
+fn view_when(port: u16, path: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
+    cluster_tests::wait::wait_for(path, PATIENCE, || {
+        let shown = view(port, path)?;
+        ensure!(condition(&shown), "{shown}");
+        Ok(Some(shown))
+    })
 }
 
 fn expect_refusal(answer: &Response, status: u16, words: &str) -> Result<()> {

@@ -99,6 +99,7 @@ impl Tour {
     fn find_a_task_and_follow_its_log(&mut self) -> Result<()> {
         let port = self.follower_port()?;
         self.browser.open(port, "/")?;
+        self.browser.sees("main", "The cluster is healthy.")?;
         self.browser.click("Tasks")?;
         // What is being typed outlasts an update.
         self.browser.fill("q", "ECKO")?;
@@ -115,6 +116,7 @@ impl Tour {
         ] {
             self.print(line)?;
         }
+        self.browser.sees(".facts", "0 of 1")?;
         pictures::take(&self.browser, "task")?;
         for (button, next) in [("Live", "Paused"), ("Paused", "Live")] {
             self.browser.push(button)?;
@@ -140,7 +142,6 @@ impl Tour {
         ensure!(!browser.sees("table", "migrate")?.contains("catalog"));
         browser.click("migrate")?;
         browser.sees("table", "status 3")?;
-        browser.click("stderr")?;
         browser.sees("#log", "no database")?;
         browser.click("Frameworks")?;
         browser.click("shop")?;
@@ -152,7 +153,7 @@ impl Tour {
         // Past "Skip to content" and the cluster's name.
         browser.leaving(|| browser.press(&[TAB, TAB, TAB, ENTER]))?;
         for words in [
-            "The cluster is healthy.",
+            "1 task failed in the last hour.",
             "1 may fail",
             "4 active",
             "3 running",
@@ -184,6 +185,7 @@ impl Tour {
         browser.click("Overview")?;
         browser.sees("#live", "Live")?;
         browser.sees(".legend", "8 offered")?;
+        browser.sees(".usage", "0 used")?;
         pictures::take(browser, "overview")
     }
 

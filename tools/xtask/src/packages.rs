@@ -109,11 +109,18 @@ pub(crate) const OPENSSL: &[Need] = &[
 ];
 
 /// What the tests of the web UI drive, and the font of their pictures.
-pub(crate) const BROWSER: &[Need] = &[Need {
-    what: "Chromium and its driver",
-    packages: &["chromium", "chromium-driver", "fonts-inter"],
-    present: || has("chromedriver"),
-}];
+pub(crate) const BROWSER: &[Need] = &[
+    Need {
+        what: "Chromium and its driver",
+        packages: &["chromium", "chromium-driver", "fonts-inter"],
+        present: || has("chromedriver"),
+    },
+    Need {
+        what: "nginx",
+        packages: &["nginx"],
+        present: || shell::quietly(Command::new("/usr/sbin/nginx").arg("-v")),
+    },
+];
 
 /// What builds the packages.
 pub(crate) const PACKAGING: &[Need] = &[

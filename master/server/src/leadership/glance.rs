@@ -88,6 +88,15 @@ impl Leadership {
         census
     }
 
+    /// [`Census::absent`] for a few agents, without a walk over all of them.
+    pub(crate) fn absences(&self, agents: Vec<AgentId>) -> BTreeMap<AgentId, Absence> {
+        let absence = |id| match self.agents.get(&id) {
+            Some(agent) => (!agent.is_connected()).then_some((id, Absence::Disconnected)),
+            None => self.registry.agent(&id).is_some().then_some((id, Absence::Recovered)),
+        };
+        agents.into_iter().filter_map(absence).collect()
+    }
+
     pub(crate) fn open_offers_of_agents(&self, agents: &[AgentId]) -> Vec<(OfferId, OfferSoftState)> {
         self.copy_offers(agents.iter().flat_map(|id| self.offers.of_agent(id)))
     }

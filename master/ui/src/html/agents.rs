@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::parts::{self, badge, code, fact, name, optional};
-use super::{Page, Visit, action, charts, frameworks, tasks};
-use crate::view::{Agent, AgentRow, AgentState, List, Named, Word};
+use super::{Page, Visit, action, charts, frameworks, tasks, usage};
+use crate::view::{AgentItem, AgentPage, AgentRow, AgentState, List, Measurement, Named, Word};
 use crate::{path, text};
 
 fn named(agent: &AgentRow) -> Named {
@@ -14,68 +14,85 @@ fn named(agent: &AgentRow) -> Named {
     }
 }
 
-fn used(agent: &AgentRow, resource: &str) -> Markup {
-    let usage = agent.resources.iter().find(|usage| usage.name == resource);
-    optional(usage.map(|usage| {
-        html! {
-            (text::amount(resource, usage.used)) span.dim { " of " (text::amount(resource, usage.total)) }
-            (charts::bar(usage))
-        }
-    }))
+/// Two cells: used of allocated, and allocated of total.
+fn resource_cells(agent: &AgentRow, used: Option<&Measurement>, resource: &str) -> Markup {
+    let amounts = agent.resources.iter().find(|amounts| amounts.name == resource);
+    html! {
+        td.half { (optional(amounts.map(|amounts| usage::cell(resource, used, amounts.used)))) }
+        td.half { (optional(amounts.map(|amounts| html! {
+            span.figure { (text::amount(resource, amounts.used)) span.dim { " of " (text::amount(resource, amounts.total)) } }
+            (charts::bar(amounts))
+        }))) }
+    }
 }
 
-impl Page for List<AgentRow> {
+impl Page for List<AgentItem> {
     fn title(&self) -> String {
         "Agents".to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
         let headings = [
-            "Host", "State", "Since", "Address", "Tasks", "CPUs", "Memory", "Version",
+            "Host",
+            "State",
+            "Since",
+            "Address",
+            "Tasks",
+            "CPUs used",
+            "CPUs allocated",
+            "Memory used",
+            "Memory allocated",
+            "Mesos version",
         ];
         html! {
             (parts::filter::<AgentState>("Part of a hostname, address or id", "State", visit))
-            (parts::table(&headings, &self.items, "No agents found.", |agent| html! {
-                td { (parts::link(path::AGENT, &named(agent))) }
+            (parts::table(&headings, &self.items, "No agents found.", |AgentItem { base: agent, extra }| html! {
+                td.subject { (parts::link(path::AGENT, &named(agent))) }
                 td { (badge(agent.state.word())) }
                 td { (optional(agent.since.map(|since| parts::time(since, visit)))) }
                 td { (optional(agent.address.as_deref().map(name))) }
                 td { (agent.task_count) }
-                td { (used(agent, "cpus")) }
-                td { (used(agent, "mem")) }
+                @for resource in Measurement::RESOURCES { (resource_cells(agent, extra.usage.as_ref(), resource)) }
                 td { (optional(agent.version.as_deref().map(name))) }
             }))
+            (usage::notes(self.items.iter().flat_map(|agent| &agent.extra.usage)))
             (parts::pager(self, visit))
         }
     }
 }
 
-impl Page for Agent {
+impl Page for AgentPage {
     fn title(&self) -> String {
-        named(&self.agent).label().to_owned()
+        named(&self.base.agent).label().to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let agent = &self.agent;
+        let agent = &self.base.agent;
         html! {
             p.row {
-                span.wide { (badge(agent.state.word())) " " (self.explanation) }
-                @for possible in &self.actions { (action::button(*possible, &agent.id, "")) }
+                span.wide { (badge(agent.state.word())) " " (self.base.explanation) }
+                @for possible in &self.base.actions { (action::button(*possible, &agent.id, "")) }
             }
             dl.card.facts {
                 (fact("Agent id", code(&agent.id)))
                 (fact("Address", optional(agent.address.as_deref().map(name))))
-                (fact("Version", optional(agent.version.as_deref().map(name))))
+                (fact("Mesos version", optional(agent.version.as_deref().map(name))))
                 (fact("In this state since", optional(agent.since.map(text::date))))
-                (fact("Maintenance", optional(self.maintenance.as_ref().map(|window| html! {
+                (fact("Maintenance", optional(self.base.maintenance.as_ref().map(|window| html! {
                     "from " (text::date(window.start)) @if let Some(end) = window.end { " to " (text::date(end)) }
                 }))))
-                @if !self.attributes.is_empty() { (fact("Attributes", parts::pairs(self.attributes.iter()))) }
-                @if !self.total.is_empty() { (fact("Resources", code(&self.total))) }
+                @if !self.base.attributes.is_empty() { (fact("Attributes", parts::pairs(self.base.attributes.iter()))) }
+                @if !self.base.total.is_empty() { (fact("Resources", code(&self.base.total))) }
             }
-            div.cards { @for usage in &agent.resources { (charts::card(usage, &charts::bar(usage))) } }
-            (tasks::newest(&self.tasks, ("agent", &agent.id), visit))
-            (frameworks::offers(&self.offers))
+            div.cards {
+                @for amounts in &agent.resources {
+                    @let used = usage::summary(&amounts.name, self.extra.usage.as_ref(), amounts.used);
+                    (charts::card(amounts, &charts::bar(amounts), &used))
+                }
+            }
+            (usage::notes(&self.extra.usage))
+            (tasks::newest(&self.extra.tasks(&self.base.tasks), ("agent", &agent.id), visit))
+            (frameworks::offers(&self.base.offers))
         }
     }
 }

@@ -16,7 +16,16 @@ fn percent(part: f64, whole: f64) -> f64 {
     }
 }
 
-/// Used, offered and free, side by side.
+/// Actual usage as a part of the allocation, which it may exceed.
+pub(super) fn meter(used: f64, allocated: f64) -> Markup {
+    html! {
+        svg.bar viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true" {
+            rect.measured.over[used > allocated] width=(percent(used, allocated)) height="1" {}
+        }
+    }
+}
+
+/// Allocated, offered and free, side by side.
 pub(super) fn bar(usage: &Usage) -> Markup {
     html! {
         svg.bar viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true" {
@@ -27,7 +36,7 @@ pub(super) fn bar(usage: &Usage) -> Markup {
 }
 
 /// One resource in figures, around a picture of it.
-pub(super) fn card(usage: &Usage, picture: &Markup) -> Markup {
+pub(super) fn card(usage: &Usage, picture: &Markup, footer: &Markup) -> Markup {
     let amount = |value| text::amount(&usage.name, value);
     html! {
         div.card {
@@ -37,10 +46,11 @@ pub(super) fn card(usage: &Usage, picture: &Markup) -> Markup {
             }
             (picture)
             p.legend {
-                span.used { (amount(usage.used)) " used" }
+                span.used { (amount(usage.used)) " allocated" }
                 span.offered { (amount(usage.offered)) " offered" }
                 span.free { (amount(usage.free())) " free" }
             }
+            (footer)
         }
     }
 }
@@ -67,7 +77,7 @@ pub(super) fn history(current: &Usage, samples: &[Sample], now: Time) -> Markup 
         format!("0,100 {}100,100", corners.collect::<String>())
     };
     html! {
-        svg.history viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label="Use over time" {
+        svg.history viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label="Allocation over time" {
             polygon.free points=(area(|usage| usage.total)) {}
             polygon.offered points=(area(|usage| usage.used + usage.offered)) {}
             polygon.used points=(area(|usage| usage.used)) {}

@@ -13,6 +13,7 @@ fn subject(event: &Event) -> Markup {
             a href=(path::with(path::TASK, &[("framework", &framework.id), ("id", &event.subject.id)])) {
                 (parts::name(event.subject.label()))
             }
+            @if event.subject.label() != event.subject.id { " " code.dim { (parts::name(&event.subject.id)) } }
             span.dim { " of " } (link(path::FRAMEWORK, framework))
         },
         (EventKind::Agent, _) => link(path::AGENT, &event.subject),
@@ -32,9 +33,9 @@ impl Page for Events {
             (parts::table(&headings, &self.events, "No events found.", |event| html! {
                 td.time { (text::date(event.at)) }
                 td { (event.kind) }
-                td { (subject(event)) }
+                td.subject { (subject(event)) }
                 td { (parts::badge(&event.change)) }
-                td { (parts::prose(&event.message)) }
+                td { @if !event.message.is_empty() { (parts::prose(&event.message)) } }
             }))
             p.dim { "Newest first, out of the latest " (text::count(self.searched as u64, "event")) "." }
         }

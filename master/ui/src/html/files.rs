@@ -6,7 +6,7 @@ use super::parts::{self, name, optional};
 use super::tasks::{label, url};
 use super::{Page, Visit};
 use crate::view::{Directory, File, FilePart, TaskRow};
-use crate::{path, text};
+use crate::{ansi, path, text};
 
 /// The text of a file. If it `follows`, the script appends what is written behind it.
 pub(super) fn viewer(task: &TaskRow, file: &str, part: Option<&FilePart>, follows: bool) -> Markup {
@@ -14,7 +14,11 @@ pub(super) fn viewer(task: &TaskRow, file: &str, part: Option<&FilePart>, follow
     html! {
         pre #log tabindex="0" data-follow=[source] data-offset=[part.map(|part| part.end)] {
             // Browsers drop one line break at the start of this element.
-            "\n" @if let Some(part) = part { (part.text) }
+            "\n"
+            // The script turns the hidden sequences into colors.
+            @for (plain, sequence) in ansi::split(part.map_or("", |part| &part.text)) {
+                (plain) @if !sequence.is_empty() { span hidden { (sequence) } }
+            }
         }
     }
 }
@@ -49,7 +53,7 @@ impl Page for Directory {
             (parts::table(&headings, &self.entries.items, "This directory is empty.", |entry| html! {
                 @let inner = format!("{}/{}", self.path, entry.name);
                 @let page = if entry.is_directory { path::FILES } else { path::FILE };
-                td {
+                td.subject {
                     a href=(url(page, &self.task, &[("path", inner.trim_start_matches('/'))])) {
                         (name(&entry.name)) @if entry.is_directory { "/" }
                     }

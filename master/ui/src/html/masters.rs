@@ -28,7 +28,7 @@ pub(super) fn tiles(leader: Option<&Leader>, quorum: &Quorum, visit: &Visit<'_>)
 
 fn cells(master: &Master, asked: u64) -> Markup {
     html! {
-        td { strong { "Master " (master.node_id) } @if master.node_id == asked { span.dim { " (this one)" } } }
+        td.subject { strong { "Master " (master.node_id) } @if master.node_id == asked { span.dim { " (this one)" } } }
         td { (badge(master.role.word())) }
         td { (optional(master.address.as_ref().map(|address| html! { a href={ "//" (address) (path::MASTERS) } { (address) } }))) }
         td { (master.raft_address) }
@@ -51,7 +51,7 @@ fn measurements(masters: &[Master], health: &[MasterHealth], visit: &Visit<'_>) 
     headings.push("Certificates expire");
     parts::table(&headings, health, "No measurements yet.", |own| {
         html! {
-            td { strong { "Master " (own.node_id) } }
+            td.subject { strong { "Master " (own.node_id) } }
             td { (optional(own.sync_micros.map(text::duration))) }
             @for other in masters {
                 td {

@@ -13,8 +13,10 @@ mod frameworks;
 mod masters;
 mod overview;
 mod parts;
+mod released;
 mod roles;
 mod tasks;
+mod usage;
 mod why_not;
 
 use std::collections::BTreeMap;
@@ -91,7 +93,7 @@ impl Visit<'_> {
         match self.path {
             path::AGENT => path::AGENTS,
             path::FRAMEWORK => path::FRAMEWORKS,
-            path::TASK | path::FILES | path::FILE => path::TASKS,
+            path::TASK | path::TASKS_BY_NAME | path::FILES | path::FILE => path::TASKS,
             other => other,
         }
     }
@@ -115,9 +117,28 @@ fn main_part(page: &dyn Page, visit: &Visit<'_>) -> Markup {
     }
 }
 
+/// Makes every link to a [`path`] relative, in one place so that no template can forget it. Quotes in text and in
+/// attribute values are escaped, so the pattern only matches the start of an attribute's value.
+fn with_relative_links(markup: Markup, visit: &Visit<'_>) -> String {
+    let (markup, root) = (markup.into_string(), path::relative(visit.path, path::OVERVIEW));
+    let mut pieces = markup.split("=\"/");
+    let mut page = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let is_link = [" href", " src", " action", " data-follow"]
+            .iter()
+            .any(|name| page.ends_with(name));
+        page.extend([
+            "=\"",
+            if is_link && !piece.starts_with('/') { &root } else { "/" },
+            piece,
+        ]);
+    }
+    page
+}
+
 /// What a live update carries: the inside of `<main>`.
 pub fn fragment(page: &dyn Page, visit: &Visit<'_>) -> String {
-    main_part(page, visit).into_string()
+    with_relative_links(main_part(page, visit), visit)
 }
 
 /// A whole page.
@@ -149,7 +170,7 @@ pub fn document(page: &dyn Page, visit: &Visit<'_>, frame: &Frame<'_>) -> String
             }
         }
     };
-    markup.into_string()
+    with_relative_links(markup, visit)
 }
 
 /// Stands in for a page that cannot be shown.
@@ -175,5 +196,24 @@ impl Page for Failure {
             @if visit.path == path::WHY_NOT { (why_not::form(visit)) }
             @if let Some(masters) = &self.masters { (masters.content(visit)) }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_links_to_own_pages_become_relative() {
+        let visit = Visit {
+            path: path::TASKS,
+            parameters: &BTreeMap::new(),
+            now: 0,
+        };
+        let markup = html! { a href="/" { " href=\"/x" } a href="//other/ui" {} input value="/x"; };
+        assert_eq!(
+            with_relative_links(markup, &visit),
+            r#"<a href="../"> href=&quot;/x</a><a href="//other/ui"></a><input value="/x">"#
+        );
     }
 }

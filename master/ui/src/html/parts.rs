@@ -1,6 +1,6 @@
 //! What several pages are made of.
 
-use maud::{Markup, Render, html};
+use maud::{Markup, PreEscaped, Render, html};
 
 use super::Visit;
 use crate::view::{Amounts, List, Named, Problem, Severity, Time};
@@ -27,7 +27,7 @@ pub(super) fn code(given: &str) -> Markup {
 
 /// The value, or a dash.
 pub(super) fn optional(value: Option<impl Render>) -> Markup {
-    html! { @if let Some(value) = value { (value) } @else { span.dim { "–" } } }
+    html! { @if let Some(value) = value { (value) } @else { span.dim.none { "–" } } }
 }
 
 pub(super) fn amounts(amounts: &Amounts) -> Markup {
@@ -55,8 +55,19 @@ pub(super) fn badge(state: &str) -> Markup {
     html! { span.badge.(tone) { (word) } }
 }
 
+/// Repeats the escaped headings in the cells: narrow screens show each row as a block, without the table's head.
+fn labeled(cells: &Markup, labels: &[String]) -> Markup {
+    let cells = cells.0.split("<td").skip(1).zip(labels);
+    PreEscaped(
+        cells
+            .flat_map(|(cell, label)| ["<td data-label=\"", label, "\"", cell])
+            .collect(),
+    )
+}
+
 /// A table, or the sentence `empty`.
 pub(super) fn table<T>(headings: &[&str], items: &[T], empty: &str, cells: impl Fn(&T) -> Markup) -> Markup {
+    let labels: Vec<String> = headings.iter().map(|heading| heading.render().into_string()).collect();
     html! {
         @if items.is_empty() {
             p.card.dim { (empty) }
@@ -64,7 +75,7 @@ pub(super) fn table<T>(headings: &[&str], items: &[T], empty: &str, cells: impl 
             div.table tabindex="0" {
                 table {
                     thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
-                    tbody { @for item in items { tr { (cells(item)) } } }
+                    tbody { @for item in items { tr { (labeled(&cells(item), &labels)) } } }
                 }
             }
         }

@@ -16,7 +16,7 @@ fn cells(role: &Role) -> Markup {
         ..Usage::default()
     };
     html! {
-        td {
+        td.subject {
             @if depth > 0 { span.dim aria-hidden="true" { ("\u{2003}".repeat(depth.min(8) - 1)) "└ " } }
             strong { (name(&role.name)) }
         }
@@ -45,14 +45,14 @@ impl Page for Roles {
             "Weight",
             "Guarantee",
             "Limit",
-            "Used",
+            "Allocated",
             "Offered",
             "Reserved",
             "Frameworks",
             "Actions",
         ];
         html! {
-            p.lead { "A role's share is the largest fraction it uses of any resource. Amounts include its subroles." }
+            p.lead { "A role's share is the largest fraction of any resource that is allocated to it. Amounts include its subroles." }
             (parts::table(&headings, &self.roles, "No role is in use.", cells))
             form.row action=(path::ACTION) data-keep {
                 (parts::field("Another role", "id", "Name", visit))

@@ -22,7 +22,7 @@ pub(super) fn form(visit: &Visit<'_>) -> Markup {
 fn cells(verdict: &Verdict, visit: &Visit<'_>) -> Markup {
     html! {
         // A machine that is down for maintenance has no agent.
-        td { @if verdict.subject.id.is_empty() { (parts::name(&verdict.subject.name)) } @else { (parts::link(path::AGENT, &verdict.subject)) } }
+        td.subject { @if verdict.subject.id.is_empty() { (parts::name(&verdict.subject.name)) } @else { (parts::link(path::AGENT, &verdict.subject)) } }
         td { (badge(&verdict.reason)) }
         td { (parts::prose(&verdict.text)) }
         td { (parts::optional(verdict.framework.as_ref().map(|framework| parts::link(path::FRAMEWORK, framework)))) }

@@ -44,6 +44,7 @@ mod allocation;
 mod cluster;
 mod frameworks;
 mod tasks;
+mod workload;
 
 pub use action::*;
 pub use agents::*;
@@ -51,6 +52,7 @@ pub use allocation::*;
 pub use cluster::*;
 pub use frameworks::*;
 pub use tasks::*;
+pub use workload::*;
 
 /// Microseconds since the Unix epoch.
 pub type Time = u64;
@@ -78,6 +80,18 @@ pub struct List<T> {
     pub items: Vec<T>,
 }
 
+impl<T> List<T> {
+    /// The same part, with each item converted.
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> List<U> {
+        List {
+            total: self.total,
+            offset: self.offset,
+            limit: self.limit,
+            items: self.items.into_iter().map(convert).collect(),
+        }
+    }
+}
+
 /// A reference to a framework, a task or an agent, whose name is its hostname. The name is empty if it is no longer known.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Named {
@@ -96,7 +110,7 @@ impl Named {
     }
 }
 
-/// One scalar resource; what is neither used nor offered is free.
+/// One scalar resource. As in Mesos, `used` is the allocated amount; actual usage is a [`Measurement`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     pub name: String,

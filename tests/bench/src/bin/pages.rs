@@ -25,11 +25,12 @@ const GOAL: f64 = 20.0;
 /// As the script of the pages waits before it connects again.
 const RETRY: Duration = Duration::from_secs(1);
 /// What is timed. The open pages show all but the last, which has no live updates.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 11] = [
     "/",
     "/ui/tasks",
     "/ui/tasks?q=123",
     "/ui/tasks?sort=name&state=running&offset=1000",
+    "/ui/tasks-by-name",
     "/ui/agents",
     "/ui/frameworks",
     "/ui/roles",

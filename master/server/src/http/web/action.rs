@@ -122,7 +122,9 @@ pub(super) async fn carry_out(
     };
     match answer {
         Answer::Response(done) if done.status < 300 && query.format == Format::Json => Ok(HttpResponse::new(200)),
-        Answer::Response(done) if done.status < 300 => Ok(HttpResponse::new(303).header("Location", page(query)?)),
+        Answer::Response(done) if done.status < 300 => {
+            Ok(HttpResponse::new(303).header("Location", path::relative(&query.path, &page(query)?)))
+        }
         Answer::Response(refused) if refused.status == 403 => {
             Err(refusal(403, "The ACLs do not let you make this change."))
         }

@@ -8,12 +8,12 @@ use master_core::ids::{AgentId, OfferId};
 use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{AgentRecord, Deactivation};
 use pages::text;
-use pages::view::{Action, Agent, AgentRow, AgentState, List, Maintenance};
+use pages::view::{Action, Agent, AgentItem, AgentPage, AgentRow, AgentState, List, Maintenance};
 
 use super::query::Window;
 use super::scene::{Scene, agent_address, agent_name};
 use super::task_index::Filter;
-use super::{refusal, tasks, totals};
+use super::{refusal, tasks, totals, usage};
 use crate::http::legacy::Attributes;
 use crate::http::visible::Visible;
 use crate::leadership::glance::Absence;
@@ -30,10 +30,16 @@ pub(super) fn connected_state(deactivation: Option<&Arc<Deactivation>>) -> Agent
     }
 }
 
+pub(super) fn absent_state(absence: Absence) -> AgentState {
+    match absence {
+        Absence::Recovered => AgentState::Recovered,
+        Absence::Disconnected => AgentState::Disconnected,
+    }
+}
+
 fn admitted_state(scene: &Scene, id: &AgentId) -> AgentState {
     match scene.census.absent.get(id) {
-        Some(Absence::Recovered) => AgentState::Recovered,
-        Some(Absence::Disconnected) => AgentState::Disconnected,
+        Some(absence) => absent_state(*absence),
         None => connected_state(scene.registry.deactivation(id)),
     }
 }
@@ -115,7 +121,7 @@ fn select(scene: &Scene) -> Result<(usize, Vec<AgentId>), Answer> {
     Ok((total, shown.into_iter().map(|(_, _, id)| id.clone()).collect()))
 }
 
-pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentRow>, Answer> {
+pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentItem>, Answer> {
     let (total, ids) = scene.read(select).await?;
     let (offers, ids) = scene
         .web
@@ -123,13 +129,18 @@ pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentRow>, Answer> {
         .await?;
     scene
         .read(move |scene| {
-            let rows: Result<Vec<_>, _> = ids.iter().map(|id| row(scene, id, &offers)).collect();
+            let item = |id| {
+                let mut item = AgentItem::from(row(scene, id, &offers)?);
+                item.extra.usage = usage::of_agent(scene, id);
+                Ok(item)
+            };
+            let rows: Result<Vec<_>, Answer> = ids.iter().map(item).collect();
             Ok(scene.query.window()?.list(total, rows?.into_iter()))
         })
         .await
 }
 
-pub(super) async fn one(scene: Arc<Scene>) -> Result<Agent, Answer> {
+pub(super) async fn one(scene: Arc<Scene>) -> Result<AgentPage, Answer> {
     let id = AgentId::from(scene.query.required("id")?);
     let ids = [id.clone()];
     let offers = scene
@@ -139,13 +150,19 @@ pub(super) async fn one(scene: Arc<Scene>) -> Result<Agent, Answer> {
     scene.read(move |scene| details(scene, &id, &offers)).await
 }
 
-fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) -> Result<Agent, Answer> {
+fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) -> Result<AgentPage, Answer> {
     let (registry, rights) = (&scene.registry, &scene.query.rights);
     let agent = row(scene, id, offers)?;
     let record = registry.last_record(id);
     let offers: Vec<_> = offers.iter().filter_map(|offer| scene.offer(offer)).collect();
     let sees_schedule = rights.allows(authorization::Action::GetMaintenanceSchedules, None);
-    Ok(Agent {
+    let filter = Filter {
+        agent: Some(id.as_str()),
+        ..Filter::default()
+    };
+    let (tasks, mut extra) = tasks::newest(scene, &filter);
+    extra.usage = usage::of_agent(scene, id);
+    let base = Agent {
         explanation: explanation(scene, agent.state),
         total: registry
             .agent(id)
@@ -156,13 +173,7 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
             .filter(|_| sees_schedule)
             .and_then(|record| maintenance(registry, record)),
         offers: Window::EXCERPT.list(offers.len(), offers.into_iter().take(Window::EXCERPT.limit)),
-        tasks: tasks::newest(
-            scene,
-            &Filter {
-                agent: Some(id.as_str()),
-                ..Filter::default()
-            },
-        ),
+        tasks,
         actions: match registry.deactivation(id).map(|deactivation| deactivation.drain) {
             _ if record.is_none() => Vec::new(),
             None => vec![Action::Deactivate, Action::Drain, Action::MarkGone],
@@ -171,7 +182,8 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
             Some(Some(_)) => vec![Action::MarkGone],
         },
         agent,
-    })
+    };
+    Ok(AgentPage { base, extra })
 }
 
 fn attributes(record: &AgentRecord) -> BTreeMap<String, String> {

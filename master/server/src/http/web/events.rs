@@ -3,10 +3,11 @@
 use master_core::registry::Framework;
 use master_core::{Event as Happened, Registry};
 use pages::view::{Event, EventKind, Events, Named, Word};
+use proto::v1::TaskState;
 
 use super::query::Query;
 use super::scene::{agent_name, framework_name, visible_framework};
-use super::{Web, agents, tasks};
+use super::{Web, agents, condition, tasks};
 use crate::event_log::LoggedEvent;
 use crate::http::visible::Visible;
 use crate::leadership::reply::Answer;
@@ -73,11 +74,15 @@ fn event(registry: &Registry, query: &Query, logged: &LoggedEvent) -> Option<Eve
             let task = tasks::latest(registry, framework_id, &(&status.task_id).into());
             let task = task.filter(|task| query.rights.sees_task(framework, task));
             let subject = named(&status.task_id.value, task.map_or("", |task| &task.name));
-            let status = tasks::status(status);
+            let is_unhealthy = *state == TaskState::TaskRunning && status.healthy == Some(false);
             Some(Event {
                 framework: Some(framework_name(framework)),
-                message: status.message.or(status.reason).unwrap_or_default(),
-                ..about(EventKind::Task, subject, state.as_str_name())
+                message: condition::explanation(status).unwrap_or_default(),
+                ..about(
+                    EventKind::Task,
+                    subject,
+                    if is_unhealthy { "unhealthy" } else { state.as_str_name() },
+                )
             })
         }
         Happened::AgentAdded { agent, deactivation } => Some(about(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use master_core::ids::FrameworkId;
 use master_core::registry;
-use pages::view::{Framework, FrameworkRow, FrameworkState, List, Offer};
+use pages::view::{Framework, FrameworkPage, FrameworkRow, FrameworkState, List, Offer};
 
 use super::query::Window;
 use super::scene::{Scene, visible_framework};
@@ -78,7 +78,7 @@ pub(super) fn list(scene: &Scene) -> Result<List<FrameworkRow>, Answer> {
         .read(|totals, _| window.list(found.len(), shown.map(|(_, it)| row(scene, totals, it)))))
 }
 
-pub(super) async fn one(scene: Arc<Scene>) -> Result<Framework, Answer> {
+pub(super) async fn one(scene: Arc<Scene>) -> Result<FrameworkPage, Answer> {
     let (id, window) = (find(&scene)?.id.clone(), Window::EXCERPT);
     let (total, offers) = scene
         .web
@@ -88,11 +88,16 @@ pub(super) async fn one(scene: Arc<Scene>) -> Result<Framework, Answer> {
     scene.read(move |scene| details(scene, offers)).await
 }
 
-fn details(scene: &Scene, offers: List<Offer>) -> Result<Framework, Answer> {
+fn details(scene: &Scene, offers: List<Offer>) -> Result<FrameworkPage, Answer> {
     let framework = find(scene)?;
     let info = &framework.info;
     let subscription = scene.subscriptions.get(&framework.id).cloned().unwrap_or_default();
-    Ok(Framework {
+    let filter = Filter {
+        framework: Some(framework.id.as_str()),
+        ..Filter::default()
+    };
+    let (tasks, extra) = tasks::newest(scene, &filter);
+    let base = Framework {
         framework: scene.web.task_totals.read(|totals, _| row(scene, totals, framework)),
         user: info.user.clone(),
         principal: info.principal.clone(),
@@ -108,12 +113,7 @@ fn details(scene: &Scene, offers: List<Offer>) -> Result<Framework, Answer> {
             .collect(),
         suppressed_roles: subscription.suppressed_roles,
         offers,
-        tasks: tasks::newest(
-            scene,
-            &Filter {
-                framework: Some(framework.id.as_str()),
-                ..Filter::default()
-            },
-        ),
-    })
+        tasks,
+    };
+    Ok(FrameworkPage { base, extra })
 }

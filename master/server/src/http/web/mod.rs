@@ -5,7 +5,10 @@
 //! credentials through a failover.
 
 mod action;
+mod agent_client;
 mod agents;
+mod command;
+mod condition;
 mod derived;
 mod download;
 mod events;
@@ -15,6 +18,7 @@ mod live;
 mod masters;
 mod overview;
 mod preview;
+mod problem_tasks;
 mod query;
 mod respond;
 mod roles;
@@ -23,6 +27,7 @@ mod scene;
 mod task_index;
 mod tasks;
 mod totals;
+mod usage;
 mod why_not;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -56,6 +61,7 @@ pub(super) struct Web {
     census: Mutex<Option<scene::RecentCensus>>,
     roll: masters::Roll,
     history: overview::History,
+    usage: usage::Sampler,
     pace: live::Pace,
     streams: Arc<Semaphore>,
 }
@@ -80,6 +86,7 @@ impl Web {
             census: Mutex::default(),
             roll: masters::Roll::default(),
             history: overview::History::default(),
+            usage: usage::Sampler::default(),
             pace: live::Pace::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             context,
@@ -92,7 +99,9 @@ impl Web {
     pub(super) async fn answer_here(self: &Arc<Self>, request: &HttpRequest, caller: &Caller) -> Option<HttpResponse> {
         match (request.method, request.path.as_str()) {
             ("POST", path::ACTION) => action::check_origin(request).err(),
-            ("GET" | "HEAD", path::PREFIX | "/ui/") => Some(HttpResponse::redirect(path::OVERVIEW)),
+            ("GET" | "HEAD", path::PREFIX | "/ui/") => {
+                Some(HttpResponse::redirect(path::relative(&request.path, path::OVERVIEW)))
+            }
             ("GET" | "HEAD", page) if query::is_local(page) => match self.answer(request, caller).await {
                 Answer::Response(response) => Some(response),
                 Answer::AskLeader => None,
@@ -144,7 +153,8 @@ impl Web {
             path::AGENT => Box::new(agents::one(self.scene(query).await?).await?),
             path::FRAMEWORKS => Box::new(self.scene(query).await?.read(frameworks::list).await?),
             path::FRAMEWORK => Box::new(frameworks::one(self.scene(query).await?).await?),
-            path::TASKS => Box::new(self.read(query, tasks::list).await?),
+            path::TASKS => Box::new(tasks::list(self, query).await?),
+            path::TASKS_BY_NAME => Box::new(self.scene(query).await?.read(tasks::by_name).await?),
             path::TASK => Box::new(tasks::one(self, query).await?),
             path::FILES => Box::new(sandbox::directory(self, query).await?),
             path::FILE => Box::new(sandbox::file(self, query).await?),

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
-use pages::view::{AgentState, FrameworkState, Overview, Problem, Sample, Severity, Word};
+use pages::view::{
+    AgentState, ClusterWorkload, FrameworkState, Overview, OverviewPage, Problem, Sample, Severity, Word,
+};
 use pages::{path, text};
 
+use super::problem_tasks::Kind;
 use super::scene::Scene;
-use super::{Web, agents, frameworks, locked, masters};
+use super::{Web, agents, frameworks, locked, masters, tasks, usage};
 use crate::leadership::reply::Answer;
 use crate::sums::Sums;
 
@@ -17,6 +20,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_KEPT: usize = 720;
 /// About as many as a chart can show.
 const SAMPLES_SHOWN: usize = 120;
+/// How long a failed task counts as a problem: an hour.
+const FAILURE_MICROS: u64 = 3_600_000_000;
+/// Tasks on absent agents that are counted. Right after a failover every agent is absent.
+const UNCONFIRMED_MAX: usize = 1000;
 
 /// Samples with their numbers, oldest first. Followers take them too, without offers, so the charts outlast a failover.
 #[derive(Debug, Default)]
@@ -59,6 +66,7 @@ pub(super) async fn keep_sampling(web: Weak<Web>) {
                 at: web.now(),
                 resources,
             });
+            web.usage.drop_idle();
             web.task_totals.drop_if_idle();
             web.task_index.drop_if_idle();
         });
@@ -68,7 +76,7 @@ pub(super) async fn keep_sampling(web: Weak<Web>) {
     }
 }
 
-pub(super) fn overview(scene: &Scene) -> Result<Overview, Answer> {
+pub(super) fn overview(scene: &Scene) -> Result<OverviewPage, Answer> {
     let web = &scene.web;
     let masters = masters::masters(web);
     let agents = agents::counts(scene);
@@ -77,9 +85,15 @@ pub(super) fn overview(scene: &Scene) -> Result<Overview, Answer> {
         *frameworks.entry(frameworks::state(scene, &framework.id)).or_default() += 1;
     }
     let offered = scene.census.offered.values().sum();
-    Ok(Overview {
+    let extra = workload(scene);
+    let base = Overview {
         cluster: web.context.config.cluster.clone(),
-        problems: [masters.problems, problems(&agents, &frameworks)].concat(),
+        problems: [
+            masters.problems,
+            problems(&agents, &frameworks),
+            task_problems(scene, &extra),
+        ]
+        .concat(),
         leader: masters.leader,
         quorum: masters.quorum,
         agents,
@@ -89,23 +103,101 @@ pub(super) fn overview(scene: &Scene) -> Result<Overview, Answer> {
             .read(|totals, _| totals.counts(scene.frameworks().map(|framework| &framework.id))),
         resources: web.agent_totals.read(|totals, _| totals.usage(&offered)),
         history: web.history.thinned(),
-    })
+    };
+    Ok(OverviewPage { base, extra })
 }
 
-fn problems(agents: &BTreeMap<AgentState, u64>, frameworks: &BTreeMap<FrameworkState, u64>) -> Vec<Problem> {
-    let warning = |text, advice: &str, page, state| Problem {
+fn workload(scene: &Scene) -> ClusterWorkload {
+    let (web, query, mut workload) = (&scene.web, &scene.query, ClusterWorkload::default());
+    let listed: Vec<_> = web.task_totals.read(|totals, registry| {
+        let find = |kind, since| {
+            totals
+                .problems
+                .find(kind, since, |task| tasks::owner(registry, query, task).is_some())
+        };
+        let (unhealthy, failed);
+        (workload.unhealthy_tasks, unhealthy) = find(Kind::Unhealthy, 0);
+        (workload.failed_tasks, failed) = find(Kind::Failed, web.now().saturating_sub(FAILURE_MICROS));
+        unhealthy
+            .into_iter()
+            .chain(failed)
+            .filter_map(|task| tasks::Found::new(registry, query, task))
+            .collect()
+    });
+    workload.problem_tasks = listed
+        .into_iter()
+        .map(|found| found.item(web, query, &scene.census.absent))
+        .collect();
+    if query.with_details {
+        let (used, allocated) = usage::of_cluster(scene);
+        (workload.usage, workload.measured_allocation) = (Some(used), allocated);
+    }
+    workload
+}
+
+fn warning(text: String, advice: &str, page: &str, state: &str) -> Problem {
+    Problem {
         severity: Severity::Warning,
         text,
         advice: advice.to_owned(),
         page: path::with(page, &[("state", state)]),
+    }
+}
+
+fn are(count: u64, noun: &str, what: &str) -> String {
+    format!(
+        "{} {} {what}.",
+        text::count(count, noun),
+        if count == 1 { "is" } else { "are" }
+    )
+}
+
+fn task_problems(scene: &Scene, workload: &ClusterWorkload) -> Vec<Problem> {
+    let (registry, absent, mut problems) = (&scene.registry, &scene.census.absent, Vec::new());
+    let on_absent = absent
+        .keys()
+        .take(UNCONFIRMED_MAX)
+        .flat_map(|id| registry.tasks_of_agent(id));
+    let mut unconfirmed: Vec<_> = on_absent.take(UNCONFIRMED_MAX).collect();
+    let bound = if unconfirmed.len().max(absent.len()) >= UNCONFIRMED_MAX {
+        "at least "
+    } else {
+        ""
     };
-    let are = |count, noun, what| {
-        format!(
-            "{} {} {what}.",
-            text::count(count, noun),
-            if count == 1 { "is" } else { "are" }
-        )
-    };
+    unconfirmed.retain(|task| !task.is_terminal() && tasks::owner(registry, &scene.query, task).is_some());
+    if !unconfirmed.is_empty() {
+        let text = format!(
+            "The state of {bound}{} is unconfirmed.",
+            text::count(unconfirmed.len() as u64, "task")
+        );
+        let advice = "Tasks on agents that are not connected are counted by their last known state.";
+        problems.push(warning(text, advice, path::TASKS_BY_NAME, "active"));
+    }
+    if workload.unhealthy_tasks > 0 {
+        let text = are(workload.unhealthy_tasks, "task", "unhealthy");
+        problems.push(warning(
+            text,
+            "Check the logs and the health check.",
+            path::TASKS,
+            "unhealthy",
+        ));
+    }
+    if workload.failed_tasks > 0 {
+        let text = format!(
+            "{} failed in the last hour.",
+            text::count(workload.failed_tasks, "task")
+        );
+        problems.push(warning(
+            text,
+            "Open a task to see its command and stderr.",
+            path::TASKS,
+            "failed",
+        ));
+    }
+    problems
+}
+
+fn problems(agents: &BTreeMap<AgentState, u64>, frameworks: &BTreeMap<FrameworkState, u64>) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !agents.contains_key(&AgentState::Active) {
         problems.push(warning(

@@ -44,8 +44,10 @@ pub(super) struct Query {
     pub(super) path: String,
     pub(super) parameters: Parameters,
     pub(super) format: Format,
+    /// Whether usage and the causes of failures are included. JSON clients opt in, since usage costs requests to agents.
+    pub(super) with_details: bool,
     pub(super) rights: Rights,
-    /// The header, for agents that ask who reads their files.
+    /// The header, for agents that ask who reads their files and statistics.
     pub(super) authorization: Option<String>,
 }
 
@@ -57,13 +59,27 @@ impl Query {
                 .map_err(|error| refusal(400, format!("The form cannot be read: {error}")))?,
             _ => parameters(request),
         };
-        Ok(Query {
+        let mut query = Query {
             path: request.path.clone(),
             parameters,
             format: Format::of(request),
+            with_details: Format::of(request) != Format::Json,
             rights: caller.rights.clone(),
             authorization: request.headers.get("Authorization").map(str::to_owned),
-        })
+        };
+        query.with_details |= query.flag("details")?;
+        Ok(query)
+    }
+
+    /// A copy without path and parameters, for work that outlasts the request.
+    pub(super) fn reader(&self) -> Query {
+        Query {
+            path: String::new(),
+            parameters: Parameters::new(),
+            rights: self.rights.clone(),
+            authorization: self.authorization.clone(),
+            ..*self
+        }
     }
 
     /// An empty parameter counts as absent: forms send all their fields.

@@ -3,25 +3,19 @@
 //! Uses only what Apache Mesos agents have: LIST_FILES and READ_FILE, which unlike `/files/read` returns bytes unchanged, and the
 //! virtual path of an executor's latest run (Mesos `src/slave/paths.cpp`, `getExecutorVirtualPath`).
 
-use std::time::Duration;
-
-use authorization::{Action, executor_user};
-use bytes::Bytes;
-use libprocess::{ClientError, HttpClient, HttpResponse, Request};
+use authorization::Action;
 use pages::text::printable;
 use pages::view::{Directory, Entry, File, FilePart, TaskRow};
 use prost::Message;
 use proto::v1::FileInfo;
 use proto::v1::agent::{Call, Response, call, response};
 
+use super::agent_client::AgentClient;
 use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, refusal, tasks};
 use crate::leadership::reply::Answer;
 
-const PROTOBUF: &str = "application/x-protobuf";
-/// For how long an agent may take over one call.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// Of the answer to LIST_FILES: some 40,000 entries.
 const LISTING_BYTES_MAX: usize = 8 << 20;
 /// Of the answer to READ_FILE: one part and its envelope.
@@ -29,15 +23,9 @@ const PART_BYTES_MAX: usize = FilePart::BYTES_MAX as usize + 1024;
 
 /// The sandbox of one task, for one reader. Not `Debug`: it holds a credential.
 pub(super) struct Sandbox {
-    client: HttpClient,
-    address: String,
+    agent: AgentClient,
     /// As the agent names it.
     root: String,
-    /// The reader's, sent only once the agent has asked for it.
-    authorization: Option<String>,
-    is_asked: bool,
-    /// Whether only agents with a credential can register. Any other could be there to collect passwords.
-    is_trusted: bool,
     pub(super) task: TaskRow,
 }
 
@@ -59,16 +47,8 @@ impl Sandbox {
     pub(super) async fn open(web: &Web, query: &Query) -> Result<Sandbox, Answer> {
         let registry = &web.context.published.load_full().registry;
         let (framework, task) = tasks::find(registry, query)?;
-        let executor = task
-            .executor_id
-            .as_ref()
-            .and_then(|id| registry.executor(&task.agent_id, &framework.id, id));
-        let executor = executor.and_then(|executor| executor.info.decode().ok());
-        let user = match &executor {
-            Some(executor) => Some(executor_user(executor, &framework.info).to_owned()),
-            None => task.user().name(),
-        };
-        let user = user.as_ref().unwrap_or(&framework.info.user);
+        let executor = tasks::executor(registry, task);
+        let user = &tasks::container_user(framework, task, executor.as_ref());
         if !query.rights.allows(Action::AccessSandboxes, Some(user)) {
             return Err(refusal(
                 403,
@@ -87,14 +67,10 @@ impl Sandbox {
                 "The agent that has this task's files is no longer part of the cluster.",
             )
         })?;
-        let executor_id = task.executor_id.as_ref().map_or(task.id.as_str(), |id| id.as_str());
+        let executor_id = tasks::executor_id(task);
         let mut sandbox = Sandbox {
-            client: web.client.clone(),
-            address,
+            agent: AgentClient::new(web, query, address),
             root: format!("/frameworks/{}/executors/{executor_id}/runs/latest", framework.id),
-            authorization: query.authorization.clone(),
-            is_asked: false,
-            is_trusted: web.context.config.authenticate_agents,
             task: tasks::row(registry, framework, task),
         };
         if task.executor_id.is_some() {
@@ -122,32 +98,8 @@ impl Sandbox {
             .to_owned())
     }
 
-    async fn send(&self, call: &Call, bytes_max: usize) -> Result<(u16, Bytes), Answer> {
-        let mut request = Request::post("/api/v1", PROTOBUF, call.encode_to_vec()).header("Accept", PROTOBUF);
-        if let Some(authorization) = self.authorization.as_ref().filter(|_| self.is_asked) {
-            request = request.header("Authorization", authorization);
-        }
-        let exchange = async {
-            let response = self.client.request(&self.address, request).await?;
-            Ok::<_, ClientError>((response.status, response.body.collect(bytes_max).await?))
-        };
-        match tokio::time::timeout(TIMEOUT, exchange).await {
-            Ok(answer) => {
-                answer.map_err(|error| refusal(502, format!("The leader cannot read from the agent: {error}.")))
-            }
-            Err(_) => Err(refusal(
-                504,
-                format!("The agent at {} did not respond within {TIMEOUT:?}.", self.address),
-            )),
-        }
-    }
-
     async fn call(&mut self, call: Call, path: &str, bytes_max: usize) -> Result<Response, Answer> {
-        let (mut status, mut body) = self.send(&call, bytes_max).await?;
-        if status == 401 && self.is_trusted && !self.is_asked && self.authorization.is_some() {
-            self.is_asked = true;
-            (status, body) = self.send(&call, bytes_max).await?;
-        }
+        let (status, body) = self.agent.call(&call, bytes_max).await?;
         let said = || printable(String::from_utf8_lossy(&body).trim(), 300);
         Err(match status {
             200 => {
@@ -155,18 +107,7 @@ impl Sandbox {
                     .map_err(|error| refusal(502, format!("The agent's response cannot be read: {error}.")));
             }
             400 => refusal(400, format!("The agent cannot read '{path}': {}", said())),
-            401 if !self.is_trusted => refusal(
-                403,
-                "The agent requires your credentials. Masters forward them only when they run with \
-                 --authenticate_agents.",
-            ),
-            401 if self.is_asked => refusal(
-                403,
-                "The agent does not accept your credentials; see its --http_credentials.",
-            ),
-            401 => HttpResponse::text(401, "The agent requires your credentials.")
-                .header("WWW-Authenticate", "Basic realm=\"mesos-agent-readwrite\"")
-                .into(),
+            401 => self.agent.unauthorized().into(),
             403 => refusal(403, "The agent's ACLs do not let you read this sandbox."),
             404 => refusal(
                 404,

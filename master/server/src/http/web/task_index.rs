@@ -3,6 +3,8 @@
 //! A walk over the registry's tasks follows several pointers for each. Here what a query asks about lies side by side in arrays. A page
 //! is read off the front of an order, and its total from counts; only a search, or the tasks of one agent, take a pass over all rows.
 
+mod names;
+
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use memchr::memmem::Finder;
 use pages::view::TaskOrder;
 use proto::v1::TaskState;
 
+use super::condition::is_unhealthy;
 use super::derived::Follow;
 use super::query::{Search, Window};
 
@@ -30,15 +33,17 @@ pub(super) enum States {
     All,
     Active,
     Ended,
+    Unhealthy,
     Only(TaskState),
 }
 
 impl States {
-    fn include(self, state: TaskState) -> bool {
+    fn include(self, state: TaskState, is_unhealthy: bool) -> bool {
         match self {
             States::All => true,
             States::Active => !state.is_terminal(),
             States::Ended => state.is_terminal(),
+            States::Unhealthy => is_unhealthy,
             States::Only(only) => only == state,
         }
     }
@@ -50,6 +55,8 @@ pub(super) struct Filter<'a> {
     pub(super) search: Search,
     pub(super) framework: Option<&'a str>,
     pub(super) agent: Option<&'a str>,
+    /// A whole name.
+    pub(super) name: Option<&'a str>,
     pub(super) states: States,
 }
 
@@ -60,6 +67,7 @@ struct Row {
     task: Option<Arc<Task>>,
     launched_at: u64,
     state: TaskState,
+    is_unhealthy: bool,
     owner: u32,
     agent: u32,
 }
@@ -80,8 +88,9 @@ pub(super) struct TaskIndex {
     /// A task that each of them has had.
     examples: Vec<Arc<Task>>,
     agents: HashMap<AgentId, u32>,
-    /// Tasks by owner and state.
-    counts: BTreeMap<(u32, TaskState), usize>,
+    /// Tasks by owner, state and whether they are unhealthy.
+    counts: BTreeMap<(u32, TaskState, bool), usize>,
+    names: RefCell<names::Names>,
     /// The numbers of the first so many rows, in each order that was asked for.
     orders: RefCell<BTreeMap<TaskOrder, Vec<u32>>>,
 }
@@ -97,7 +106,7 @@ impl TaskIndex {
             let row = &mut self.rows[at];
             row.task = None;
             self.counts
-                .entry((row.owner, row.state))
+                .entry((row.owner, row.state, row.is_unhealthy))
                 .and_modify(|count| *count -= 1);
         }
     }
@@ -115,13 +124,15 @@ impl TaskIndex {
         if owner as usize == self.examples.len() {
             self.examples.push(task.clone());
         }
-        *self.counts.entry((owner, task.state)).or_default() += 1;
+        let is_unhealthy = is_unhealthy(task);
+        *self.counts.entry((owner, task.state, is_unhealthy)).or_default() += 1;
         self.places
             .insert((task.framework_id.clone(), task.id.clone(), place), self.rows.len());
         self.rows.push(Row {
             task: Some(task.clone()),
             launched_at: task.launched_at.0,
             state: task.state,
+            is_unhealthy,
             owner,
             agent: number_of(&mut self.agents, task.agent_id.clone()),
         });
@@ -170,6 +181,28 @@ impl TaskIndex {
         found
     }
 
+    /// For each owner, whether its tasks are meant and visible.
+    fn owners(&self, filter: &Filter<'_>, is_visible: impl Fn(&Task) -> bool) -> Vec<bool> {
+        let is_meant =
+            |task: &Arc<Task>| filter.framework.is_none_or(|id| id == task.framework_id.as_str()) && is_visible(task);
+        self.examples.iter().map(is_meant).collect()
+    }
+
+    /// Tests a row against everything in the filter except its search.
+    fn matcher(&self, filter: &Filter<'_>, owners: &[bool]) -> impl Fn(&usize) -> bool {
+        let agent = filter.agent.map(|id| self.agents.get(id).copied());
+        let named = filter.name.map(|name| self.rows_named(name));
+        let states = filter.states;
+        move |at| {
+            let row = &self.rows[*at];
+            agent.is_none_or(|agent| agent == Some(row.agent))
+                && named.as_ref().is_none_or(|named| named[*at])
+                && row.task.is_some()
+                && owners[row.owner as usize]
+                && states.include(row.state, row.is_unhealthy)
+        }
+    }
+
     /// How many tasks match, and those in `window`. `is_visible` is asked once for each framework and user.
     pub(super) fn find(
         &self,
@@ -178,15 +211,8 @@ impl TaskIndex {
         window: Window,
         is_visible: impl Fn(&Task) -> bool,
     ) -> (usize, Vec<&Arc<Task>>) {
-        let is_meant =
-            |task: &Arc<Task>| filter.framework.is_none_or(|id| id == task.framework_id.as_str()) && is_visible(task);
-        let owners: Vec<bool> = self.examples.iter().map(is_meant).collect();
-        let is_counted = |owner: u32, state| owners[owner as usize] && filter.states.include(state);
-        let agent = filter.agent.map(|id| self.agents.get(id).copied());
-        let matches = |at: &usize| {
-            let row = &self.rows[*at];
-            agent.is_none_or(|agent| agent == Some(row.agent)) && row.task.is_some() && is_counted(row.owner, row.state)
-        };
+        let owners = self.owners(filter, is_visible);
+        let matches = &self.matcher(filter, &owners);
         let key = |at| self.key(order, at);
         let (total, keys) = if !filter.search.0.is_empty() {
             let mut found = self.containing(&filter.search);
@@ -195,13 +221,17 @@ impl TaskIndex {
                 found.reverse();
             }
             window.select(found.into_iter().filter(matches).map(key))
-        } else if agent.is_some() {
-            window.select((0..self.rows.len()).filter(matches).map(key))
+        } else if filter.agent.or(filter.name).is_some() {
+            let rows = (0..self.rows.len()).filter(matches).map(key);
+            if order == TaskOrder::Newest {
+                window.select(rows.rev())
+            } else {
+                window.select(rows)
+            }
         } else {
-            let counted = self
-                .counts
-                .iter()
-                .filter(|((owner, state), _)| is_counted(*owner, *state));
+            let counted = self.counts.iter().filter(|((owner, state, is_unhealthy), _)| {
+                owners[*owner as usize] && filter.states.include(*state, *is_unhealthy)
+            });
             let total: usize = counted.map(|(_, count)| count).sum();
             let sorted = self.sorted(order);
             let unsorted: Vec<usize> = (sorted.len()..self.rows.len()).filter(matches).collect();

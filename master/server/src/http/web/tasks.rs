@@ -1,21 +1,26 @@
 //! The tasks, and one of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use master_core::ids::{FrameworkId, TaskId};
+use authorization::executor_user;
+use futures_util::future::OptionFuture;
+use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::registry::{self, Framework};
 use master_core::resources::Value;
 use master_core::{Registry, Timestamp};
-use pages::view::{List, Status, Task, TaskOrder, TaskRow};
-use proto::v1::{ContainerInfo, TaskState, TaskStatus};
+use pages::view::{List, Status, Task, TaskItem, TaskOrder, TaskPage, TaskRow, TasksByName, Workload};
+use proto::v1::{ContainerInfo, ExecutorInfo, TaskState, TaskStatus};
+use tokio::time::timeout;
 
 use super::query::{Format, Query, Window};
 use super::sandbox::Sandbox;
 use super::scene::{Scene, agent_address, agent_name, framework_name, visible_framework};
 use super::task_index::{Filter, States};
-use super::{Web, refusal, respond};
+use super::{Web, command, condition, refusal, respond};
 use crate::http::visible::Visible;
+use crate::leadership::glance::Absence;
 use crate::leadership::reply::Answer;
 use crate::sums::Sums;
 
@@ -67,6 +72,25 @@ pub(super) fn find<'a>(
         })
 }
 
+/// The id of the task's executor within its framework. That of a command task is the task's own.
+pub(super) fn executor_id(task: &registry::Task) -> &str {
+    task.executor_id.as_ref().map_or(task.id.as_str(), |id| id.as_str())
+}
+
+/// `None` for a command task, and once the executor has exited.
+pub(super) fn executor(registry: &Registry, task: &registry::Task) -> Option<ExecutorInfo> {
+    let executor = registry.executor(&task.agent_id, &task.framework_id, task.executor_id.as_ref()?)?;
+    executor.info.decode().ok()
+}
+
+/// The user by which ACLs guard the task's container and sandbox.
+pub(super) fn container_user(framework: &Framework, task: &registry::Task, executor: Option<&ExecutorInfo>) -> String {
+    match executor {
+        Some(executor) => executor_user(executor, &framework.info).to_owned(),
+        None => task.user().name().unwrap_or_else(|| framework.info.user.clone()),
+    }
+}
+
 pub(super) fn row(registry: &Registry, framework: &Framework, task: &registry::Task) -> TaskRow {
     let role = task.resources.iter().find_map(|entry| entry.kind().allocation_role());
     TaskRow {
@@ -83,27 +107,54 @@ pub(super) fn row(registry: &Registry, framework: &Framework, task: &registry::T
     }
 }
 
-fn rows(web: &Web, query: &Query, filter: &Filter<'_>, order: TaskOrder, window: Window) -> List<TaskRow> {
+/// A task that the reader may see.
+pub(super) struct Found {
+    row: TaskRow,
+    task: Arc<registry::Task>,
+}
+
+impl Found {
+    pub(super) fn new(registry: &Registry, query: &Query, task: &Arc<registry::Task>) -> Option<Found> {
+        Some(Found {
+            row: row(registry, owner(registry, query, task)?, task),
+            task: task.clone(),
+        })
+    }
+
+    pub(super) fn item(self, web: &Arc<Web>, query: &Query, absent: &BTreeMap<AgentId, Absence>) -> TaskItem {
+        TaskItem {
+            extra: condition::of(web, query, absent, &self.row, &self.task),
+            base: self.row,
+        }
+    }
+}
+
+fn rows(web: &Web, query: &Query, filter: &Filter<'_>, order: TaskOrder, window: Window) -> List<Found> {
     web.task_index.read(|index, registry| {
         let (total, tasks) = index.find(filter, order, window, |task| owner(registry, query, task).is_some());
         window.list(
             total,
-            tasks
-                .into_iter()
-                .filter_map(|task| Some(row(registry, owner(registry, query, task)?, task))),
+            tasks.into_iter().filter_map(|task| Found::new(registry, query, task)),
         )
     })
 }
 
 /// For the page of an agent or a framework.
-pub(super) fn newest(scene: &Scene, filter: &Filter<'_>) -> List<TaskRow> {
-    rows(&scene.web, &scene.query, filter, TaskOrder::Newest, Window::EXCERPT)
+pub(super) fn newest(scene: &Scene, filter: &Filter<'_>) -> (List<TaskRow>, Workload) {
+    let (web, query, mut workload) = (&scene.web, &scene.query, Workload::default());
+    let tasks = rows(web, query, filter, TaskOrder::Newest, Window::EXCERPT).map(|found| {
+        let item = found.item(web, query, &scene.census.absent);
+        workload.task_conditions.push(item.extra);
+        item.base
+    });
+    (tasks, workload)
 }
 
 fn states(word: &str) -> Result<States, Answer> {
     match word.to_uppercase().trim_start_matches("TASK_") {
         "ALL" => Ok(States::All),
         "ACTIVE" => Ok(States::Active),
+        "UNHEALTHY" => Ok(States::Unhealthy),
         "ENDED" => Ok(States::Ended),
         name => TaskState::from_str_name(&format!("TASK_{name}"))
             .map(States::Only)
@@ -111,51 +162,86 @@ fn states(word: &str) -> Result<States, Answer> {
                 refusal(
                     400,
                     format!(
-                        "The parameter 'state' must be active, ended or a task state such as running, not '{word}'."
+                        "The parameter 'state' must be active, ended, unhealthy or a task state such as running, \
+                         not '{word}'."
                     ),
                 )
             }),
     }
 }
 
-pub(super) fn list(web: &Web, query: &Query) -> Result<List<TaskRow>, Answer> {
-    let filter = Filter {
+fn filter(query: &Query) -> Result<Filter<'_>, Answer> {
+    Ok(Filter {
         search: query.search(),
         framework: query.get("framework"),
         agent: query.get("agent"),
+        name: query.get("name"),
         states: states(query.get("state").unwrap_or("all"))?,
-    };
-    Ok(rows(
-        web,
-        query,
-        &filter,
-        query.word("sort")?.unwrap_or(TaskOrder::Newest),
-        query.window()?,
-    ))
+    })
 }
 
-pub(super) async fn one(web: &Web, query: &Query) -> Result<Task, Answer> {
-    let mut view = details(&web.context.published.load().registry, query)?;
+pub(super) async fn list(web: &Arc<Web>, query: &Query) -> Result<List<TaskItem>, Answer> {
+    let found = web.read(query, |web, query| {
+        let order = query.word("sort")?.unwrap_or(TaskOrder::Newest);
+        Ok(rows(web, query, &filter(query)?, order, query.window()?))
+    });
+    let found = found.await?;
+    let agents = found.items.iter().map(|found| found.task.agent_id.clone()).collect();
+    let absent = web.ask(move |leadership| leadership.absences(agents)).await?;
+    Ok(found.map(|found| found.item(web, query, &absent)))
+}
+
+pub(super) fn by_name(scene: &Scene) -> Result<List<TasksByName>, Answer> {
+    let query = &scene.query;
+    let (filter, window) = (filter(query)?, query.window()?);
+    Ok(scene.web.task_index.read(|index, registry| {
+        index.by_name(&filter, window, scene.census.absent.keys(), |task| {
+            owner(registry, query, task)
+        })
+    }))
+}
+
+pub(super) async fn one(web: &Arc<Web>, query: &Query) -> Result<TaskPage, Answer> {
+    let registry = &web.context.published.load_full().registry;
+    let (framework, task) = find(registry, query)?;
+    let agents = vec![task.agent_id.clone()];
+    let absent = web.ask(move |leadership| leadership.absences(agents)).await?;
+    let base = details(registry, framework, task);
+    let mut page = TaskPage {
+        extra: condition::of(web, query, &absent, &base.task, task),
+        base,
+    };
     let log = match query.format {
-        Format::Html => query.get("log").or(Some("stdout")),
-        Format::Json => query.get("log"),
+        Format::Html => query.get("log").or(Some(page.default_log())),
+        Format::Json => query.get("log").or(page.has_failed().then_some(page.default_log())),
         // The script follows the log by itself.
         Format::Live => None,
     };
-    if let Some(log) = log {
-        let tail = async { Sandbox::open(web, query).await?.part(log, None).await };
-        match tokio::time::timeout(LOG_PATIENCE, tail).await {
-            Ok(Ok(part)) => view.log = Some(part),
-            Ok(Err(Answer::Response(refused))) => view.log_error = Some(respond::sentence(&refused)),
-            Ok(Err(other)) => return Err(other),
-            Err(_) => view.log_error = Some("The agent has not sent the log in time.".to_owned()),
-        }
+    let tail = log.map(|log| {
+        timeout(LOG_PATIENCE, async move {
+            Sandbox::open(web, query).await?.part(log, None).await
+        })
+    });
+    let may_ask_agent = page.has_failed() && query.format != Format::Live;
+    let command = query.with_details.then(|| {
+        timeout(
+            LOG_PATIENCE,
+            command::find(web, query, registry, (framework, task), may_ask_agent),
+        )
+    });
+    let (tail, command) = tokio::join!(OptionFuture::from(tail), OptionFuture::from(command));
+    page.extra.command = command.and_then(Result::ok).flatten();
+    match tail {
+        None => {}
+        Some(Ok(Ok(part))) => page.base.log = Some(part),
+        Some(Ok(Err(Answer::Response(refused)))) => page.base.log_error = Some(respond::sentence(&refused)),
+        Some(Ok(Err(other))) => return Err(other),
+        Some(Err(_)) => page.base.log_error = Some("The agent has not sent the log in time.".to_owned()),
     }
-    Ok(view)
+    Ok(page)
 }
 
-fn details(registry: &Registry, query: &Query) -> Result<Task, Answer> {
-    let (framework, task) = find(registry, query)?;
+fn details(registry: &Registry, framework: &Framework, task: &registry::Task) -> Task {
     let details = task.details().unwrap_or_default();
     let statuses = task.statuses();
     let container = statuses
@@ -168,7 +254,7 @@ fn details(registry: &Registry, query: &Query) -> Result<Task, Answer> {
     container_id.reverse();
     let ports = Some(task.resources.ranges("ports")).filter(|ports| !ports.is_empty());
     let labels = details.labels.unwrap_or_default().labels.into_iter();
-    Ok(Task {
+    Task {
         task: row(registry, framework, task),
         agent_address: agent_address(registry, &task.agent_id),
         executor_id: task.executor_id.as_ref().map(ToString::to_string),
@@ -183,7 +269,7 @@ fn details(registry: &Registry, query: &Query) -> Result<Task, Answer> {
         statuses: statuses.iter().map(status).collect(),
         log: None,
         log_error: None,
-    })
+    }
 }
 
 fn image(container: ContainerInfo) -> Option<String> {
@@ -191,7 +277,7 @@ fn image(container: ContainerInfo) -> Option<String> {
     container.docker.map(|docker| docker.image).or_else(of_mesos)
 }
 
-pub(super) fn status(status: &TaskStatus) -> Status {
+fn status(status: &TaskStatus) -> Status {
     Status {
         state: status.state().as_str_name().to_owned(),
         at: status.timestamp.map(|seconds| Timestamp::from_seconds_f64(seconds).0),

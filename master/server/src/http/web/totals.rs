@@ -9,6 +9,7 @@ use pages::view::{TaskCounts, Usage};
 use proto::v1::TaskState;
 
 use super::derived::Follow;
+use super::problem_tasks::ProblemTasks;
 use crate::sums::Sums;
 
 /// Resources that are shown first, in this order.
@@ -87,20 +88,26 @@ struct Holdings {
     used: Sums,
 }
 
-/// By framework.
+/// Over all tasks.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct TaskTotals(BTreeMap<FrameworkId, Holdings>);
+pub(super) struct TaskTotals {
+    frameworks: BTreeMap<FrameworkId, Holdings>,
+    pub(super) problems: ProblemTasks,
+}
 
 impl TaskTotals {
     pub(super) fn used(&self, id: &FrameworkId) -> Sums {
-        self.0.get(id).map(|holdings| holdings.used.clone()).unwrap_or_default()
+        self.frameworks
+            .get(id)
+            .map(|holdings| holdings.used.clone())
+            .unwrap_or_default()
     }
 
     pub(super) fn counts<'a>(&self, frameworks: impl IntoIterator<Item = &'a FrameworkId>) -> TaskCounts {
         let mut counts = TaskCounts::new();
         for (state, count) in frameworks
             .into_iter()
-            .filter_map(|id| self.0.get(id))
+            .filter_map(|id| self.frameworks.get(id))
             .flat_map(|holdings| &holdings.tasks)
         {
             *counts.entry(state.as_str_name().to_owned()).or_default() += *count as u64;
@@ -112,7 +119,7 @@ impl TaskTotals {
         if matches!(place, TaskPlace::Completed(_)) {
             return;
         }
-        let holdings = self.0.entry(task.framework_id.clone()).or_default();
+        let holdings = self.frameworks.entry(task.framework_id.clone()).or_default();
         *holdings.tasks.entry(task.state).or_default() += times;
         if place == TaskPlace::Live && !task.is_terminal() {
             holdings.used.count(&task.resources, times);
@@ -123,12 +130,15 @@ impl TaskTotals {
 impl Follow for TaskTotals {
     fn follow(&mut self, former: &Registry, present: &Registry) {
         present.tasks_changed_since(former, |place, old, new| {
-            signed(old, new).for_each(|(task, times)| self.count(place, task, times));
+            for (task, times) in signed(old, new) {
+                self.count(place, task, times);
+                self.problems.set(place, task, times > 0);
+            }
         });
         present.agents_changed_since(former, |old, new| {
             for (agent, times) in signed(old, new) {
                 for executor in agent.executors.values() {
-                    self.0
+                    self.frameworks
                         .entry(executor.framework_id.clone())
                         .or_default()
                         .used
@@ -136,7 +146,7 @@ impl Follow for TaskTotals {
                 }
             }
         });
-        self.0.retain(|_, holdings| {
+        self.frameworks.retain(|_, holdings| {
             holdings.tasks.retain(|_, count| *count != 0);
             *holdings != Holdings::default()
         });

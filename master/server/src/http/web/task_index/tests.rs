@@ -6,6 +6,7 @@ use master_core::fixture::{Fixture, launch, task_info};
 use proto::v1::framework_info::capability::Type::PartitionAware;
 
 use super::*;
+use crate::http::web::problem_tasks::Kind;
 use crate::http::web::totals::{AgentTotals, TaskTotals};
 
 const EVERYTHING: Window = Window {
@@ -42,6 +43,7 @@ fn pages_are_those_of_a_pass_over_all(index: &TaskIndex, framework: &FrameworkId
                     search: Search(search.into()),
                     framework,
                     agent: None,
+                    name: None,
                     states,
                 };
                 index.find(&filter, order, Window { offset, limit: 10 }, |_| true)
@@ -74,6 +76,9 @@ fn following_the_changes_gives_what_a_walk_gives() {
             }),
             (_, 0) => fixture.apply(launch(framework, agent, vec![task_info(agent, &id, 0.01)])),
             (_, 1) => fixture.status(framework, agent, &id, TaskState::TaskRunning, (step / 150) as u8),
+            (_, 2) if number % 3 == 0 => {
+                fixture.status(framework, agent, &id, TaskState::TaskFailed, (step / 150 + 1) as u8)
+            }
             (_, 2) => fixture.status(framework, agent, &id, TaskState::TaskFinished, (step / 150 + 1) as u8),
             _ => fixture.acknowledge(framework, agent, &id, (step / 150) as u8),
         };
@@ -167,4 +172,22 @@ fn filters_and_orders_combine() {
             .0,
         1
     );
+}
+
+#[test]
+fn old_and_hidden_failures_are_not_problems() {
+    let mut fixture = Fixture::new();
+    let (framework, agent) = (fixture.framework(&[]), fixture.agent(0));
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        fixture.launch(&framework, &agent, id);
+        fixture.status(&framework, &agent, id, TaskState::TaskFailed, 1);
+    }
+    let problems = afresh::<TaskTotals>(&fixture.registry).problems;
+    let (count, latest) = problems.find(Kind::Failed, 1, |_| true);
+    assert_eq!(
+        (count, latest.iter().map(|task| task.id.as_str()).collect()),
+        (6, "fedcb".to_owned())
+    );
+    assert_eq!(problems.find(Kind::Failed, u64::MAX, |_| true), (0, Vec::new()));
+    assert_eq!(problems.find(Kind::Failed, 1, |_| false), (0, Vec::new()));
 }

@@ -1,0 +1,96 @@
+//! Requests to an agent on behalf of one reader, so that the agent's own authentication and ACLs apply.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use libprocess::{ClientError, HttpClient, HttpResponse, Request};
+use prost::Message;
+use proto::v1::agent::Call;
+
+use super::Web;
+use super::query::Query;
+
+const PROTOBUF: &str = "application/x-protobuf";
+/// Time limit of one request.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Not `Debug`: it holds a credential.
+pub(super) struct AgentClient {
+    client: HttpClient,
+    address: String,
+    /// The reader's header.
+    authorization: Option<String>,
+    /// The agent has asked for credentials. None are sent until then.
+    pub(super) is_challenged: bool,
+    /// Whether only agents with a credential can register. Any other could be there to collect passwords.
+    is_trusted: bool,
+}
+
+impl AgentClient {
+    pub(super) fn new(web: &Web, query: &Query, address: String) -> Self {
+        AgentClient {
+            client: web.client.clone(),
+            address,
+            authorization: query.authorization.clone(),
+            is_challenged: false,
+            is_trusted: web.context.config.authenticate_agents,
+        }
+    }
+
+    /// [`AgentClient::request`] for a call of the operator API.
+    pub(super) async fn call(&mut self, call: &Call, bytes_max: usize) -> Result<(u16, Bytes), HttpResponse> {
+        let request = || Request::post("/api/v1", PROTOBUF, call.encode_to_vec()).header("Accept", PROTOBUF);
+        self.request(request, bytes_max).await
+    }
+
+    /// The status and body of the response. Errors: the response for the reader if the agent sent none.
+    pub(super) async fn request(
+        &mut self,
+        request: impl Fn() -> Request,
+        bytes_max: usize,
+    ) -> Result<(u16, Bytes), HttpResponse> {
+        let (status, body) = self.send(request(), bytes_max).await?;
+        if status == 401 && self.is_trusted && !self.is_challenged && self.authorization.is_some() {
+            self.is_challenged = true;
+            return self.send(request(), bytes_max).await;
+        }
+        Ok((status, body))
+    }
+
+    async fn send(&self, mut request: Request, bytes_max: usize) -> Result<(u16, Bytes), HttpResponse> {
+        if let Some(authorization) = self.authorization.as_ref().filter(|_| self.is_challenged) {
+            request = request.header("Authorization", authorization);
+        }
+        let exchange = async {
+            let response = self.client.request(&self.address, request).await?;
+            Ok::<_, ClientError>((response.status, response.body.collect(bytes_max).await?))
+        };
+        match tokio::time::timeout(TIMEOUT, exchange).await {
+            Ok(answer) => answer
+                .map_err(|error| HttpResponse::text(502, format!("The leader cannot read from the agent: {error}."))),
+            Err(_) => Err(HttpResponse::text(
+                504,
+                format!("The agent at {} did not respond within {TIMEOUT:?}.", self.address),
+            )),
+        }
+    }
+
+    /// The response for the reader after a `401` from the agent.
+    pub(super) fn unauthorized(&self) -> HttpResponse {
+        if !self.is_trusted {
+            HttpResponse::text(
+                403,
+                "The agent requires your credentials. Masters forward them only when they run with \
+                 --authenticate_agents.",
+            )
+        } else if self.is_challenged {
+            HttpResponse::text(
+                403,
+                "The agent does not accept your credentials; see its --http_credentials.",
+            )
+        } else {
+            HttpResponse::text(401, "The agent requires your credentials.")
+                .header("WWW-Authenticate", "Basic realm=\"mesos-agent-readwrite\"")
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The condition of the workload: actual usage, health and causes of failures.
+//!
+//! Masters up to 0.2.0 send none of these fields, so all of them have defaults.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Agent, AgentRow, AgentState, Amounts, Framework, List, Named, Overview, Task, TaskRow, Time};
+
+/// A released view, which cannot gain fields, and additions to it. Both share one JSON object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Extended<V, X> {
+    #[serde(flatten)]
+    pub base: V,
+    #[serde(flatten)]
+    pub extra: X,
+}
+
+impl<V, X: Default> From<V> for Extended<V, X> {
+    fn from(base: V) -> Self {
+        Extended {
+            base,
+            extra: X::default(),
+        }
+    }
+}
+
+pub type TaskItem = Extended<TaskRow, TaskCondition>;
+pub type TaskPage = Extended<Task, TaskCondition>;
+pub type AgentItem = Extended<AgentRow, Workload>;
+pub type AgentPage = Extended<Agent, Workload>;
+pub type FrameworkPage = Extended<Framework, Workload>;
+pub type OverviewPage = Extended<Overview, ClusterWorkload>;
+
+/// Actual usage, as agents report it. An unknown figure is `None`, never 0.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Measurement {
+    /// CPU seconds per second between the last two samples.
+    pub cpus: Option<f64>,
+    /// Resident memory in megabytes.
+    pub mem: Option<f64>,
+    /// Why the figures are unknown, partial or shared with other tasks.
+    pub note: Option<String>,
+    /// A newer sample has been requested.
+    pub pending: bool,
+}
+
+impl Measurement {
+    /// The resources that are measured.
+    pub const RESOURCES: [&str; 2] = ["cpus", "mem"];
+
+    pub fn new(cpus: Option<f64>, mem: Option<f64>) -> Self {
+        Measurement {
+            cpus,
+            mem,
+            ..Self::default()
+        }
+    }
+
+    pub fn unknown(reason: impl Into<String>) -> Self {
+        Measurement {
+            note: Some(reason.into()),
+            ..Self::default()
+        }
+    }
+
+    pub fn get(&self, resource: &str) -> Option<f64> {
+        match resource {
+            "cpus" => self.cpus,
+            "mem" => self.mem,
+            _ => None,
+        }
+    }
+}
+
+/// Additions to a task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TaskCondition {
+    /// `None` unless it has started and not ended.
+    pub usage: Option<Measurement>,
+    /// Set while its agent is not connected: the task's state is then only the last known one.
+    pub agent_state: Option<AgentState>,
+    /// `host:port` for the first ports of a task that has not ended.
+    pub endpoints: Vec<String>,
+    /// Why it failed, was lost or is unhealthy.
+    pub cause: Option<String>,
+    /// Only on the task's own page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+impl TaskPage {
+    /// Whether the task ended abnormally. Its page then opens on the cause and stderr.
+    pub fn has_failed(&self) -> bool {
+        self.base.task.ended && self.extra.cause.is_some()
+    }
+
+    /// The log that is shown unless the reader chooses one.
+    pub fn default_log(&self) -> &'static str {
+        if self.has_failed() { "stderr" } else { "stdout" }
+    }
+}
+
+/// Additions to an agent or a framework.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Workload {
+    /// The sum over an agent's containers.
+    pub usage: Option<Measurement>,
+    /// One for each item of the view's `tasks`, in the same order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub task_conditions: Vec<TaskCondition>,
+}
+
+impl Workload {
+    /// Joins the view's `tasks` with their conditions.
+    pub fn tasks(&self, tasks: &List<TaskRow>) -> List<TaskItem> {
+        let mut conditions = self.task_conditions.iter().cloned();
+        tasks.clone().map(|base| Extended {
+            base,
+            extra: conditions.next().unwrap_or_default(),
+        })
+    }
+}
+
+/// Additions to the overview.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterWorkload {
+    /// The sum over the measured agents.
+    pub usage: Option<Measurement>,
+    /// The allocation on those same agents.
+    pub measured_allocation: Amounts,
+    pub unhealthy_tasks: u64,
+    /// Within the last hour.
+    pub failed_tasks: u64,
+    /// The latest unhealthy tasks, then the latest failed ones.
+    pub problem_tasks: Vec<TaskItem>,
+}
+
+/// The tasks of one framework that have the same name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TasksByName {
+    /// The id, for a task without a name.
+    pub name: String,
+    pub framework: Named,
+    /// Each task counts once: under [`Self::UNCONFIRMED`], else [`Self::UNHEALTHY`], else its state.
+    pub tasks: BTreeMap<String, u64>,
+    pub last_launched_at: Time,
+}
+
+impl TasksByName {
+    /// Active tasks whose agent is not connected.
+    pub const UNCONFIRMED: &str = "unconfirmed";
+    /// Active tasks that fail their health check.
+    pub const UNHEALTHY: &str = "unhealthy";
+}
