@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 
 /// The most rows that a master gives at once.
 pub(crate) const PAGE_ROWS: usize = 1000;
+/// The parameter that adds usage, causes and commands to a page. Masters up to 0.2.0 ignore it.
+pub(crate) const DETAILS: (&str, &str) = ("details", "true");
 /// How many candidates an ambiguous name is answered with.
 const CANDIDATES_SHOWN: usize = 10;
 
@@ -77,13 +79,20 @@ pub(crate) async fn framework_id(operator: &Operator, name: Option<&str>) -> any
 /// Likewise for an agent.
 pub(crate) async fn agent_id(operator: &Operator, name: Option<&str>) -> anyhow::Result<String> {
     let Some(name) = name else { return Ok(String::new()) };
-    let found = list(operator, path::AGENTS, &[("q", name)], usize::MAX).await?;
     let rank = |row: &AgentRow| {
         (
             row.id == name,
             row.hostname == name || row.id.ends_with(&format!("-{name}")),
         )
     };
+    let mut found = list(operator, path::AGENTS, &[("q", name)], usize::MAX).await?;
+    // Gone agents are listed separately, and the id of a gone `…-S1` is a part of `…-S10`.
+    if !found.items.iter().any(|row| rank(row) != (false, false)) {
+        let gone = list(operator, path::AGENTS, &[("q", name), ("state", "gone")], usize::MAX).await?;
+        found
+            .items
+            .extend(gone.items.into_iter().filter(|row| rank(row) != (false, false)));
+    }
     Ok(best("agent", name, found.items, rank, |row| {
         format!("{} ({})", row.id, row.hostname)
     })?

@@ -43,7 +43,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn follow(args: Args) -> anyhow::Result<ExitCode> {
-    let masters = args.credential.for_masters(args.master)?;
+    let masters = args.credential.checked(args.master).await?;
     let operator = Operator::new(&masters, Encoding::Protobuf, masters.seams());
     let mut events = operator.subscribe(args.after);
     while let Some(notice) = events.next().await {
@@ -136,10 +136,15 @@ fn about(event: &Event) -> String {
             task_updated: Some(updated),
             ..
         } => format!(
-            "{} of {}: {}{}",
+            "{} of {}: {}{}{}",
             updated.status.task_id.value,
             updated.framework_id.value,
             state(updated.state),
+            if updated.status.healthy == Some(false) {
+                " (unhealthy)"
+            } else {
+                ""
+            },
             updated
                 .status
                 .message

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use client::Operator;
 use pages::path;
 use pages::text::{amounts, date, duration};
-use pages::view::{Framework, FrameworkRow, FrameworkState, List, Preview};
+use pages::view::{Framework, FrameworkPage, FrameworkRow, FrameworkState, List, Preview};
 
 use super::tasks;
 use crate::credential::MasterFlags;
@@ -61,7 +61,7 @@ enum Action {
 
 /// Does what is asked; exit code 0 when it is done.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
-    super::run_command(async { run(&args.masters.operator()?, args.action).await })?;
+    super::run_command(async { run(&args.masters.operator().await?, args.action).await })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -85,8 +85,9 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
         }
         Action::Show { framework, view } => {
             let id = views::framework_id(operator, Some(&framework)).await?;
-            view.show(
-                async || views::read(operator, path::FRAMEWORK, &[("id", &id)]).await,
+            view.show_with_usage(
+                async |details| views::read(operator, path::FRAMEWORK, &[("id", &id), details]).await,
+                |page: &FrameworkPage| tasks::table::usages(&page.extra),
                 details,
             )
             .await
@@ -122,7 +123,7 @@ fn list(frameworks: &List<FrameworkRow>) -> Vec<String> {
     listing(
         "framework",
         frameworks,
-        ["framework", "name", "state", "roles", "tasks", "used"],
+        ["framework", "name", "state", "roles", "tasks", "allocated"],
         |row| {
             [
                 row.id.clone(),
@@ -136,7 +137,7 @@ fn list(frameworks: &List<FrameworkRow>) -> Vec<String> {
     )
 }
 
-fn details(view: &Framework) -> Vec<String> {
+fn details(FrameworkPage { base: view, extra }: &FrameworkPage) -> Vec<String> {
     let row = &view.framework;
     let timeout = view
         .failover_timeout_seconds
@@ -155,7 +156,7 @@ fn details(view: &Framework) -> Vec<String> {
         ("failover timeout", timeout.unwrap_or_else(|| "unlimited".to_owned())),
         ("checkpoint", view.checkpoint.to_string()),
         ("tasks", tasks::table::counts(&row.tasks)),
-        ("used", amounts(&row.used)),
+        ("allocated", amounts(&row.used)),
         ("offered", amounts(&row.offered)),
     ]);
     let offers = listing(
@@ -171,5 +172,5 @@ fn details(view: &Framework) -> Vec<String> {
             ]
         },
     );
-    [head, offers, tasks::table::list(&view.tasks)].join(&String::new())
+    [head, offers, tasks::table::list(&extra.tasks(&view.tasks))].join(&String::new())
 }

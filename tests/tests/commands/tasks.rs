@@ -152,7 +152,7 @@ fn top_leads_from_the_overview_to_a_log_and_restores_the_terminal() -> Result<()
         &cluster,
         "web",
         1,
-        r"printf 'serving\033[2J\n'; echo trouble >&2; sleep 1000",
+        r"printf 'serving\033[2J \033[32mok\n'; echo trouble >&2; sleep 1000",
     )?;
     let _db = launch(&cluster, "db", 1, "sleep 1000")?;
     refused(1, &cluster, "mesoraft top", "must be a terminal")?;
@@ -162,9 +162,12 @@ fn top_leads_from_the_overview_to_a_log_and_restores_the_terminal() -> Result<()
     )?)?;
     for (keys, shown) in [
         ("", "2 running"),
-        ("\x1b[Bl", "serving\u{fffd}[2J"),
+        ("", "0/0.1"),
+        ("\x1b[Bl", "serving \x1b[32mok\x1b[m"),
         ("e", "trouble"),
         ("\r", "container"),
+        ("g", "1 running"),
+        ("h", "/0.2/4"),
         ("/db\r", "1 of 1 task  /db"),
     ] {
         top.write(keys)?;
@@ -174,5 +177,44 @@ fn top_leads_from_the_overview_to_a_log_and_restores_the_terminal() -> Result<()
     top.wait_for("NOT UP TO DATE", PATIENCE)?;
     top.write("q")?;
     ensure!(top.wait_for_exit(PATIENCE)?.success());
+    cluster.passed()
+}
+
+#[test]
+fn usage_failures_and_absent_agents_show_in_tasks_and_agents() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
+    let _web = launch(&cluster, "web", 1, "sleep 1000")?;
+    eventually(&cluster, "mesoraft tasks list | grep -E 'mem +0 +[0-9.]+ [KM]iB$'")?;
+    eventually(&cluster, "mesoraft agents show S0 | grep -E '^cpus +0 +0.1 '")?;
+    has(
+        &said(&cluster, "mesoraft agents show S0")?,
+        &["mesos version", "\nweb "],
+    )?;
+    refused(1, &cluster, "mesoraft agents show nowhere", "no agent matches")?;
+
+    ends_with(
+        1,
+        &cluster,
+        r#"mesoraft run --name=job --command="printf '\033[31mno %s\n' input >&2; exit 3""#,
+    )?;
+    has(
+        &said(&cluster, "mesoraft tasks show job")?,
+        &["\ncause ", "status 3", ">&2; exit 3", "stderr:\n  no input\n"],
+    )?;
+    has(
+        &said(&cluster, "mesoraft tasks list --by_name --state=all")?,
+        &["1 failed\nweb", "1 running"],
+    )?;
+
+    cluster.agents[0].kill9()?;
+    eventually(&cluster, "mesoraft tasks list | grep 'running, agent disconnected'")?;
+    refused(
+        0,
+        &cluster,
+        "mesoraft tasks list",
+        "Usage unknown: The agent is not connected.",
+    )?;
+    said(&cluster, "mesoraft agents gone S0 --yes")?;
+    ensure!(json(&cluster, "mesoraft agents show S0")?["agent"]["state"] == "gone");
     cluster.passed()
 }

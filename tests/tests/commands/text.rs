@@ -64,6 +64,8 @@ fn names_and_messages_neither_steer_the_terminal_nor_forge_lines() -> Result<()>
 
     for command in [
         "agents list",
+        "agents show S0",
+        "tasks list --by_name --state=all",
         "frameworks list",
         "frameworks show FORGED",
         "tasks show failing",

@@ -1,6 +1,7 @@
 //! `mesoraft agents`: how the agents stand, and taking them out of use.
 
 mod drain;
+pub(super) mod show;
 mod table;
 
 use std::process::ExitCode;
@@ -30,8 +31,15 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// List agents with their state and resource usage
+    /// List agents with their state, allocated/total resources and the Mesos version that they implement
     List {
+        #[command(flatten)]
+        view: ViewFlags,
+    },
+    /// Show an agent with its actual usage, attributes, offers and newest tasks
+    Show {
+        /// Agent id, its last part (S12), or host name
+        agent: String,
         #[command(flatten)]
         view: ViewFlags,
     },
@@ -72,7 +80,7 @@ enum Action {
 /// Does what is asked; exit code 0 when it is done.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
-        let operator = args.masters.operator()?;
+        let operator = args.masters.operator().await?;
         run(&operator, args.action).await?;
         Ok(ExitCode::SUCCESS)
     })
@@ -82,6 +90,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
     let agents = async || anyhow::Ok(operator.get_agents().await?);
     match action {
         Action::List { view } => view.show(agents, table::lines).await?,
+        Action::Show { agent, view } => show::print(operator, &agent, view).await?,
         Action::Drain {
             agent,
             max_grace_period,

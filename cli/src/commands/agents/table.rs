@@ -11,7 +11,7 @@ pub(super) fn lines(agents: &GetAgents) -> Vec<String> {
     if agents.agents.is_empty() && agents.recovered_agents.is_empty() {
         return vec!["no agent is registered".to_owned()];
     }
-    let head = ["agent", "host", "state", "cpus", "mem", "version"]
+    let head = ["agent", "host", "state", "cpus", "mem", "mesos version"]
         .map(str::to_owned)
         .to_vec();
     let back = agents.agents.iter().map(|agent| {
@@ -111,7 +111,7 @@ pub(super) mod tests {
         assert_eq!(
             lines(&agents()),
             [
-                "agent  host  state         cpus   mem    version",
+                "agent  host  state         cpus   mem    mesos version",
                 "S0     a     active        0.3/4  0/512  1.12.0",
                 "S1     b     draining      0.3/4  0/512  1.12.0",
                 "S2     b     drained       0.3/4  0/512  1.12.0",

@@ -1,5 +1,6 @@
 //! `mesoraft tasks`: finding tasks, looking into them, and killing them.
 
+pub(super) mod by_name;
 mod exec;
 mod logs;
 pub(super) mod table;
@@ -11,7 +12,7 @@ use anyhow::ensure;
 use clap::Subcommand;
 use client::{Encoding, MasterList, Operator};
 use pages::path;
-use pages::view::{Directory, Task, TaskRow};
+use pages::view::{Directory, List, Task, TaskItem, TaskPage, TaskRow};
 
 use crate::credential::MasterFlags;
 use crate::output::{say, shown};
@@ -31,9 +32,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List tasks, newest first
+    /// List tasks, newest first, with their usage and addresses
     List(ListArgs),
-    /// Show a task and its status history
+    /// Show a task and its status history; for a failed task also the cause and the end of stderr
     Show {
         #[command(flatten)]
         task: TaskName,
@@ -91,12 +92,15 @@ struct ListArgs {
     /// Only tasks on this agent
     #[arg(long)]
     agent: Option<String>,
-    /// Only tasks in this state: active, ended, all, or a task state such as running or failed
+    /// Only tasks in this state: active, ended, unhealthy, all, or a task state such as running or failed
     #[arg(long, default_value = "active")]
     state: String,
     /// Sort order
     #[arg(long, default_value = "newest", value_parser = ["newest", "oldest", "name", "state"])]
     sort: String,
+    /// Group tasks by framework and name, and count their states
+    #[arg(long = "by_name", conflicts_with = "sort")]
+    by_name: bool,
     /// Maximum number of tasks to list
     #[arg(long, value_name = "N", default_value = "100")]
     limit: NonZeroUsize,
@@ -106,7 +110,7 @@ struct ListArgs {
 
 /// Does what is asked; exit code 0 when it is done, and for `exec` that of the command.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
-    super::run_command(async { run(&args.masters.masters()?, args.action).await })
+    super::run_command(async { run(&args.masters.checked().await?, args.action).await })
 }
 
 async fn run(masters: &MasterList, action: Action) -> anyhow::Result<ExitCode> {
@@ -115,7 +119,8 @@ async fn run(masters: &MasterList, action: Action) -> anyhow::Result<ExitCode> {
         Action::List(args) => list(operator, args).await?,
         Action::Show { task, view } => {
             let task = task.find(operator).await?;
-            view.show(async || details(operator, &task).await, table::details)
+            let read = async |details| page(operator, &task, &[details]).await;
+            view.show_with_usage(read, |page| page.extra.usage.iter().collect(), table::details)
                 .await?;
         }
         Action::Logs(args) => logs::print(operator, args).await?,
@@ -140,17 +145,35 @@ async fn list(operator: &Operator, args: ListArgs) -> anyhow::Result<()> {
         ("state", if args.state == "all" { "" } else { &args.state }),
         ("sort", &args.sort),
     ];
-    let read = async || views::list(operator, path::TASKS, &filter, args.limit.get()).await;
-    args.view.show(read, table::list).await
+    let limit = args.limit.get();
+    if args.by_name {
+        return args
+            .view
+            .show(async || by_name::read(operator, &filter, limit).await, by_name::lines)
+            .await;
+    }
+    args.view
+        .show_with_usage(
+            async |details| views::list(operator, path::TASKS, &[&filter[..], &[details]].concat(), limit).await,
+            |tasks: &List<TaskItem>| tasks.items.iter().flat_map(|task| &task.extra.usage).collect(),
+            table::list,
+        )
+        .await
 }
 
-pub(super) async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<Task> {
+/// The page of this run of the task.
+pub(super) async fn page(operator: &Operator, task: &TaskRow, more: &[(&str, &str)]) -> anyhow::Result<TaskPage> {
+    let run = task.launched_at.to_string();
     views::read(
         operator,
         path::TASK,
-        &of_task(task, &[("launched_at", &task.launched_at.to_string())]),
+        &of_task(task, &[&[("launched_at", run.as_str())], more].concat()),
     )
     .await
+}
+
+async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<Task> {
+    Ok(page(operator, task, &[]).await?.base)
 }
 
 /// The whole directory, however many pages it has.

@@ -1,26 +1,98 @@
 //! Tasks and their files for people.
 
-use pages::text::{amounts, bytes, constant, date, number};
-use pages::view::{Directory, List, Task, TaskCounts, TaskRow};
+use pages::ansi;
+use pages::text::{self, absence, amount, amounts, bytes, constant, date, number};
+use pages::view::{
+    Directory, List, Measurement, Task, TaskCondition, TaskCounts, TaskItem, TaskPage, TaskRow, Workload,
+};
 
-use crate::output::{columns, fields, from_now, listing};
+use crate::output::{columns, fields, from_now, listing, shown};
 
-pub(crate) const HEAD: [&str; 7] = ["task", "state", "name", "framework", "agent", "launched", "resources"];
+/// Lines of stderr in the details of a failed task.
+const LOG_LINES: usize = 20;
 
-pub(crate) fn row(task: &TaskRow) -> [String; 7] {
-    [
-        task.id.clone(),
-        state(task),
-        task.name.clone(),
-        task.framework.label().to_owned(),
-        task.agent.label().to_owned(),
-        from_now(task.launched_at),
-        amounts(&task.resources),
-    ]
+pub(crate) fn list(tasks: &List<TaskItem>) -> Vec<String> {
+    let head = [
+        "task",
+        "state",
+        "name",
+        "framework",
+        "agent",
+        "launched",
+        "resources",
+        "cpus used",
+        "mem used",
+        "address",
+    ];
+    listing("task", tasks, head, |TaskItem { base: task, extra }| {
+        [
+            task.id.clone(),
+            state(task, extra),
+            task.name.clone(),
+            task.framework.label().to_owned(),
+            task.agent.label().to_owned(),
+            from_now(task.launched_at),
+            amounts(&task.resources),
+            used("cpus", extra.usage.as_ref()),
+            used("mem", extra.usage.as_ref()),
+            extra.endpoints.join(","),
+        ]
+    })
 }
 
-pub(crate) fn list(tasks: &List<TaskRow>) -> Vec<String> {
-    listing("task", tasks, HEAD, row)
+/// For `top`, which cuts lines at the terminal's width: usage comes early.
+pub(crate) fn compact<'a>(tasks: impl Iterator<Item = &'a TaskItem>) -> Vec<String> {
+    let head = [
+        "task",
+        "state",
+        "cpus used",
+        "mem used",
+        "address",
+        "name",
+        "framework",
+        "launched",
+    ];
+    let rows = tasks.map(|TaskItem { base: task, extra }| {
+        let [cpus, mem] = Measurement::RESOURCES.map(|resource| {
+            let allocated = task.resources.get(resource).copied().unwrap_or(0.0);
+            format!(
+                "{}/{}",
+                used(resource, extra.usage.as_ref()),
+                amount(resource, allocated)
+            )
+        });
+        [
+            task.id.clone(),
+            state(task, extra),
+            cpus,
+            mem,
+            extra
+                .endpoints
+                .first()
+                .map_or(task.agent.label(), String::as_str)
+                .to_owned(),
+            task.name.clone(),
+            task.framework.label().to_owned(),
+            from_now(task.launched_at),
+        ]
+    });
+    columns(head, rows)
+}
+
+/// The actual usage of a resource; a dash if it is not measured.
+pub(crate) fn used(resource: &str, usage: Option<&Measurement>) -> String {
+    let usage = usage.filter(|_| Measurement::RESOURCES.contains(&resource));
+    usage.map_or_else(|| "-".to_owned(), |usage| text::used(resource, usage))
+}
+
+/// All measurements on the page of an agent or a framework.
+pub(crate) fn usages(workload: &Workload) -> Vec<&Measurement> {
+    workload
+        .task_conditions
+        .iter()
+        .flat_map(|task| &task.usage)
+        .chain(&workload.usage)
+        .collect()
 }
 
 /// `2 failed, 30 running`.
@@ -32,14 +104,43 @@ pub(crate) fn counts(tasks: &TaskCounts) -> String {
     each.collect::<Vec<_>>().join(", ")
 }
 
-fn state(task: &TaskRow) -> String {
-    match task.healthy {
-        Some(false) if !task.ended => format!("{}, unhealthy", constant(&task.state)),
+fn state(task: &TaskRow, condition: &TaskCondition) -> String {
+    match (condition.agent_state, task.healthy) {
+        (Some(agent), _) => format!("{}, {}", constant(&task.state), absence(agent)),
+        (None, Some(false)) if !task.ended => format!("{}, unhealthy", constant(&task.state)),
         _ => constant(&task.state),
     }
 }
 
-pub(crate) fn details(view: &Task) -> Vec<String> {
+/// The last lines of the log that came with a failed task.
+fn log_tail(view: &Task) -> Vec<String> {
+    let Some(log) = &view.log else {
+        return Vec::from_iter(view.log_error.as_ref().map(|error| format!("stderr: {}", shown(error))));
+    };
+    let text = ansi::strip(&log.text);
+    let mut lines: Vec<_> = text
+        .lines()
+        .rev()
+        .take(LOG_LINES)
+        .map(|line| format!("  {}", shown(line)))
+        .collect();
+    lines.push(
+        if lines.is_empty() {
+            "stderr is empty"
+        } else {
+            "end of stderr:"
+        }
+        .to_owned(),
+    );
+    lines.reverse();
+    lines
+}
+
+pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> {
+    let usage = extra
+        .usage
+        .as_ref()
+        .map(|usage| format!("{} cpus, {} mem", text::used("cpus", usage), text::used("mem", usage)));
     let task = &view.task;
     let kill = if view.kill_requested && !task.ended {
         ", kill requested"
@@ -54,7 +155,9 @@ pub(crate) fn details(view: &Task) -> Vec<String> {
     let head = fields([
         ("task", task.id.clone()),
         ("name", task.name.clone()),
-        ("state", state(task) + kill),
+        ("state", state(task, extra) + kill),
+        ("cause", extra.cause.clone().unwrap_or_default()),
+        ("command", extra.command.clone().unwrap_or_default()),
         (
             "framework",
             format!("{} ({})", task.framework.label(), task.framework.id),
@@ -63,6 +166,8 @@ pub(crate) fn details(view: &Task) -> Vec<String> {
         ("launched", date(task.launched_at)),
         ("role", task.role.clone()),
         ("resources", amounts(&task.resources)),
+        ("used", usage.unwrap_or_default()),
+        ("address", extra.endpoints.join(", ")),
         ("ports", view.ports.clone().unwrap_or_default()),
         ("user", view.user.clone()),
         ("image", view.image.clone().unwrap_or_default()),
@@ -79,7 +184,13 @@ pub(crate) fn details(view: &Task) -> Vec<String> {
         ]
         .map(Option::unwrap_or_default)
     });
-    [head, columns(["time", "state", "reason", "message"], history)].join(&String::new())
+    let mut parts = vec![
+        head,
+        columns(["time", "state", "reason", "message"], history),
+        log_tail(view),
+    ];
+    parts.retain(|part| !part.is_empty());
+    parts.join(&String::new())
 }
 
 pub(super) fn files(directory: &Directory) -> Vec<String> {

@@ -8,21 +8,23 @@ use std::time::Duration;
 use anyhow::Context;
 use client::Operator;
 use pages::path;
+use pages::text::usage_notes;
 use pages::view::File;
 
 use self::screen::{Content, Screen, Subject};
-use super::tasks;
+use super::tasks::by_name;
+use super::{agents, tasks};
 use crate::credential::MasterFlags;
 use crate::output::write;
 use crate::shutdown::StopSignals;
 use crate::terminal::{self, RawMode};
-use crate::views::{self, of_task};
+use crate::views::{self, DETAILS, of_task};
 use crate::watch::INTERVAL;
 
 /// After this long without an answer the screen says so.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The newest tasks that can be scrolled through; others are found by searching.
-const TASKS_MAX: usize = 200;
+/// The rows that can be scrolled through; other tasks are found by searching.
+const ROWS_MAX: usize = 200;
 /// The alternate screen, without cursor and without wrapping of lines; and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
@@ -37,7 +39,7 @@ pub(crate) struct Args {
 /// Runs until the person quits.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
-        let operator = args.masters.operator()?.with_limit(PATIENCE);
+        let operator = args.masters.operator().await?.with_limit(PATIENCE);
         let mut stop = StopSignals::catch()?;
         let _raw = RawMode::enter().context("top is interactive; in scripts, use `status` and `tasks list`")?;
         draw(ENTER)?;
@@ -80,20 +82,31 @@ async fn run(operator: &Operator) -> anyhow::Result<()> {
     }
 }
 
+fn filter(search: &str, with_ended: bool) -> [(&str, &str); 3] {
+    [
+        ("q", search),
+        ("state", if with_ended { "" } else { "active" }),
+        DETAILS,
+    ]
+}
+
 async fn read(operator: &Operator, subject: Subject, pause: Duration) -> anyhow::Result<Content> {
     tokio::time::sleep(pause).await;
     Ok(match subject {
-        Subject::Cluster { search, with_ended } => {
-            let filter = [
-                ("q", search.as_str()),
-                ("state", if with_ended { "" } else { "active" }),
-            ];
-            Content::Cluster(
-                views::read(operator, path::OVERVIEW, &[]).await?,
-                views::list(operator, path::TASKS, &filter, TASKS_MAX).await?,
-            )
+        Subject::Cluster { search, with_ended } => Content::Cluster(
+            views::read(operator, path::OVERVIEW, &[DETAILS]).await?,
+            views::list(operator, path::TASKS, &filter(&search, with_ended), ROWS_MAX).await?,
+        ),
+        Subject::ByName { search, with_ended } => Content::Text(by_name::lines(
+            &by_name::read(operator, &filter(&search, with_ended), ROWS_MAX).await?,
+        )),
+        Subject::Agents => Content::Text(agents::show::usage_table(
+            &views::list(operator, path::AGENTS, &[DETAILS], ROWS_MAX).await?,
+        )),
+        Subject::Details(task) => {
+            let page = tasks::page(operator, &task, &[DETAILS]).await?;
+            Content::Text([tasks::table::details(&page), usage_notes(&page.extra.usage)].concat())
         }
-        Subject::Details(task) => Content::Text(tasks::table::details(&tasks::details(operator, &task).await?)),
         Subject::Log(task, name) => {
             let file: File = views::read(operator, path::FILE, &of_task(&task, &[("path", name)])).await?;
             Content::Text(file.part.text.lines().map(str::to_owned).collect())

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
-use pages::text::{amount, count, printable};
-use pages::view::{List, Overview, TaskRow, Usage};
+use pages::ansi;
+use pages::text::{amount, count, printable, usage_notes, used};
+use pages::view::{ClusterWorkload, List, Measurement, OverviewPage, TaskItem, TaskRow, Usage};
 
 use crate::commands::tasks::table;
-use crate::output::{columns, fields};
+use crate::output::fields;
 
 const ESCAPE: &str = "\x1b";
 const CONTROL_C: &str = "\x03";
 /// Width of the bar of a resource.
-const BAR: usize = 20;
+const BAR: usize = 12;
 /// The most urgent problems leave room for the tasks.
 const PROBLEMS_MAX: usize = 3;
 /// Lines that page up and page down move by.
@@ -23,19 +24,21 @@ const PAGE: isize = 10;
 #[derive(Clone, PartialEq)]
 pub(super) enum Subject {
     Cluster { search: String, with_ended: bool },
+    ByName { search: String, with_ended: bool },
+    Agents,
     Details(TaskRow),
     Log(TaskRow, &'static str),
 }
 
 pub(super) enum Content {
-    Cluster(Box<Overview>, List<TaskRow>),
+    Cluster(Box<OverviewPage>, List<TaskItem>),
     Text(Vec<String>),
 }
 
 #[derive(Default)]
 pub(super) struct Screen {
     overview: Vec<String>,
-    tasks: Vec<TaskRow>,
+    tasks: Vec<TaskItem>,
     tasks_total: usize,
     selected: usize,
     search: String,
@@ -52,10 +55,12 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn subject(&self) -> Subject {
-        self.opened.clone().unwrap_or_else(|| Subject::Cluster {
-            search: self.search.clone(),
-            with_ended: self.with_ended,
-        })
+        let (search, with_ended) = (self.search.clone(), self.with_ended);
+        match &self.opened {
+            None => Subject::Cluster { search, with_ended },
+            Some(Subject::ByName { .. }) => Subject::ByName { search, with_ended },
+            Some(opened) => opened.clone(),
+        }
     }
 
     pub(super) fn update(&mut self, content: anyhow::Result<Content>) {
@@ -70,7 +75,7 @@ impl Screen {
                     tasks
                         .items
                         .iter()
-                        .position(|task| task.id == old.id && task.launched_at == old.launched_at)
+                        .position(|task| identity(&task.base) == identity(&old.base))
                 });
                 self.selected = same.unwrap_or(self.selected.min(tasks.items.len().saturating_sub(1)));
                 (self.overview, self.tasks_total, self.tasks) = (overview(&view), tasks.total, tasks.items);
@@ -98,6 +103,11 @@ impl Screen {
                 "\r" => self.open(Subject::Details),
                 "l" => self.open(|task| Subject::Log(task, "stdout")),
                 "e" => self.open(|task| Subject::Log(task, "stderr")),
+                "g" => self.show(Some(Subject::ByName {
+                    search: self.search.clone(),
+                    with_ended: self.with_ended,
+                })),
+                "h" => self.show(Some(Subject::Agents)),
                 "a" => self.with_ended = !self.with_ended,
                 "/" => (self.is_searching, self.opened, self.search) = (true, None, String::new()),
                 ESCAPE if self.opened.is_some() => self.opened = None,
@@ -119,8 +129,11 @@ impl Screen {
     }
 
     fn open(&mut self, subject: fn(TaskRow) -> Subject) {
-        self.opened = self.tasks.get(self.selected).cloned().map(subject);
-        (self.text, self.scrolled) = (Vec::new(), 0);
+        self.show(self.tasks.get(self.selected).map(|task| subject(task.base.clone())));
+    }
+
+    fn show(&mut self, subject: Option<Subject>) {
+        (self.opened, self.text, self.scrolled) = (subject, Vec::new(), 0);
     }
 
     fn move_down(&mut self, lines: isize) {
@@ -146,10 +159,13 @@ impl Screen {
                 let visible = room.saturating_sub(self.overview.len() + 2).max(1);
                 let first = self.selected / visible * visible;
                 marked = (!self.tasks.is_empty()).then_some(self.overview.len() + 2 + self.selected - first);
-                let tasks = columns(table::HEAD, self.tasks.iter().skip(first).take(visible).map(table::row));
+                let tasks = table::compact(self.tasks.iter().skip(first).take(visible));
                 let mut title = format!("{} of {}", self.tasks.len(), count(self.tasks_total as u64, "task"));
                 if self.is_searching || !self.search.is_empty() {
                     title += &format!("  /{}", self.search);
+                }
+                for note in usage_notes(self.tasks.get(self.selected).and_then(|task| task.extra.usage.as_ref())) {
+                    title += &format!("  {note}");
                 }
                 ([self.overview.clone(), tasks].join(&String::new()), title)
             }
@@ -160,8 +176,11 @@ impl Screen {
                 .as_ref()
                 .map_or(title, |error| format!("NOT UP TO DATE: {error}")),
         );
-        lines.push("↑↓ move  enter details  l stdout  e stderr  / search  a all  esc back  q quit".to_owned());
+        lines.push("enter open  l/e stdout/err  / find  a all  g group  h hosts  esc back  q quit".to_owned());
         let styled = lines.iter().enumerate().map(|(row, line)| {
+            if row < room && matches!(self.opened, Some(Subject::Log(..))) {
+                return colored(line, width.saturating_sub(1));
+            }
             let line = printable(line, width.saturating_sub(1));
             match Some(row) == marked || (row == room && self.error.is_some()) {
                 true => format!("\x1b[7m{line}\x1b[m"),
@@ -172,7 +191,56 @@ impl Screen {
     }
 }
 
-fn overview(view: &Overview) -> Vec<String> {
+/// Task ids are unique only within a framework, and can be reused.
+fn identity(task: &TaskRow) -> (&str, &str, u64) {
+    (&task.framework.id, &task.id, task.launched_at)
+}
+
+/// A line of a log with its colors, and without the sequences that do anything else.
+fn colored(line: &str, mut width: usize) -> String {
+    let mut shown = String::new();
+    for (plain, sequence) in ansi::split(line) {
+        shown += &printable(plain, width);
+        let Some(left) = width.checked_sub(plain.chars().count()) else {
+            break;
+        };
+        width = left;
+        if ansi::is_style(sequence) {
+            shown += sequence;
+        }
+    }
+    shown + "\x1b[m"
+}
+
+/// `0.3 of 2 cpus, 1 GiB of 4 GiB mem allocated`, and its footnote.
+fn actual_usage(workload: &ClusterWorkload) -> Vec<(&str, String)> {
+    let Some(usage) = &workload.usage else {
+        return Vec::new();
+    };
+    let figures = Measurement::RESOURCES.map(|name| {
+        let allocated = workload.measured_allocation.get(name).copied().unwrap_or(0.0);
+        format!("{} of {} {name}", used(name, usage), amount(name, allocated))
+    });
+    vec![
+        ("used", figures.join(", ") + " allocated"),
+        ("", usage_notes([usage]).concat()),
+    ]
+}
+
+fn overview(
+    OverviewPage {
+        base: view,
+        extra: workload,
+    }: &OverviewPage,
+) -> Vec<String> {
+    let mut tasks = vec![table::counts(&view.tasks)];
+    for (count, what) in [
+        (workload.unhealthy_tasks, "unhealthy"),
+        (workload.failed_tasks, "failed in the last hour"),
+    ] {
+        tasks.extend((count > 0).then(|| format!("{count} {what}")));
+    }
+    tasks.retain(|part| !part.is_empty());
     let leader = view.leader.as_ref().map_or("no master", |leader| &leader.address);
     let quorum = &view.quorum;
     let head = [
@@ -186,7 +254,7 @@ fn overview(view: &Overview) -> Vec<String> {
         ),
         ("agents", states(&view.agents)),
         ("frameworks", states(&view.frameworks)),
-        ("tasks", table::counts(&view.tasks)),
+        ("tasks", tasks.join("; ")),
     ];
     let resources = view.resources.iter().map(|usage| (usage.name.as_str(), bar(usage)));
     let problems = view
@@ -194,7 +262,12 @@ fn overview(view: &Overview) -> Vec<String> {
         .iter()
         .take(PROBLEMS_MAX)
         .map(|problem| ("PROBLEM", problem.text.clone()));
-    fields(head.into_iter().chain(resources).chain(problems))
+    fields(
+        head.into_iter()
+            .chain(resources)
+            .chain(actual_usage(workload))
+            .chain(problems),
+    )
 }
 
 fn states(counts: &BTreeMap<impl Display, u64>) -> String {
@@ -213,6 +286,6 @@ fn bar(usage: &Usage) -> String {
         "#".repeat(cells(usage.used)),
         cells(usage.used + usage.offered)
     );
-    let [used, offered, free] = [usage.used, usage.offered, usage.free()].map(|value| amount(&usage.name, value));
-    format!("[{taken:.<BAR$}] {used} used, {offered} offered, {free} free")
+    let [allocated, offered, free] = [usage.used, usage.offered, usage.free()].map(|value| amount(&usage.name, value));
+    format!("[{taken:.<BAR$}] {allocated} allocated, {offered} offered, {free} free")
 }
