@@ -25,6 +25,7 @@ use crate::config::{Config, ConfigError};
 use crate::detector;
 use crate::http::Port;
 use crate::processes::Listener;
+use crate::reload::CredentialsHandle;
 use crate::store::{Layout, Recovered, StoreError, atomic, create_directories, recover};
 use crate::supervisor::cgroup::{self, Groups};
 use crate::supervisor::shelter;
@@ -108,6 +109,7 @@ pub struct Agent {
     pid: Upid,
     listener: Listener,
     lock: File,
+    credentials: CredentialsHandle,
 }
 
 impl Agent {
@@ -129,6 +131,7 @@ impl Agent {
         std::fs::set_permissions(layout.meta(), Permissions::from_mode(0o700))
             .map_err(StoreError::io("protect", &layout.meta()))?;
         let lock = lock(&layout).await?;
+        let recovery_start = tokio::time::Instant::now();
         let mut recovered = recover(&layout)?;
         let boot_id = current_boot_id(&config.boot_id_file);
         let rebooted = recovered.boot_id.as_ref().is_some_and(|former| *former != boot_id);
@@ -136,6 +139,7 @@ impl Agent {
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
         let port = Arc::new(Port::new(&config, layout.clone(), inputs_sender, &seams));
+        let http = port.access.known.clone();
         let server = Server::start(seams.clone(), address, Limits::default(), port)
             .await
             .map_err(|source| AgentError::Listen { address, source })?;
@@ -181,6 +185,13 @@ impl Agent {
             .parse()
             .map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
         let authentication = Authentication::new(&config, pid.clone());
+        let credentials = CredentialsHandle {
+            own: authentication
+                .as_ref()
+                .map(|authentication| authentication.credential.clone()),
+            http,
+            seams: seams.clone(),
+        };
         let mut actor = Actor::new(
             config,
             seams.clone(),
@@ -191,6 +202,7 @@ impl Agent {
             authentication,
         );
         actor.recover_processes(rebooted)?;
+        actor.book.set_recovery_time(recovery_start.elapsed());
         // Only now: until the processes of the former boot are settled, one of this boot may be taken for them.
         atomic::write(&layout.boot_id(), boot_id.as_bytes()).map_err(StoreError::io("write", &layout.boot_id()))?;
         let detector = tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
@@ -208,6 +220,7 @@ impl Agent {
             pid,
             listener,
             lock,
+            credentials,
         })
     }
 
@@ -216,6 +229,11 @@ impl Agent {
     pub fn authenticating_executors(mut self) -> Self {
         self.actor.book.require_executor_tokens();
         self
+    }
+
+    /// A handle that replaces the agent's credentials.
+    pub fn credentials(&self) -> CredentialsHandle {
+        self.credentials.clone()
     }
 
     /// The agent's own address, e.g. `slave(1)@10.0.0.7:5051`.

@@ -12,8 +12,10 @@
 //! `src/authentication/cram_md5/authenticatee.cpp` and the agent's `authentication_backoff_factor`.
 
 use std::net::{IpAddr, SocketAddrV4};
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use credentials::{Credential, cram_md5};
 use libprocess::{Message, Token, Upid};
 use prost::Name;
@@ -93,7 +95,9 @@ pub(crate) enum Next {
 /// Proving one credential to one leader after another.
 #[derive(Debug)]
 pub(crate) struct Authentication {
-    credential: Credential,
+    principal: String,
+    /// Its secret can be replaced at any time.
+    pub(crate) credential: Arc<ArcSwap<Credential>>,
     pid: Upid,
     backoff_factor: Duration,
     timeout_min: Duration,
@@ -110,7 +114,8 @@ impl Authentication {
     /// `None` for an agent without a credential; `pid` is its own address.
     pub(crate) fn new(config: &Config, pid: Upid) -> Option<Self> {
         Some(Authentication {
-            credential: config.credential.clone()?,
+            principal: config.credential.as_ref()?.principal.clone(),
+            credential: Arc::new(ArcSwap::from_pointee(config.credential.clone()?)),
             pid,
             backoff_factor: config.authentication_backoff_factor,
             timeout_min: config.authentication_timeout_min,
@@ -124,7 +129,7 @@ impl Authentication {
 
     /// The principal that is proved.
     pub(crate) fn principal(&self) -> &str {
-        &self.credential.principal
+        &self.principal
     }
 
     /// Whether the agent may register.
@@ -216,7 +221,7 @@ impl Authentication {
                     return Next::Wait;
                 };
                 self.state = State::Answered(from.clone());
-                let data = cram_md5::answer(&self.credential, &step.data).into();
+                let data = cram_md5::answer(&self.credential.load(), &step.data).into();
                 Next::Say(self.say(from, &AuthenticationStepMessage { data }))
             }
             (from_master::COMPLETED, State::Answered(_)) => {

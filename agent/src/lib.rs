@@ -34,6 +34,7 @@ mod messages;
 mod processes;
 mod reconfiguration;
 mod registration;
+mod reload;
 mod resources;
 mod sessions;
 mod statistics;
@@ -44,6 +45,7 @@ mod terminal;
 pub use agent::{Agent, AgentError};
 pub use config::{Config, ConfigError};
 pub use reconfiguration::ReconfigurationPolicy;
+pub use reload::CredentialsHandle;
 pub use store::StoreError;
 pub use supervisor::{LAUNCH, SUBCOMMAND, executor_main};
 

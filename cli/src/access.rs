@@ -1,13 +1,12 @@
 //! `--acls` and `--audit_log`, which masters and agents share.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use audit::AuditLog;
-use authorization::{ACLS_BYTES_MAX, Acls};
+use authorization::Acls;
+use user_file::Kind;
 
 /// What callers may do, and where that is recorded.
 #[derive(Debug, clap::Args)]
@@ -39,7 +38,12 @@ impl AccessFlags {
         let Some(path) = &self.audit_log else {
             return Ok(AuditLog::default());
         };
-        AuditLog::open(path).with_context(|| format!("--audit_log: cannot append to {}", path.display()))
+        let problem = || format!("--audit_log: cannot append to {}", path.display());
+        // Appending would ruin a file of another kind.
+        if path.is_file() {
+            user_file::open(path, Kind::AuditLog).with_context(problem)?;
+        }
+        AuditLog::open(path).with_context(problem)
     }
 }
 
@@ -55,10 +59,6 @@ fn load(value: &str) -> Result<(Acls, Vec<String>)> {
         return Ok(Acls::parse(value.as_bytes())?);
     }
     let path = value.strip_prefix("file://").unwrap_or(value);
-    let mut text = Vec::new();
-    // One byte more than is allowed shows that a file is too long, however long it is.
-    File::open(path)
-        .and_then(|file| file.take(ACLS_BYTES_MAX as u64 + 1).read_to_end(&mut text))
-        .with_context(|| format!("Error reading file '{path}'"))?;
-    Acls::parse(&text).with_context(|| format!("Failed to load value '{value}'"))
+    let text = user_file::read(path, Kind::Acls).with_context(|| format!("Error reading file '{path}'"))?;
+    Acls::parse(text.as_bytes()).with_context(|| format!("Failed to load value '{value}'"))
 }

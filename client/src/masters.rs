@@ -11,9 +11,6 @@ use seams::{Network, Seams};
 /// Port of a master whose port is not given.
 const DEFAULT_PORT: u16 = 5050;
 
-/// Longest text read from a file, in bytes.
-const FILE_BYTES_MAX: u64 = 64 * 1024;
-
 /// One or more masters, each a `host:port` text, in the order given and without repetition; or the URL of a directory in ZooKeeper. Any
 /// member of the cluster will do; the others are learnt from it only as far as they lead.
 ///
@@ -149,7 +146,7 @@ impl MasterList {
             return Ok(MasterList::from(Source::Directory(list.parse()?)));
         }
         let mut addresses: Vec<String> = Vec::new();
-        for entry in list.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        for entry in list.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty()) {
             let address = parse_entry(entry).ok_or_else(|| MasterListError::BadEntry {
                 entry: entry.to_owned(),
                 list: list.to_owned(),
@@ -178,7 +175,7 @@ impl FromStr for MasterList {
         if !path.starts_with('/') {
             return Self::parse(list);
         }
-        let text = read(path).map_err(|error| MasterListError::File {
+        let text = user_file::read(path, user_file::Kind::Masters).map_err(|error| MasterListError::File {
             path: path.to_owned(),
             reason: error.to_string(),
         })?;
@@ -187,15 +184,6 @@ impl FromStr for MasterList {
             problem: Box::new(problem),
         })
     }
-}
-
-fn read(path: &str) -> std::io::Result<String> {
-    use std::io::Read;
-    let mut text = String::new();
-    std::fs::File::open(path)?
-        .take(FILE_BYTES_MAX)
-        .read_to_string(&mut text)?;
-    Ok(text)
 }
 
 fn parse_entry(entry: &str) -> Option<String> {

@@ -332,6 +332,11 @@ async fn connect(kubeconfig: Option<&std::path::Path>, retries: bool) -> Result<
     let refuse = |error: &dyn std::fmt::Display| RunError::Kubeconfig(error.to_string());
     let mut settings = match kubeconfig {
         Some(path) => {
+            // `kube` has to read it too, to resolve the relative paths in it. A pipe can be read only once.
+            if path.is_file() {
+                user_file::read(path, user_file::Kind::Kubeconfig)
+                    .map_err(|error| refuse(&format!("{}: {error}", path.display())))?;
+            }
             let file = Kubeconfig::read_from(path).map_err(|error| refuse(&error))?;
             let options = KubeConfigOptions::default();
             let read = kube::Config::from_custom_kubeconfig(file, &options).await;

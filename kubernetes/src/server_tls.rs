@@ -15,6 +15,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs
 use tokio_rustls::rustls::server::{NoClientAuth, WebPkiClientVerifier, danger::ClientCertVerifier};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto};
 use tokio_rustls::server::TlsStream;
+use user_file::Kind;
 
 use crate::KubeletTls;
 
@@ -119,7 +120,8 @@ fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<(ServerConfig, Cert
     };
     let (chain, key) = match &tls.identity {
         Some((chain, key)) => {
-            let read = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, &error))?;
+            let text = user_file::read(key, Kind::PrivateKey).map_err(|error| unreadable(key, &error))?;
+            let read = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| unreadable(key, &error))?;
             (certificates(chain)?, read)
         }
         None => {
@@ -142,8 +144,8 @@ fn settings(address: SocketAddr, tls: &KubeletTls) -> Result<(ServerConfig, Cert
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, &error))?;
-    let read: Result<Vec<_>, _> = read.collect();
+    let text = user_file::read(path, Kind::Certificate).map_err(|error| unreadable(path, &error))?;
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let read = read.map_err(|error| unreadable(path, &error))?;
     match read.is_empty() {
         true => Err(format!("{} contains no certificate", path.display())),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use audit::AuditLog;
 use authorization::{Acls, Rights};
 use credentials::BasicVerifier;
@@ -27,7 +28,7 @@ pub(crate) enum Realm {
 /// Who has to prove a principal, and how that is checked.
 #[derive(Debug)]
 pub(crate) struct Access {
-    known: Option<BasicVerifier>,
+    pub(crate) known: Arc<ArcSwapOption<BasicVerifier>>,
     readonly: bool,
     readwrite: bool,
     acls: Option<Arc<Acls>>,
@@ -39,7 +40,9 @@ impl Access {
     pub(crate) fn new(config: &Config, seams: &Seams) -> Self {
         let known = config.http_credentials.as_ref();
         Access {
-            known: known.map(|known| BasicVerifier::new(known, &seams.random_uuid())),
+            known: Arc::new(ArcSwapOption::from_pointee(
+                known.map(|known| BasicVerifier::new(known, &seams.random_uuid())),
+            )),
             readonly: config.authenticate_http_readonly,
             readwrite: config.authenticate_http_readwrite,
             acls: config.acls.clone(),
@@ -73,7 +76,7 @@ impl Access {
             return Ok(None);
         }
         let proof = headers.get("Authorization");
-        if let Some(principal) = self.known.as_ref().and_then(|known| known.verify(proof)) {
+        if let Some(principal) = self.known.load().as_ref().and_then(|known| known.verify(proof)) {
             return Ok(Some(principal));
         }
         tracing::debug!(realm = name, "rejected a request without valid credentials");

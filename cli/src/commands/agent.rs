@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::{Agent, Config, ReconfigurationPolicy};
+use agent::{Agent, Config, CredentialsHandle, ReconfigurationPolicy};
 use anyhow::Context;
 use clap::builder::BoolishValueParser;
 use client::MasterList;
@@ -16,6 +16,7 @@ use tracing::info;
 
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
+use crate::hangup::Hangups;
 use crate::logging::LogFlags;
 use crate::patient_network;
 use crate::shutdown::StopSignals;
@@ -292,22 +293,54 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
         let seams = args.seams()?;
         let authenticates_executors = args.authenticate_http_executors;
+        let files = CredentialFiles {
+            own: args.credential.clone(),
+            http: args.http_credentials.clone(),
+        };
         let config = args.into_config()?;
         config.validate()?;
         Ok(with_last_lines(
             config.audit_log.clone(),
-            serve(config, authenticates_executors, seams),
+            serve(config, authenticates_executors, files, seams),
         ))
     })
 }
 
-async fn serve(config: Config, authenticates_executors: bool, seams: Seams) -> anyhow::Result<ExitCode> {
+/// The files that SIGHUP reloads.
+struct CredentialFiles {
+    own: Option<PathBuf>,
+    http: Option<PathBuf>,
+}
+
+impl CredentialFiles {
+    /// Changes nothing unless both files are usable.
+    fn reload(&self, agent: &CredentialsHandle) -> anyhow::Result<()> {
+        let http = self.http.as_deref().map(Credentials::read).transpose()?;
+        if let Some(file) = &self.own {
+            agent.set_credential(Credential::read(file)?)?;
+        }
+        if let Some(credentials) = http {
+            agent.set_http_credentials(&credentials);
+        }
+        Ok(())
+    }
+}
+
+async fn serve(
+    config: Config,
+    authenticates_executors: bool,
+    files: CredentialFiles,
+    seams: Seams,
+) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
+    let hangups = Hangups::catch()?;
     let mut agent = Agent::start(config, seams).await.context("cannot start the agent")?;
     if authenticates_executors {
         agent = agent.authenticating_executors();
     }
     info!(pid = %agent.pid(), "agent started");
+    let credentials = agent.credentials();
+    tokio::spawn(hangups.handle(move || files.reload(&credentials)));
     let stopped = async {
         let signal = stop.next().await;
         info!(signal, "stopping; tasks keep running");

@@ -23,6 +23,7 @@ use self::authentication::AuthenticationFlags;
 use self::encryption::EncryptionFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
+use crate::hangup::Hangups;
 use crate::logging::LogFlags;
 use crate::output;
 use crate::patient_network;
@@ -455,6 +456,7 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
 
 async fn serve(config: Config, seams: Seams, certificates: CertificateSource) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
+    let hangups = Hangups::catch()?;
     let node_id = config.node_id;
     let master = Master::start_with_certificates(config, seams, certificates)
         .await
@@ -466,6 +468,7 @@ async fn serve(config: Config, seams: Seams, certificates: CertificateSource) ->
             master.shutdown(true).await;
             Ok(ExitCode::SUCCESS)
         }
+        never = hangups.handle(|| Ok(master.reload_credentials()?)) => match never {},
         failure = master.failed() => {
             output::complain(&format!("mesoraft master: the replicated log failed: {failure}"));
             Ok(ExitCode::FAILURE)
@@ -528,9 +531,21 @@ impl Args {
 /// file, too, which somebody may have removed since.
 fn read_initial_state(file: Option<&Path>, work_dir: &Path) -> anyhow::Result<Option<Arc<InitialState>>> {
     let Some(file) = file else { return Ok(None) };
+    let is_used = work_dir
+        .join(LOG_DIRECTORY)
+        .read_dir()
+        .is_ok_and(|mut entries| entries.next().is_some());
+    if is_used {
+        tracing::warn!(
+            "--initial_state is ignored, because {} already holds the data of a cluster (unless that cluster never had \
+             a leader). To restore {}, start all masters with an empty --work_dir",
+            work_dir.display(),
+            file.display()
+        );
+    }
     match InitialState::read(file) {
         Ok(state) => Ok(Some(Arc::new(state))),
-        Err(InitialStateError::Read { path, source }) if work_dir.join(LOG_DIRECTORY).exists() => {
+        Err(InitialStateError::Read { path, source }) if is_used => {
             tracing::warn!(path, %source, "starting without the initial state, which only a new cluster needs");
             Ok(None)
         }

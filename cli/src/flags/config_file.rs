@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Command;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-pub(super) const COMMANDS: [&str; 15] = [
+pub(super) const COMMANDS: [&str; 16] = [
     "agents",
     "debug",
     "drill",
@@ -16,6 +16,7 @@ pub(super) const COMMANDS: [&str; 15] = [
     "maintenance",
     "members",
     "quota",
+    "roles",
     "run",
     "snapshot",
     "status",
@@ -51,7 +52,7 @@ pub(super) fn apply(command: Command, environment: &BTreeMap<String, String>) ->
     let Some(file) = named.clone().or_else(|| Some(folder?.join("mesoraft/config.toml"))) else {
         return Ok(command);
     };
-    let settings = match std::fs::read_to_string(&file) {
+    let settings = match user_file::read(&file, user_file::Kind::Config) {
         Ok(text) => parse(&text, file.parent().unwrap_or(Path::new("")), home.as_deref()),
         // After `su`, HOME may be a directory that this user cannot even look into.
         Err(_) if named.is_none() && !file.exists() => return Ok(command),

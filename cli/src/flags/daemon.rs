@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command as Process;
 
 use clap::Command;
+use user_file::Kind;
 
 use super::mesos::{Daemon, Fate, Flag, Group};
 use super::{spelling, table};
@@ -197,8 +198,14 @@ impl Reader<'_> {
             // Flags of our own that name a file mean this one.
             Some(path) if takes_path && self.daemon.find(name).is_none() => Ok(Some(format!("--{name}={path}"))),
             Some(path) if !NAME_FILES.contains(&name) => {
+                let kind = match name {
+                    "resources" => Kind::Resources,
+                    "attributes" => Kind::Attributes,
+                    "rate_limits" => Kind::RateLimits,
+                    _ => Kind::FlagValue,
+                };
                 let text =
-                    std::fs::read_to_string(path).map_err(|error| format!("{origin}: cannot read {path}: {error}"))?;
+                    user_file::read(path, kind).map_err(|error| format!("{origin}: cannot read {path}: {error}"))?;
                 Ok(Some(format!("--{name}={}", text.trim_end())))
             }
             None if value.is_empty() && !says_something => Ok(None),

@@ -2,18 +2,15 @@
 //!
 //! Errors name the file and the line and never quote the content: what is wrong in a credentials file may be a secret.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use secrecy::{ExposeSecret, SecretString};
 use serde::Deserialize;
+use user_file::Kind;
 
 use crate::credential::Credential;
-
-/// Largest file read, in bytes: thousands of credentials; protects against a wrong path such as a device.
-const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Permissions of everybody who is neither the owner nor in the group.
 const OTHERS: u32 = 0o007;
@@ -119,18 +116,14 @@ fn read(path: &Path) -> Result<SecretString, CredentialsError> {
         path: path.to_owned(),
         source,
     };
-    let file = File::open(path).map_err(unreadable)?;
-    let mode = file.metadata().map_err(unreadable)?.permissions().mode();
+    let text = user_file::read(path, Kind::Credentials).map_err(unreadable)?;
+    let mode = path.metadata().map_err(unreadable)?.permissions().mode();
     if mode & OTHERS != 0 {
         tracing::warn!(
             path = %path.display(), mode = format!("{:o}", mode & 0o777),
             "the credentials file is accessible to other users; run chmod o-rwx"
         );
     }
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX)
-        .read_to_string(&mut text)
-        .map_err(unreadable)?;
     Ok(text.into())
 }
 
@@ -142,18 +135,13 @@ fn malformed(path: &Path, (line, problem): Problem) -> CredentialsError {
     }
 }
 
-/// The lines of a file, without the byte order mark that some editors put before the first.
-fn lines(text: &str) -> std::str::Lines<'_> {
-    text.trim_start_matches('\u{feff}').lines()
-}
-
 fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with('#')
 }
 
 /// The numbers of the comment lines that have the form of a credential.
 fn former_credentials(text: &str) -> impl Iterator<Item = usize> {
-    let numbered = (1..).zip(lines(text));
+    let numbered = (1..).zip(text.lines());
     numbered
         .filter(|(_, line)| is_comment(line) && line.split_ascii_whitespace().count() == 2)
         .map(|(number, _)| number)
@@ -162,7 +150,8 @@ fn former_credentials(text: &str) -> impl Iterator<Item = usize> {
 /// At least one credential.
 fn parse(text: &str) -> Result<Vec<Credential>, Problem> {
     // Comments become empty lines, so that problems name the right one.
-    let kept: Vec<&str> = lines(text)
+    let kept: Vec<&str> = text
+        .lines()
         .map(|line| if is_comment(line) { "" } else { line })
         .collect();
     let text = SecretString::from(kept.join("\n"));
@@ -256,7 +245,7 @@ mod tests {
 
     #[test]
     fn comment_lines_are_no_credentials_and_those_that_were_are_found() {
-        let text = "\u{feff}#first pw\n# who may log in\nops #p#w\n\t#former pw2\r\n# operators\n#\n";
+        let text = "#first pw\n# who may log in\nops #p#w\n\t#former pw2\r\n# operators\n#\n";
         assert_eq!(parts(text), [("ops".to_owned(), "#p#w".to_owned())]);
         assert_eq!(former_credentials(text).collect::<Vec<_>>(), [1, 4, 5]);
         let json = r##"# the list

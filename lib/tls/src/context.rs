@@ -1,6 +1,5 @@
 //! From settings and their files to OpenSSL's context. What would fail every handshake later is refused here, with the file's name.
 
-use std::io::Read;
 use std::path::Path;
 
 use openssl::error::ErrorStack;
@@ -9,11 +8,9 @@ use openssl::ssl::{SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions
 use openssl::x509::store::X509StoreRef;
 use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509VerifyResult};
+use user_file::Kind;
 
 use crate::{Error, Identity, Purpose, Settings, inspection};
-
-/// Longest file read; all public authorities together take a twentieth of it.
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What handshakes are made with.
 #[derive(Debug)]
@@ -148,7 +145,7 @@ fn has_issued(authority: &X509, certificates: &[X509]) -> bool {
 pub(crate) fn read_identity(Identity { cert_file, key_file }: &Identity) -> Result<(Vec<X509>, PKey<Private>), Error> {
     let chain = read_certificates(cert_file)?;
     // Without any passphrase OpenSSL would ask for one on the terminal.
-    let key = PKey::private_key_from_pem_passphrase(&read(key_file)?, b"")
+    let key = PKey::private_key_from_pem_passphrase(&read(key_file, Kind::PrivateKey)?, b"")
         .map_err(|_| Error::file(key_file, "not a private key in PEM without a passphrase"))?;
     if !chain[0].public_key()?.public_eq(&key) {
         return Err(Error::file(key_file, format!("not the key of {}", cert_file.display())));
@@ -158,7 +155,7 @@ pub(crate) fn read_identity(Identity { cert_file, key_file }: &Identity) -> Resu
 
 /// At least one.
 fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
-    match X509::stack_from_pem(&read(file)?) {
+    match X509::stack_from_pem(&read(file, Kind::Certificate)?) {
         Ok(certificates) if certificates.is_empty() => Err(Error::file(file, "contains no certificate in PEM format")),
         Ok(certificates) => Ok(certificates),
         Err(error) => Err(Error::file(
@@ -168,15 +165,10 @@ fn read_certificates(file: &Path) -> Result<Vec<X509>, Error> {
     }
 }
 
-pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(file)
-        .and_then(|opened| opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| Error::file(file, error))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(Error::file(file, format!("larger than {} MiB", FILE_BYTES_MAX >> 20)));
-    }
-    Ok(bytes)
+pub(crate) fn read(file: &Path, kind: Kind) -> Result<Vec<u8>, Error> {
+    user_file::read(file, kind)
+        .map(String::into_bytes)
+        .map_err(|error| Error::file(file, error))
 }
 
 /// OpenSSL's words without its codes and source lines.

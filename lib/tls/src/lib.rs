@@ -28,6 +28,7 @@ use seams::Seams;
 
 pub use inspection::CertificateStatus;
 pub use network::TlsNetwork;
+pub use reload::request_reload;
 pub use settings::{Identity, NameCheck, Purpose, Settings};
 pub use variables::{Side, Variables};
 

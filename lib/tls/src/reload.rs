@@ -1,6 +1,7 @@
 //! Keeps the context in step with its files. Open connections are not touched, so that a new certificate costs no election.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use arc_swap::ArcSwap;
 use openssl::ssl::{Ssl, SslVerifyMode};
 use tokio::sync::watch;
 use tracing::{info, warn};
+use user_file::Kind;
 
 use crate::context::{self, Context};
 use crate::inspection::Inspection;
@@ -15,6 +17,14 @@ use crate::{CertificateStatus, Error, Settings};
 
 /// Between two looks at the files. Looking works for every way to replace them: in place, by renaming, by a symbolic link.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+static REQUESTS: AtomicU64 = AtomicU64::new(0);
+
+/// Makes every network of this process reload its files within a second, even if they seem unchanged. Only this picks up
+/// a file that was overwritten inside a CA directory.
+pub fn request_reload() {
+    REQUESTS.fetch_add(1, Ordering::Relaxed);
+}
 
 /// Settings, and the last usable state of their files.
 #[derive(Debug)]
@@ -137,9 +147,13 @@ fn watch(current: &Weak<Current>, loaded: u64) {
 /// Changes when a file does. One that cannot be read counts as changed, and loading it says why.
 fn fingerprint(settings: &Settings) -> u64 {
     let mut hasher = DefaultHasher::new();
-    let own = settings.identity.iter().flat_map(|own| [&own.cert_file, &own.key_file]);
-    for file in own.chain(&settings.ca_file) {
-        context::read(file).ok().hash(&mut hasher);
+    REQUESTS.load(Ordering::Relaxed).hash(&mut hasher);
+    let own = settings
+        .identity
+        .iter()
+        .flat_map(|own| [(&own.cert_file, Kind::Certificate), (&own.key_file, Kind::PrivateKey)]);
+    for (file, kind) in own.chain(settings.ca_file.iter().map(|file| (file, Kind::Certificate))) {
+        context::read(file, kind).ok().hash(&mut hasher);
     }
     if let Some(folder) = &settings.ca_dir {
         folder

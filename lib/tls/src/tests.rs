@@ -195,16 +195,16 @@ fn what_cannot_work_is_refused_with_its_cause() {
     let pki = Pki::new();
     let good = pki.api("a", "127.0.0.1");
     let file = |name: &str| pki.0.path().join(name);
-    std::fs::write(file("large"), vec![b'x'; 5 << 20]).unwrap();
+    std::fs::write(file("large"), vec![b'x'; 17 << 20]).unwrap();
     let key = |name| changed(&good, |own| own.identity.as_mut().unwrap().key_file = file(name));
     let ca = |name| changed(&good, |own| own.ca_file = Some(file(name)));
     for (settings, expected) in [
         (key("ca-key.pem"), "ca-key.pem: not the key of"),
         (key("raft-ca-key.pem"), "raft-ca-key.pem: not the key of"),
-        (key("ca.pem"), "ca.pem: not a private key"),
-        (ca("ca-key.pem"), "contains no certificate"),
+        (key("ca.pem"), "ca.pem: expected a PEM private key"),
+        (ca("ca-key.pem"), "looks like a PEM private key"),
         (ca("absent"), "absent: No such file"),
-        (ca("large"), "larger than 4 MiB"),
+        (ca("large"), "larger than the limit"),
         (changed(&good, |own| own.ciphers = "x".to_owned()), "ciphers 'x'"),
         (
             changed(&good, |own| own.ecdh_curves = Some("x".to_owned())),

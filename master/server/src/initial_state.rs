@@ -12,7 +12,7 @@ mod snapshot;
 
 use std::fmt;
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use master_core::command::{DeactivateAgent, ImportState, RestoreState, StartMaintenance, UpdateMaintenanceSchedule};
@@ -92,10 +92,11 @@ impl InitialState {
                 Err(error) => Err(unusable(error.to_string())),
             };
         }
-        let mut bytes = Vec::new();
-        let read = file.rewind().and_then(|()| file.read_to_end(&mut bytes));
-        read.map_err(unreadable)?;
-        let state = proto::json::from_slice(&bytes, "Response")
+        let text = user_file::read(path, user_file::Kind::InitialState).map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => unusable(error.to_string()),
+            _ => unreadable(error),
+        })?;
+        let state = proto::json::from_slice(text.as_bytes(), "Response")
             .map_err(|error| error.to_string())
             .and_then(|response| Self::of(&response));
         state.map_err(unusable)

@@ -237,6 +237,14 @@ impl Master {
         })
     }
 
+    /// Reads the credentials file again, if there is one.
+    ///
+    /// Errors: the file is unusable; the previous credentials stay in use.
+    pub fn reload_credentials(&self) -> Result<(), credentials::CredentialsError> {
+        let file = self.context.config.credentials.as_ref();
+        file.map_or(Ok(()), |file| self.context.authentication.load(file))
+    }
+
     /// The address really bound for HTTP and libprocess messages.
     pub fn local_addr(&self) -> SocketAddr {
         self.server.local_addr()

@@ -47,11 +47,13 @@ impl FromStr for RateLimits {
 
     fn from_str(text: &str) -> Result<RateLimits, String> {
         let json = if text.starts_with('/') {
-            std::fs::read(text).map_err(|error| format!("cannot read {text}: {error}"))?
+            user_file::read(text, user_file::Kind::RateLimits)
+                .map_err(|error| format!("cannot read {text}: {error}"))?
         } else {
             text.into()
         };
-        let given: v1::RateLimits = proto::json::from_slice(&json, "RateLimits").map_err(|error| error.to_string())?;
+        let given: v1::RateLimits =
+            proto::json::from_slice(json.as_bytes(), "RateLimits").map_err(|error| error.to_string())?;
         let mut by_principal = BTreeMap::new();
         for v1::RateLimit {
             principal,

@@ -16,6 +16,7 @@ fn a_broken_or_oversized_file_stops_the_start() -> Result<()> {
         (String::new(), "not valid JSON"),
         ("{\n\"permissive\": fals".to_owned(), "line 2"),
         ("[".repeat(100_000), "recursion limit"),
+        (" ".repeat((1 << 20) + 1), "at most 1048576 bytes"),
         ("[]".to_owned(), "the top level must be a JSON object"),
         (r#"{"permissive":"no"}"#.to_owned(), "permissive must be true or false"),
         (r#"{"update_weights":[{}]}"#.to_owned(), "Missing required fields: update_weights[0].principals"),
@@ -24,7 +25,7 @@ fn a_broken_or_oversized_file_stops_the_start() -> Result<()> {
         (rule("get_endpoints", r#""paths":{"values":["/state"]}"#), "Path: '/state' is not an authorizable path"),
     ];
     let mut cases = vec![
-        ("acls", format!("file://{folder}/huge"), "at most 1048576 bytes"),
+        ("acls", format!("file://{folder}/huge"), "looks like binary data"),
         ("acls", format!("{folder}/absent"), "absent': No such file or directory"),
         ("acls", folder.clone(), "Is a directory"),
         ("acls", "{".to_owned(), "not valid JSON"),

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use client::ExecutorConfig;
 use kubernetes::{KubeletsConfig, NodePrograms};
+use user_file::Kind;
 
 use crate::commands::{run_command, run_to_end};
 use crate::duration::MesosDuration;
@@ -58,7 +59,7 @@ pub(super) struct KubeletsFlags {
     executor: String,
 
     /// Only agents with all of these attributes become nodes, such as pool:web;rack:r1 [default: all agents]
-    #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = attribute)]
+    #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = crate::commands::attribute)]
     attributes: Vec<(String, String)>,
 
     /// Port on 127.0.0.1 of the scheduler extender that kube-scheduler calls
@@ -92,15 +93,6 @@ pub(super) struct KubeletsFlags {
     drain_timeout: MesosDuration,
 }
 
-fn attribute(text: &str) -> Result<(String, String), String> {
-    match text.split_once(':').map(|(name, value)| (name.trim(), value.trim())) {
-        Some((name, value)) if !name.is_empty() && !value.is_empty() && !value.contains([',', ':']) => {
-            Ok((name.to_owned(), value.to_owned()))
-        }
-        _ => Err("expected name:value pairs separated by ';'".to_owned()),
-    }
-}
-
 fn megabytes(text: &str) -> Result<u64, String> {
     match crate::size::bytes(text)? >> 20 {
         0 => Err("expected at least 1MB; a number without a unit means bytes".to_owned()),
@@ -108,9 +100,9 @@ fn megabytes(text: &str) -> Result<u64, String> {
     }
 }
 
-fn read(flag: &str, path: Option<&Path>) -> anyhow::Result<Option<String>> {
-    let text = path
-        .map(|path| std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read {}", path.display())));
+fn read(flag: &str, kind: Kind, path: Option<&Path>) -> anyhow::Result<Option<String>> {
+    let text =
+        path.map(|path| user_file::read(path, kind).with_context(|| format!("{flag}: cannot read {}", path.display())));
     text.transpose()
 }
 
@@ -136,7 +128,7 @@ impl KubeletsFlags {
             executor: self.executor,
             programs: self.machine.programs(),
             cluster_dns: self.cluster_dns,
-            kubelet_config: read("--kubelet_config", self.kubelet_config.as_deref())?,
+            kubelet_config: read("--kubelet_config", Kind::KubeletConfig, self.kubelet_config.as_deref())?,
             kube_proxy_flags: self.kube_proxy_flags,
             container_megabytes: self.container_megabytes,
             drain_timeout: self.drain_timeout.0,
@@ -157,7 +149,11 @@ impl Command {
     pub(super) fn run(self, log: &LogFlags) -> anyhow::Result<ExitCode> {
         match self {
             Command::Check(flags) => run_command(async {
-                let bootstrap = read("--bootstrap_kubeconfig", flags.bootstrap_kubeconfig.as_deref())?;
+                let bootstrap = read(
+                    "--bootstrap_kubeconfig",
+                    Kind::Kubeconfig,
+                    flags.bootstrap_kubeconfig.as_deref(),
+                )?;
                 let problems = kubernetes::check_machine(&flags.programs(), bootstrap.as_deref()).await;
                 if problems.is_empty() {
                     say("this machine can become a node");

@@ -12,6 +12,7 @@ use tracing::info;
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
+use crate::hangup::Hangups;
 use crate::logging::{self, LogFlags};
 use crate::process;
 use crate::shutdown::StopSignals;
@@ -160,6 +161,8 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     };
     super::run_to_end(async {
         let mut signals = StopSignals::catch()?;
+        // The framework keeps its credential for as long as it runs.
+        tokio::spawn(Hangups::catch()?.handle(|| Ok(())));
         let stop = async {
             let signal = signals.next().await;
             info!(signal, "stopping; pods keep running");

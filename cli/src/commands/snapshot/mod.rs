@@ -5,8 +5,6 @@ mod report;
 mod save;
 mod target;
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -60,6 +58,6 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn inspect(file: &Path) -> anyhow::Result<Report> {
-    let (head, contents) = inspect_snapshot(&mut BufReader::new(File::open(file)?))?;
+    let (head, contents) = inspect_snapshot(&mut user_file::open(file, user_file::Kind::Snapshot)?)?;
     Ok(Report::new(head, contents))
 }

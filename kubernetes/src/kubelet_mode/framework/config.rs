@@ -51,7 +51,7 @@ impl KubeletsConfig {
     /// Errors: a sentence.
     pub(super) fn read_bootstrap(&self) -> Result<String, String> {
         let path = self.bootstrap_kubeconfig.display();
-        let text = std::fs::read_to_string(&self.bootstrap_kubeconfig)
+        let text = user_file::read(&self.bootstrap_kubeconfig, user_file::Kind::Kubeconfig)
             .map_err(|error| format!("cannot read the bootstrap kubeconfig {path}: {error}"))?;
         Bootstrap::parse(&text).map_err(|problem| format!("{path}: {problem}"))?;
         Ok(text)

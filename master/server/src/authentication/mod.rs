@@ -70,7 +70,7 @@ impl Authentication {
         Ok(authentication)
     }
 
-    fn load(&self, file: &Path) -> Result<(), CredentialsError> {
+    pub(crate) fn load(&self, file: &Path) -> Result<(), CredentialsError> {
         let credentials = Credentials::read(file)?;
         tracing::info!(file = %file.display(), principals = credentials.principals(), "credentials loaded");
         let basic = BasicVerifier::new(&credentials, &self.key);
@@ -131,7 +131,8 @@ async fn follow(authentication: Weak<Authentication>, file: PathBuf) {
         }
         seen = present;
         if let Err(error) = authentication.load(&file) {
-            tracing::error!(%error, "cannot reload the credentials; keeping the previous ones");
+            let cause = std::error::Error::source(&error);
+            tracing::error!(%error, cause, "cannot reload the credentials; keeping the previous ones");
         }
     }
 }

@@ -7,7 +7,6 @@
 //! long as a key lives. The framework's id is authenticated along, so that no framework gets the value of another one decrypted.
 
 use std::fmt;
-use std::io::Read;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -20,8 +19,6 @@ use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "mesoraft-encrypted:";
 pub(super) const NONCE_BYTES: usize = 24;
-/// Room for many more keys than anybody needs at once.
-const FILE_BYTES_MAX: u64 = 16 << 10;
 
 /// False if an encoded message certainly holds no encrypted value.
 pub(crate) fn may_be_encrypted(message: &[u8]) -> bool {
@@ -51,18 +48,15 @@ impl SecretsKeys {
     ///
     /// Errors: what is wrong with the file, without any of its text.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let mut bytes = Vec::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        match read.map_err(|error| format!("cannot read it: {error}"))? as u64 {
-            ..=FILE_BYTES_MAX => Self::parse(&String::from_utf8_lossy(&bytes)),
-            _ => Err(format!("a key file must not exceed {FILE_BYTES_MAX} bytes")),
-        }
+        let text = user_file::read(path, user_file::Kind::SecretsKey);
+        Self::parse(&text.map_err(|error| format!("cannot read it: {error}"))?)
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         const ADVICE: &str = "generate one with `openssl rand -base64 32`";
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        let lines = lines.map(|line| line.split('#').next().unwrap_or_default().trim());
+        let lines = text
+            .lines()
+            .map(|line| line.split('#').next().unwrap_or_default().trim());
         let keys = (1..)
             .zip(lines)
             .filter(|(_, line)| !line.is_empty())

@@ -121,7 +121,7 @@ fn a_key_is_used_once_no_member_lacks_it() {
 
 #[test]
 fn a_file_of_keys_is_read_however_it_was_saved_or_refused_without_showing_it() {
-    let saved = format!("\u{feff}# keys\r\n\r\n {NEW} # current\r\n{OLD}");
+    let saved = format!("# keys\r\n\r\n {NEW} # current\r\n{OLD}");
     assert!(keys(&[&saved]).settings().eq(keys(&[NEW, OLD]).settings()));
     for (text, reason) in [
         ("# none", "contains no key"),
@@ -133,6 +133,6 @@ fn a_file_of_keys_is_read_however_it_was_saved_or_refused_without_showing_it() {
     assert!(
         SecretsKeys::read("/dev/zero".as_ref())
             .unwrap_err()
-            .contains("must not exceed 16384 bytes")
+            .contains("looks like binary data")
     );
 }

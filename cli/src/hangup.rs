@@ -1,0 +1,81 @@
+//! SIGHUP, which makes a service reopen its log files and reload its certificates and credentials.
+
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use nix::fcntl::OFlag;
+use nix::unistd::{dup2_stderr, dup2_stdout};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// SIGHUP, caught from the moment this is created.
+pub(crate) struct Hangups {
+    signal: Signal,
+    log_files: Vec<LogFile>,
+}
+
+impl Hangups {
+    /// Must be called within a runtime, and before the log files are rotated.
+    pub(crate) fn catch() -> anyhow::Result<Self> {
+        let streams = [LogFile::of(1, dup2_stdout), LogFile::of(2, dup2_stderr)];
+        Ok(Hangups {
+            signal: signal(SignalKind::hangup()).context("cannot catch SIGHUP")?,
+            log_files: streams.into_iter().flatten().collect(),
+        })
+    }
+
+    /// Handles signals until it is dropped. The audit log needs none: its writer notices a rotation by itself.
+    pub(crate) async fn handle(mut self, reload_credentials: impl Fn() -> anyhow::Result<()>) -> Infallible {
+        while self.signal.recv().await.is_some() {
+            for file in &self.log_files {
+                if let Err(error) = file.reopen() {
+                    tracing::error!(%error, file = %file.path.display(), "cannot reopen the log file");
+                }
+            }
+            tls::request_reload();
+            match reload_credentials() {
+                Ok(()) => tracing::info!("SIGHUP handled"),
+                Err(error) => tracing::error!("cannot reload the credentials; keeping the previous ones: {error:#}"),
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// A regular file that a standard stream was redirected to.
+struct LogFile {
+    path: PathBuf,
+    mode: u32,
+    replace_stream: fn(File) -> nix::Result<()>,
+}
+
+impl LogFile {
+    /// `None` for a terminal, a pipe or the journal's socket.
+    fn of(descriptor: u8, replace_stream: fn(File) -> nix::Result<()>) -> Option<Self> {
+        let path = fs::read_link(format!("/proc/self/fd/{descriptor}")).ok()?;
+        let mode = path.metadata().ok().filter(fs::Metadata::is_file)?.permissions().mode();
+        Some(LogFile {
+            path,
+            mode,
+            replace_stream,
+        })
+    }
+
+    fn reopen(&self) -> io::Result<()> {
+        // In a shared directory, another user may have put a link or a pipe where the file was.
+        let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+        let file = File::options()
+            .append(true)
+            .create(true)
+            .mode(self.mode)
+            .custom_flags(flags.bits())
+            .open(&self.path)?;
+        if !file.metadata()?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        Ok((self.replace_stream)(file)?)
+    }
+}
