@@ -30,6 +30,15 @@ impl CredentialFlag {
         let masters = masters.with_network(seams.network);
         Ok(masters.with_credential(credential.context("--credential")?))
     }
+
+    /// Like [`Self::for_masters`], for a command that would otherwise retry in vain.
+    ///
+    /// Errors: also, the masters cannot be reached with these flags.
+    pub(crate) async fn checked(&self, masters: MasterList) -> anyhow::Result<MasterList> {
+        let masters = self.for_masters(masters)?;
+        crate::ports::check_masters(&masters).await?;
+        Ok(masters)
+    }
 }
 
 /// The flags of commands that speak to the leader of the cluster, with subcommands or without.
@@ -62,11 +71,16 @@ impl MasterFlags {
         self.credential.for_masters(self.master)
     }
 
+    /// See [`CredentialFlag::checked`].
+    pub(crate) async fn checked(self) -> anyhow::Result<MasterList> {
+        self.credential.checked(self.master).await
+    }
+
     /// Speaks to the leader of these masters.
     ///
-    /// Errors: the credential's file cannot be used.
-    pub(crate) fn operator(self) -> anyhow::Result<Operator> {
-        let masters = self.masters()?;
+    /// Errors: those of [`CredentialFlag::checked`].
+    pub(crate) async fn operator(self) -> anyhow::Result<Operator> {
+        let masters = self.checked().await?;
         Ok(Operator::new(&masters, Encoding::Protobuf, masters.seams()))
     }
 }

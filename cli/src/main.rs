@@ -11,6 +11,7 @@ mod credential;
 mod duration;
 mod flags;
 mod framework;
+mod hangup;
 mod logging;
 mod output;
 mod patient_network;
@@ -29,7 +30,7 @@ mod watch;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use flags::{Read, Unread};
 use mimalloc::MiMalloc;
 
@@ -76,10 +77,12 @@ enum Command {
     Members(commands::members::Args),
     /// Create certificate authorities and issue TLS certificates
     Certs(commands::certs::Args),
-    /// List, drain, deactivate and reactivate agents, or mark them gone
+    /// List, inspect, drain, deactivate and reactivate agents, or mark them gone
     Agents(commands::agents::Args),
     /// Schedule, start and stop machine maintenance
     Maintenance(commands::maintenance::Args),
+    /// List roles with their weights, quotas and allocated resources
+    Roles(commands::roles::Args),
     /// Manage the resource guarantees and limits of roles
     Quota(commands::quota::Args),
     /// Manage the fair-share weights of roles
@@ -98,6 +101,8 @@ enum Command {
     Completions(commands::completions::Args),
     /// Write a man page for each command
     Man(commands::man::Args),
+    /// Print the version of this program
+    Version,
     /// Internal: supervise a process for an agent
     #[command(name = agent::SUBCOMMAND, hide = true)]
     AgentExecutor(commands::agent_executor::Args),
@@ -152,6 +157,7 @@ fn main() -> ExitCode {
         Command::Certs(args) => commands::certs::main(args),
         Command::Agents(args) => commands::agents::main(args),
         Command::Maintenance(args) => commands::maintenance::main(args),
+        Command::Roles(args) => commands::roles::main(args),
         Command::Quota(args) => commands::quota::main(args),
         Command::Weights(args) => commands::weights::main(args),
         Command::Snapshot(args) => commands::snapshot::main(args),
@@ -159,6 +165,7 @@ fn main() -> ExitCode {
         Command::Chaos(args) => commands::chaos::main(args),
         Command::Completions(args) => commands::completions::main(&args),
         Command::Man(args) => commands::man::main(&args),
+        Command::Version => output::write_lines(Cli::command().render_version().lines()).map(|_| ExitCode::SUCCESS),
         Command::AgentExecutor(args) => Ok(commands::agent_executor::main(args)),
     };
     result.unwrap_or_else(|error| {

@@ -3,12 +3,19 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use anyhow::bail;
+use client::{LeaderFinder, MasterList};
+use futures_util::future::join_all;
 use seams::Seams;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::output::complain;
 
 /// For how long a port may take to show what it is: four round trips with TLS, and a retransmission.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a search for the leader runs before the ports are examined.
+const EXAMINE_AFTER: Duration = Duration::from_millis(200);
 /// What everybody may ask the HTTP port. The other one speaks HTTP/2 and begins with a frame of settings whatever it is asked.
 const QUESTION: &[u8] = b"GET /health HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n";
 /// Where a frame says its kind, and the kind of one of settings.
@@ -64,6 +71,42 @@ pub(crate) async fn recognize(address: &str, seams: &Seams) -> Found {
         }
         _ => Found::Nothing,
     }
+}
+
+/// Fails if retrying cannot help, because the TLS flags or the ports are wrong. An election or an outage is no failure.
+pub(crate) async fn check_masters(masters: &MasterList) -> anyhow::Result<()> {
+    let seams = masters.seams();
+    let finder = LeaderFinder::new(masters, seams.clone());
+    let examined = async {
+        let started = Instant::now();
+        sleep(EXAMINE_AFTER).await;
+        // A zk:// URL has to name a master first.
+        while finder.known().is_empty() && started.elapsed() < PATIENCE {
+            sleep(EXAMINE_AFTER).await;
+        }
+        join_all(
+            finder
+                .known()
+                .into_iter()
+                .map(async |address| (recognize(&address, &seams).await, address)),
+        )
+        .await
+    };
+    let found = tokio::select! {
+        _ = finder.find(None) => return Ok(()),
+        found = examined => found,
+    };
+    if found.iter().any(|(found, _)| matches!(found, Found::Port(Port::Http))) {
+        return Ok(());
+    }
+    for (found, address) in found {
+        match found {
+            Found::TlsMismatch(problem) => bail!("{address}: {problem}"),
+            Found::Port(port) => bail!("{address}: {}", port.instead_of("this command")),
+            Found::Nothing => complain(&format!("{address} is unreachable")),
+        }
+    }
+    Ok(())
 }
 
 /// The first bytes of the answer.

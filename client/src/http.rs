@@ -64,7 +64,7 @@ pub(crate) enum HttpError {
 
 impl HttpError {
     fn late(limit: Duration) -> Self {
-        HttpError::Lost(format!("no response within {limit:?}"))
+        HttpError::Lost(format!("no response within {limit:.1?}"))
     }
 }
 

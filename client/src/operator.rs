@@ -50,7 +50,7 @@ pub enum OperatorError {
         text: String,
     },
     /// Nobody who leads was reached in time; a call that changes something has certainly not been carried out.
-    #[error("no response within {waited:?}; the last attempt: {last}")]
+    #[error("no response within {waited:.1?}; the last attempt: {last}")]
     Unavailable {
         /// How long it was tried.
         waited: Duration,

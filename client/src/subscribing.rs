@@ -64,7 +64,7 @@ where
         let response = match response {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(retry(error.to_string())),
-            Err(_) => return Err(retry(format!("no response to SUBSCRIBE within {limit:?}"))),
+            Err(_) => return Err(retry(format!("no response to SUBSCRIBE within {limit:.1?}"))),
         };
         if response.status != 307 {
             return Ok((master, response));

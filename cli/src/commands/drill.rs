@@ -87,7 +87,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     let Drill::Failover(drill) = args.drill;
     let report = super::run_command(async {
         let raft_seams = tls_flags::secured(seams::Seams::real(), args.raft_tls.settings(args.masters.tls_dir())?)?;
-        let operator = args.masters.operator()?;
+        let operator = args.masters.operator().await?;
         let masters: Masters = views::read(&operator, path::MASTERS, &[]).await?;
         let former = leader_to_replace(&masters, &drill)?;
         let admin = Admin::new(

@@ -41,7 +41,7 @@ pub(crate) struct Args {
 /// Prints the explanation; exit code 0 whatever it says.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
-        let operator = args.masters.operator()?;
+        let operator = args.masters.operator().await?;
         let framework = views::framework_id(&operator, args.framework.as_deref()).await?;
         let question = [
             ("role", args.role.as_deref().unwrap_or_default()),

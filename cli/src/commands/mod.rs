@@ -19,6 +19,7 @@ pub(crate) mod man;
 pub(crate) mod master;
 pub(crate) mod members;
 pub(crate) mod quota;
+pub(crate) mod roles;
 pub(crate) mod run;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -73,6 +74,16 @@ where
     }
     process::die_with_local()?;
     run_to_end(prepare()?)
+}
+
+/// Parses one `name:value` of `--attributes`.
+fn attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once(':').map(|(name, value)| (name.trim(), value.trim())) {
+        Some((name, value)) if !name.is_empty() && !value.is_empty() && !value.contains([',', ':']) => {
+            Ok((name.to_owned(), value.to_owned()))
+        }
+        _ => Err("expected name:value pairs separated by ';'".to_owned()),
+    }
 }
 
 /// Whether a text is `<host>:<port>`.

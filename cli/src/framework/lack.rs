@@ -4,8 +4,32 @@ use std::collections::BTreeSet;
 
 use master_core::resources::{Resources, format_number, thousandths_to_f64};
 
+use super::spec::{TaskSpec, with_reservations};
+
+/// Why `task` is not placed; `offered` is what each agent with its attributes has offered last.
+pub(super) fn of_task<'a>(task: &TaskSpec, offered: impl Iterator<Item = &'a Resources>) -> String {
+    let pooled =
+        |resources: &Resources| with_reservations(&resources.filter(|entry| entry.kind().disk().is_none()), &[]);
+    let names_role = task
+        .resources
+        .iter()
+        .any(|entry| entry.kind().reservation_role().is_some());
+    let offered: Vec<Resources> = match names_role {
+        true => offered.cloned().collect(),
+        false => offered.filter_map(pooled).collect(),
+    };
+    let mut text = lack(&task.resources, offered.iter());
+    if task.ports > 0 {
+        text += &format!("; free ports needed: {}", task.ports);
+    }
+    for (name, value) in &task.attributes {
+        text += &format!("; only agents with {name}:{value} count");
+    }
+    text
+}
+
 /// What a task that takes `wanted` lacks, in words; `offered` is what each agent has offered last.
-pub(super) fn lack<'a>(wanted: &Resources, offered: impl Iterator<Item = &'a Resources> + Clone) -> String {
+fn lack<'a>(wanted: &Resources, offered: impl Iterator<Item = &'a Resources> + Clone) -> String {
     if offered.clone().next().is_none() {
         return format!("no offers received; requested: {wanted}");
     }

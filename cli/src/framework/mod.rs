@@ -4,6 +4,7 @@
 //! Must never launch a task a second time whose fate is unknown: it asks first.
 
 mod lack;
+mod spec;
 #[cfg(test)]
 mod tests;
 
@@ -14,12 +15,11 @@ use client::{CallOutcome, MasterList, Notice, Notices, Scheduler, SchedulerConfi
 use master_core::resources::Resources;
 use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::scheduler::Event;
-use proto::v1::{
-    AgentId, CommandInfo, ContainerInfo, Filters, FrameworkInfo, Image, Offer, TaskId, TaskInfo, TaskState, TaskStatus,
-    container_info, framework_info, image,
-};
+use proto::v1::{AgentId, Filters, FrameworkInfo, Offer, TaskId, TaskState, TaskStatus, framework_info};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
+
+pub(crate) use self::spec::TaskSpec;
 
 /// How long the master keeps the tasks while this framework is away. Zero would end it at every failover.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
@@ -27,21 +27,6 @@ const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
 const REFUSE_SECONDS: f64 = 3600.0;
 /// Unanswered reconciliation is asked for again after this time.
 const RECONCILE_AGAIN: Duration = Duration::from_secs(2);
-/// The role everything here runs under.
-const ROLE: &str = "*";
-
-/// A command to run once.
-#[derive(Clone, Debug)]
-pub(crate) struct TaskSpec {
-    /// Unique within the framework.
-    pub(crate) id: String,
-    /// A shell command.
-    pub(crate) command: String,
-    /// What it takes; unreserved and not allocated.
-    pub(crate) resources: Resources,
-    /// The image of its container, as Docker names it; without one it sees the files of its host.
-    pub(crate) image: Option<String>,
-}
 
 /// What is known of a task.
 #[derive(Clone, Debug)]
@@ -52,7 +37,7 @@ pub(crate) struct TaskRecord {
     pub(crate) task_id: String,
     /// Where it was launched, `host:port` of the agent.
     pub(crate) agent_address: String,
-    agent_id: AgentId,
+    pub(crate) agent_id: AgentId,
     /// Whether the master accepted the launch; otherwise its fate was unknown.
     accepted: bool,
     /// Latest state.
@@ -62,6 +47,13 @@ pub(crate) struct TaskRecord {
     /// The end is known from an answer to RECONCILE only; the update itself is still to come.
     end_is_an_answer: bool,
     seen: BTreeSet<Vec<u8>>,
+}
+
+impl TaskRecord {
+    /// The path under which its agent serves its sandbox. A task id is unique only within its framework.
+    pub(crate) fn sandbox(&self, framework: &str) -> String {
+        format!("/frameworks/{framework}/executors/{}/runs/latest", self.task_id)
+    }
 }
 
 /// What happened, for the caller to tell.
@@ -93,8 +85,9 @@ pub(crate) enum Happening {
 pub(crate) struct Framework {
     scheduler: Scheduler,
     notices: Notices,
+    role: String,
     pending: VecDeque<(TaskSpec, u32)>,
-    /// What each agent has offered last.
+    /// What each agent with the wanted attributes has offered last.
     offered: BTreeMap<String, Resources>,
     /// By the id as submitted.
     tasks: BTreeMap<String, TaskRecord>,
@@ -116,8 +109,8 @@ pub(crate) fn user_name() -> String {
 }
 
 impl Framework {
-    /// Starts to subscribe under `name`.
-    pub(crate) fn start(masters: MasterList, name: &str) -> anyhow::Result<Self> {
+    /// Starts to subscribe under `name`. Agents with GPUs are offered only with `uses_gpus`.
+    pub(crate) fn start(masters: MasterList, name: &str, role: &str, uses_gpus: bool) -> anyhow::Result<Self> {
         let capabilities = [
             Capability::MultiRole,
             Capability::PartitionAware,
@@ -126,14 +119,16 @@ impl Framework {
         let info = FrameworkInfo {
             user: user_name(),
             name: name.to_owned(),
-            roles: vec![ROLE.to_owned()],
+            roles: vec![role.to_owned()],
             failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),
             checkpoint: Some(true),
             capabilities: capabilities
+                .into_iter()
+                .chain(uses_gpus.then_some(Capability::GpuResources))
                 .map(|capability| framework_info::Capability {
                     r#type: Some(capability.into()),
                 })
-                .to_vec(),
+                .collect(),
             ..FrameworkInfo::default()
         };
         let seams = masters.seams();
@@ -141,6 +136,7 @@ impl Framework {
         Ok(Framework {
             scheduler,
             notices,
+            role: role.to_owned(),
             pending: VecDeque::new(),
             offered: BTreeMap::new(),
             tasks: BTreeMap::new(),
@@ -170,7 +166,7 @@ impl Framework {
     /// What the next task lacks that is not placed yet, as far as offers show it.
     pub(crate) fn lacks(&self) -> Option<String> {
         let (next, _) = self.pending.front()?;
-        Some(lack::lack(&next.resources, self.offered.values()))
+        Some(lack::of_task(next, self.offered.values()))
     }
 
     /// Queues a task and asks for offers.
@@ -295,22 +291,25 @@ impl Framework {
                 Resources::default()
             }
         };
-        self.offered.insert(offer.agent_id.value.clone(), available.clone());
+        if self.pending.front().is_none_or(|(next, _)| next.accepts_agent(&offer)) {
+            self.offered.insert(offer.agent_id.value.clone(), available.clone());
+        }
         let agent_address = offer_address(&offer);
         let mut launched: Launched = Vec::new();
         let mut infos = Vec::new();
-        let mut waiting = VecDeque::new();
         while let Some((spec, attempt)) = self.pending.pop_front() {
-            if infos.len() == tasks_max || !available.subtract(&spec.resources) {
-                waiting.push_back((spec, attempt));
-                continue;
-            }
+            let is_eligible = infos.len() < tasks_max && spec.accepts_agent(&offer);
+            let Some(share) = is_eligible.then(|| spec.take_from(&mut available)).flatten() else {
+                // The tasks are alike, so the others do not fit either.
+                self.pending.push_front((spec, attempt));
+                break;
+            };
             let task_id = if attempt == 1 {
                 spec.id.clone()
             } else {
                 format!("{}.{attempt}", spec.id)
             };
-            infos.push(task_info(&spec, &task_id, &offer.agent_id));
+            infos.push(spec.task_info(&task_id, &offer.agent_id, &self.role, &share));
             launched.push((spec.id.clone(), task_id.clone()));
             self.attempts.insert(spec.id.clone(), attempt);
             let record = TaskRecord {
@@ -326,7 +325,6 @@ impl Framework {
             };
             self.tasks.insert(record.spec.id.clone(), record);
         }
-        self.pending = waiting;
         let offer_ids = vec![offer.id];
         if infos.is_empty() {
             return self.call("DECLINE", |scheduler| async move {
@@ -436,40 +434,6 @@ impl Framework {
 fn filters() -> Filters {
     Filters {
         refuse_seconds: Some(REFUSE_SECONDS),
-    }
-}
-
-fn task_info(spec: &TaskSpec, task_id: &str, agent_id: &AgentId) -> TaskInfo {
-    TaskInfo {
-        name: spec.id.clone(),
-        task_id: TaskId {
-            value: task_id.to_owned(),
-        },
-        agent_id: agent_id.clone(),
-        resources: spec.resources.allocated_to(ROLE).to_proto(),
-        command: Some(CommandInfo {
-            shell: Some(true),
-            value: Some(spec.command.clone()),
-            ..CommandInfo::default()
-        }),
-        container: spec.image.as_deref().map(container_of),
-        ..TaskInfo::default()
-    }
-}
-
-fn container_of(image: &str) -> ContainerInfo {
-    let image = Image {
-        r#type: image::Type::Docker as i32,
-        docker: Some(image::Docker {
-            name: image.to_owned(),
-            ..image::Docker::default()
-        }),
-        ..Image::default()
-    };
-    ContainerInfo {
-        r#type: container_info::Type::Mesos as i32,
-        mesos: Some(container_info::MesosInfo { image: Some(image) }),
-        ..ContainerInfo::default()
     }
 }
 

@@ -3,21 +3,21 @@
 use proto::ext::resource::scalar;
 use proto::v1::scheduler::event::{Offers, Type as EventType, Update};
 
-use proto::v1::OfferId;
+use proto::v1::{OfferId, container_info};
 
 use super::*;
 
 fn framework() -> Framework {
-    Framework::start("127.0.0.1:1".parse().unwrap(), "test").unwrap()
+    Framework::start("127.0.0.1:1".parse().unwrap(), "test", "*", false).unwrap()
 }
 
 fn spec(id: &str) -> TaskSpec {
     let resources = Resources::parse_flag("cpus:1;mem:10", "*").unwrap();
     TaskSpec {
         id: id.to_owned(),
-        command: "true".to_owned(),
+        command: vec!["true".to_owned()],
         resources,
-        image: None,
+        ..TaskSpec::default()
     }
 }
 
@@ -27,11 +27,12 @@ fn an_image_makes_the_task_a_container_of_mesos() {
         image: Some("example/tool:2".to_owned()),
         ..spec("t")
     };
-    let container = task_info(&with, "t", &AgentId::from("a")).container.unwrap();
+    let info = |spec: &TaskSpec| spec.task_info("t", &AgentId::from("a"), "*", &Default::default());
+    let container = info(&with).container.unwrap();
     assert_eq!(container.r#type, container_info::Type::Mesos as i32);
     let image = container.mesos.and_then(|mesos| mesos.image).unwrap();
     assert_eq!(image.docker.unwrap().name, "example/tool:2");
-    assert_eq!(task_info(&spec("t"), "t", &AgentId::from("a")).container, None);
+    assert_eq!(info(&spec("t")).container, None);
 }
 
 fn offers(cpus: f64) -> Notice {

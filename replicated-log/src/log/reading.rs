@@ -25,7 +25,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
         }
         let limit = self.0.config.read_timeout;
         let unavailable = |what: &str| ReadError::Unavailable {
-            reason: format!("{what} within {limit:?}"),
+            reason: format!("{what} within {limit:.1?}"),
         };
         tokio::time::timeout(limit, self.wait_for_read_index())
             .await

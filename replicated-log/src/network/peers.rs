@@ -447,7 +447,7 @@ impl Peers {
                 reason: format!("leader {leader} at {address}: {}", status.message()),
             }),
             Err(_) => Err(ReadError::Unavailable {
-                reason: format!("leader {leader} at {address} did not respond within {timeout:?}"),
+                reason: format!("leader {leader} at {address} did not respond within {timeout:.1?}"),
             }),
         }
     }
@@ -461,7 +461,7 @@ async fn bounded<T>(
     let (reason, is_refusal) = match tokio::time::timeout(timeout, call).await {
         Ok(Ok(response)) => return Ok(response.into_inner()),
         Ok(Err(status)) => (reason(&status), status.code() == Code::FailedPrecondition),
-        Err(_) => (format!("no response within {timeout:?}"), false),
+        Err(_) => (format!("no response within {timeout:.1?}"), false),
     };
     Err(PeerError {
         address: address.to_owned(),

@@ -198,7 +198,7 @@ fn a_run_too_short_to_say_anything_is_no_pass_and_no_violation() -> Result<()> {
         "--logging_level=WARNING",
         &work,
     ];
-    let words = ["not valid", "'kill'", "verdict: not decided"];
+    let words = ["too short: ", "faults not tested: 'kill', '", "verdict: not decided"];
     expect(&arguments, 3, &words)?;
     // Whoever judges the history hears the same.
     let history = folder.path().join("history.jsonl");

@@ -92,6 +92,12 @@ fn a_local_cluster_starts_restarts_its_dead_runs_a_command_and_stops() -> Result
         "status does not name the leader {first}: {said}"
     );
 
+    let agents = master::operator(first, "GET_AGENTS")?.to_string();
+    ensure!(
+        agents.contains("agent-1.localhost") && agents.contains("agent-2.localhost"),
+        "{agents}"
+    );
+
     let victim = processes_with(&format!("--port={first}"))?;
     let (pid, _) = victim
         .iter()
@@ -113,6 +119,10 @@ fn a_local_cluster_starts_restarts_its_dead_runs_a_command_and_stops() -> Result
     let left = processes_with(&work_dir)?;
     ensure!(left.is_empty(), "still running: {left:?}");
     let said = local.log_text();
+    ensure!(
+        said.contains("Web UI: http://") && said.contains(" top --master="),
+        "{said}"
+    );
     for port in [base, base + 1, base + 2, base + 50, base + 51] {
         ensure!(
             said.contains(&port.to_string()),

@@ -2,7 +2,9 @@
 
 mod bundle;
 mod cluster;
+mod files;
 mod private;
+mod run;
 mod tasks;
 mod text;
 

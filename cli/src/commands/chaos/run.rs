@@ -225,6 +225,9 @@ fn tell(progress: Progress) {
 async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
+        crate::ports::check_masters(cluster)
+            .await
+            .map_err(|error| Failure::BadInput(error.to_string()))?;
         let operator = Operator::new(cluster, Encoding::Protobuf, cluster.seams()).with_limit(CLUSTER_LIMIT);
         if let Err(error) = operator.get_master().await {
             let cluster = cluster.addresses().join(",");

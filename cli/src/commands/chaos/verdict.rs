@@ -10,6 +10,9 @@ use crate::output::{say, table};
 /// Violations of one check that are printed; the report has more.
 const SHOWN_MAX: usize = 3;
 
+/// How the reasons begin that a longer run removes. They are stored in histories as text.
+const TOO_SHORT: &str = "run too short: ";
+
 /// Whether an independent checker is asked too.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PorcupineFlags {
@@ -66,15 +69,42 @@ pub(super) fn print(verdicts: &Verdicts) {
     for defect in &verdicts.defects {
         say(&format!("VIOLATED  {defect}"));
     }
-    for reason in &verdicts.not_valid {
+    let (short, invalid): (Vec<_>, Vec<_>) = verdicts
+        .not_valid
+        .iter()
+        .partition(|reason| reason.starts_with(TOO_SHORT));
+    for reason in invalid {
         say(&format!("not valid: {reason}"));
     }
     let calls = verdicts.acknowledged;
     say(&match verdicts.conclusion() {
         Conclusion::Held => format!("verdict: everything held ({calls} acknowledged calls)"),
         Conclusion::Violated => format!("verdict: VIOLATED ({calls} acknowledged calls)"),
+        Conclusion::NotDecided if !short.is_empty() => format!(
+            "verdict: not decided ({calls} acknowledged calls): no violation, but the run was too short: {}",
+            shortfall(&short)
+        ),
         Conclusion::NotDecided => format!("verdict: not decided ({calls} acknowledged calls)"),
     });
+}
+
+/// What a run was too short to show, in one sentence.
+fn shortfall(reasons: &[&String]) -> String {
+    let (mut faults, mut parts) = (Vec::new(), Vec::new());
+    for reason in reasons {
+        let reason = reason.trim_start_matches(TOO_SHORT);
+        match reason
+            .strip_prefix("fault ")
+            .and_then(|rest| rest.strip_suffix(" never completed"))
+        {
+            Some(fault) => faults.push(fault),
+            None => parts.push(reason.to_owned()),
+        }
+    }
+    if !faults.is_empty() {
+        parts.push(format!("faults not tested: {}", faults.join(", ")));
+    }
+    parts.join("; ")
 }
 
 /// The gravest of several.

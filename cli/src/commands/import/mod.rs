@@ -60,7 +60,7 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
     // Whatever is shown or written is what a master would accept.
     let initial = InitialState::of(&state).map_err(|why| anyhow::anyhow!("{}: {why}", args.from))?;
     let other = match (&args.compare, &args.to) {
-        (Some(masters), _) => ask(&operator(args, masters.clone())?).await?,
+        (Some(masters), _) => ask(&operator(args, masters.clone()).await?).await?,
         (None, Some(file)) if args.dry_run => read_file(file)?.unwrap_or_default(),
         (None, Some(file)) => {
             write(file, &state)?;
@@ -91,7 +91,7 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
     if let Some(state) = read_file(Path::new(&args.from))? {
         return Ok(state);
     }
-    let operator = operator(args, args.from.parse()?)?;
+    let operator = operator(args, args.from.parse()?).await?;
     let mut state = ask(&operator)
         .await
         .with_context(|| format!("cannot read {}", args.from))?;
@@ -112,8 +112,8 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
     Ok(state)
 }
 
-fn operator(args: &Args, masters: MasterList) -> anyhow::Result<Operator> {
-    let masters = args.credential.for_masters(masters)?;
+async fn operator(args: &Args, masters: MasterList) -> anyhow::Result<Operator> {
+    let masters = args.credential.checked(masters).await?;
     Ok(Operator::new(&masters, Encoding::Json, masters.seams()))
 }
 
@@ -139,12 +139,12 @@ async fn ask(operator: &Operator) -> anyhow::Result<Response> {
 
 /// `None`: there is no such file.
 fn read_file(file: &Path) -> anyhow::Result<Option<Response>> {
-    let bytes = match std::fs::read(file) {
-        Ok(bytes) => bytes,
+    let text = match user_file::read(file, user_file::Kind::Import) {
+        Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
-    let state = proto::json::from_slice(&bytes, "Response")
+    let state = proto::json::from_slice(text.as_bytes(), "Response")
         .with_context(|| format!("{} is not a state file", file.display()))?;
     Ok(Some(state))
 }

@@ -97,6 +97,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         true => Some(kubernetes::add(&mut plan, &work_dir, &args).await?),
         false => None,
     };
+    plan.name_agents()?;
     let narrator = Narrator::start();
     introduce(&plan, &work_dir, is_temporary, args.demo);
     if let Some(control_plane) = &control_plane {
@@ -187,11 +188,13 @@ fn introduce(plan: &Plan, work_dir: &Path, is_temporary: bool, demo: bool) {
     if !demo {
         let program = std::env::args().next().unwrap_or_else(|| "mesoraft".to_owned());
         let masters = plan.master_list();
+        if let Some(master) = plan.of_kind(Kind::Master).next() {
+            say(&format!("Web UI: http://{}/", master.address));
+        }
         say("Try next, in another terminal:");
         say(&format!("  {program} status --master={masters}"));
-        say(&format!(
-            "  {program} run --master={masters} --command='echo hello from $(hostname)'"
-        ));
+        say(&format!("  {program} top --master={masters}"));
+        say(&format!("  {program} run --master={masters} -- echo hello"));
         say("  kill -9 <pid of the leading master>     and watch the failover here");
         say("Ctrl-C stops everything.");
         say("");

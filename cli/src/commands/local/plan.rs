@@ -101,6 +101,21 @@ impl Plan {
         })
     }
 
+    /// Gives each agent its own host name, below `localhost` so that it resolves to this machine.
+    ///
+    /// An agent cannot be renamed, so one that an earlier release has started keeps its address as its name.
+    pub(crate) fn name_agents(&mut self) -> anyhow::Result<()> {
+        for member in &mut self.members {
+            let is_named = member.args.iter().any(|flag| flag.starts_with("--hostname="));
+            let marker = member.data.with_extension("named");
+            if member.kind == Kind::Agent && !is_named && (marker.exists() || !member.data.exists()) {
+                std::fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
+                member.args.push(format!("--hostname={}.localhost", member.name));
+            }
+        }
+        Ok(())
+    }
+
     /// Members of one kind, in order.
     pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(move |member| member.kind == kind)

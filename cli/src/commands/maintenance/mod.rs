@@ -69,7 +69,7 @@ enum Action {
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
         let now = Seams::real().clock.now_micros();
-        let operator = args.masters.operator()?;
+        let operator = args.masters.operator().await?;
         run(&operator, args.action, now).await?;
         Ok(ExitCode::SUCCESS)
     })

@@ -56,7 +56,7 @@ enum Action {
 /// Does what is asked; exit code 0 when it is done.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_command(async {
-        let operator = args.masters.operator()?;
+        let operator = args.masters.operator().await?;
         run(&operator, args.action).await?;
         Ok(ExitCode::SUCCESS)
     })

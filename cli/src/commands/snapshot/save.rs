@@ -39,7 +39,7 @@ pub(super) async fn save(masters: MasterFlags, args: Args) -> anyhow::Result<()>
     let mut target = Target::new(&args.file, args.overwrite)?;
     match &args.work_dir {
         Some(work_dir) => read(work_dir, &mut target)?,
-        None => download(&masters.operator()?.with_limit(PATIENCE), &mut target).await?,
+        None => download(&masters.operator().await?.with_limit(PATIENCE), &mut target).await?,
     }
     // What counts is what is in the file, whoever said what.
     let file = target.file();

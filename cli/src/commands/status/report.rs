@@ -233,6 +233,7 @@ impl Report {
         }
         if let Some(fleet) = &self.fleet {
             lines.extend(fleet_lines(fleet));
+            lines.push(version_line(&self.replicas, &fleet.version));
         }
         lines.extend(upgrade::line(&self.replicas, self.leader.as_deref()));
         lines.extend(began_with::line(&self.replicas, self.leader.as_deref()));
@@ -361,8 +362,21 @@ fn fleet_lines(fleet: &Fleet) -> Vec<String> {
             "tasks     {tasks}; {} unreachable, {} completed",
             fleet.tasks_unreachable, fleet.tasks_completed
         ),
-        format!("version   {}", fleet.version),
     ]
+}
+
+/// The Mesos version stays the first word, where scripts read it.
+fn version_line(replicas: &[Replica], mesos: &str) -> String {
+    let programs = replicas
+        .iter()
+        .filter_map(|replica| Some(replica.versions.as_ref()?.program.as_str()));
+    let mut programs: Vec<&str> = programs.filter(|program| !program.is_empty()).collect();
+    programs.sort_unstable();
+    programs.dedup();
+    match programs[..] {
+        [] => format!("version   {mesos}"),
+        _ => format!("version   {mesos} (Mesos API), mesoraft {}", programs.join(" and ")),
+    }
 }
 
 fn short(state: &str) -> String {

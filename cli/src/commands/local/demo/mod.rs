@@ -63,7 +63,7 @@ pub(super) async fn run(
 
     let masters: MasterList = plan.master_list().parse()?;
     await_agents(plan, &masters, narrator).await?;
-    let framework = Framework::start(masters, "mesoraft-demo")?;
+    let framework = Framework::start(masters, "mesoraft-demo", "*", false)?;
     let mut demo = Demo::new(plan, supervisor, events, *narrator, leaders, framework)?;
     demo.start_long_tasks().await?;
     demo.calm().await?;
@@ -149,9 +149,9 @@ impl<'a> Demo<'a> {
     fn submit(&mut self, id: String, command: &str) {
         let spec = TaskSpec {
             id,
-            command: command.to_owned(),
+            command: vec![command.to_owned()],
             resources: self.resources.clone(),
-            image: None,
+            ..TaskSpec::default()
         };
         self.framework.submit(spec);
     }
@@ -263,6 +263,11 @@ impl<'a> Demo<'a> {
             .filter(|task| task.spec.id.starts_with("long"))
             .collect();
         let deadline = Instant::now() + PATIENCE;
+        let framework = self
+            .framework
+            .scheduler()
+            .framework_id()
+            .context("the framework is not subscribed")?;
         for task in tasks {
             let agent = self
                 .plan
@@ -270,7 +275,7 @@ impl<'a> Demo<'a> {
                 .find(|agent| agent.address == task.agent_address);
             let agent = agent.with_context(|| format!("task {} runs on an unknown agent", task.spec.id))?;
             let found = loop {
-                match LongTask::find(&task.spec.id, &task.task_id, agent) {
+                match LongTask::find(&framework.value, task, agent) {
                     Ok(found) => break found,
                     // The shell has not written its process id yet.
                     Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(20)).await,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 
 use crate::commands::local::plan::Member;
+use crate::framework::TaskRecord;
 use crate::process::{self, ProcessStat};
 
 /// What a long task does: it notes its process id in its sandbox (one line per start) and sleeps.
@@ -14,8 +15,6 @@ pub(super) const COMMAND: &str = "echo $$ >> starts; exec sleep 1000000";
 const COMMAND_LINE: &str = "sleep 1000000";
 /// The file the command writes.
 const STARTS_FILE: &str = "starts";
-/// Directories deeper than this below an agent's own hold no sandbox.
-const DEPTH_MAX: usize = 12;
 
 /// A long task and its process, as first found.
 #[derive(Clone, Debug)]
@@ -27,10 +26,17 @@ pub(super) struct LongTask {
 }
 
 impl LongTask {
-    /// Finds the process of the task `task_id` below the directory of its agent.
-    pub(super) fn find(id: &str, task_id: &str, agent: &Member) -> anyhow::Result<Self> {
-        let starts = find_starts(&agent.data, task_id, DEPTH_MAX)
-            .with_context(|| format!("no sandbox of {id} below {}", agent.data.display()))?;
+    /// Finds the process of a task in its sandbox. An earlier demo may have left a task with the same id there.
+    pub(super) fn find(framework: &str, task: &TaskRecord, agent: &Member) -> anyhow::Result<Self> {
+        let id = &task.spec.id;
+        let sandbox = format!("slaves/{}{}", task.agent_id.value, task.sandbox(framework));
+        // `latest` exists only in the agent's API.
+        let runs = agent.data.join(sandbox).with_file_name("");
+        let run = fs::read_dir(&runs).ok().and_then(|mut runs| runs.next());
+        let starts = run
+            .with_context(|| format!("no sandbox of {id} in {}", runs.display()))??
+            .path()
+            .join(STARTS_FILE);
         let pid = only_start(id, &starts)?;
         let process = process::stat(pid).with_context(|| format!("process {pid} of {id} is gone"))?;
         let task = LongTask {
@@ -82,36 +88,4 @@ fn only_start(id: &str, starts: &Path) -> anyhow::Result<i32> {
         [] => bail!("{id} has not started yet"),
         many => bail!("{id} was started {} times: {many:?}", many.len()),
     }
-}
-
-/// Looks below `folder` for the file of a task: a directory called like the task, and the file somewhere below it.
-fn find_starts(folder: &Path, task_id: &str, depth: usize) -> Option<PathBuf> {
-    for entry in fs::read_dir(folder).ok()?.flatten() {
-        // Links (`latest`) lead to what is found anyway.
-        if !entry.file_type().ok()?.is_dir() || depth == 0 {
-            continue;
-        }
-        let path = entry.path();
-        let found = if entry.file_name() == task_id {
-            find_file(&path, depth)
-        } else {
-            find_starts(&path, task_id, depth - 1)
-        };
-        if found.is_some() {
-            return found;
-        }
-    }
-    None
-}
-
-fn find_file(folder: &Path, depth: usize) -> Option<PathBuf> {
-    let file = folder.join(STARTS_FILE);
-    if file.is_file() {
-        return Some(file);
-    }
-    let entries = fs::read_dir(folder).ok()?.flatten();
-    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    depth
-        .checked_sub(1)
-        .and_then(|depth| folders.into_iter().find_map(|entry| find_file(&entry.path(), depth)))
 }

@@ -1,5 +1,7 @@
 //! `mesoraft run`: runs one command as one or more tasks, prints what happens to them, and ends as they end.
 
+mod task_flags;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,11 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use client::{AgentClient, Encoding, MasterList};
 use credentials::Credential;
-use master_core::resources::Resources;
 use proto::v1::{TaskState, TaskStatus};
 use seams::Seams;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::task_flags::TaskFlags;
 use crate::credential::CredentialFlag;
 use crate::duration::MesosDuration;
 use crate::framework::{Framework, Happening, TaskSpec};
@@ -24,8 +26,6 @@ const PLACED_WITHIN: Duration = Duration::from_secs(5);
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes read of a task's output in one go.
 const READ_BYTES: u64 = 64 * 1024;
-/// Bytes printed of each output stream of a finished task; the rest stays in the sandbox.
-const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// How long the teardown of the framework may take: a slow failover, a new subscription and a write.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Exit code after a signal, as shells do.
@@ -46,22 +46,16 @@ pub(crate) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
-    /// Shell command to run
-    #[arg(long = "command", value_name = "COMMAND")]
-    command: String,
+    #[command(flatten)]
+    task: TaskFlags,
 
     /// Name of the framework and of its tasks
     #[arg(long = "name", value_name = "NAME", default_value = "run")]
     name: String,
 
-    /// Resources for each task
-    #[arg(long = "resources", value_name = "RESOURCES", default_value = "cpus:0.1;mem:32")]
-    resources: String,
-
-    /// Container image, as name[:tag]; mesoraft agents do not pull and need it in their image directory [default: the
-    /// host's file system]
-    #[arg(long = "image", value_name = "IMAGE")]
-    image: Option<String>,
+    /// Role to run under; its reservations are used before unreserved resources
+    #[arg(long = "role", value_name = "ROLE", default_value = "*")]
+    role: String,
 
     /// Number of tasks to run
     #[arg(long = "instances", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -82,32 +76,20 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let resources = Resources::parse_flag(&args.resources, "*")
-        .map_err(|error| anyhow::anyhow!("--resources='{}': {error}", args.resources))?;
-    if resources.is_empty() {
-        bail!(
-            "--resources='{}': a task needs resources, for example cpus:0.1;mem:32",
-            args.resources
-        );
-    }
+    let task = args.task.spec(&args.name)?;
     let mut stop = StopSignals::catch()?;
     let deadline = args.timeout.map(|limit| Instant::now() + limit.0);
-    let masters = args.credential.for_masters(args.master.clone())?;
+    let masters = args.credential.checked(args.master.clone()).await?;
     let credential = masters.credential().cloned();
     let seams = masters.seams();
-    let mut framework = Framework::start(masters, &args.name)?;
+    let mut framework = Framework::start(masters, &args.name, &args.role, task.resources.scalar("gpus") > 0)?;
     for number in 1..=args.instances {
         let id = if args.instances == 1 {
             args.name.clone()
         } else {
             format!("{}-{number}", args.name)
         };
-        framework.submit(TaskSpec {
-            id,
-            command: args.command.clone(),
-            resources: resources.clone(),
-            image: args.image.clone(),
-        });
+        framework.submit(TaskSpec { id, ..task.clone() });
     }
     let mut run = Run {
         args,
@@ -210,7 +192,10 @@ impl Run {
             Happening::Update { id, state, status } => {
                 complain(&describe(&id, state, &status, &self.framework));
                 if state.is_terminal() {
-                    self.print_output(&id).await;
+                    // A rejected task has no sandbox.
+                    if state != TaskState::TaskError {
+                        self.print_output(&id).await;
+                    }
                     if state != TaskState::TaskFinished {
                         self.failed += 1;
                     }
@@ -252,14 +237,18 @@ impl Run {
 
     /// Prints what is new in a task's `stdout` and `stderr`. That it cannot be read is told, but decides nothing.
     async fn print_output(&mut self, id: &str) {
-        let Some(task) = self.framework.tasks().get(id) else {
+        let Some((task, framework)) = self
+            .framework
+            .tasks()
+            .get(id)
+            .zip(self.framework.scheduler().framework_id())
+        else {
             return;
         };
         let agent = AgentClient::new(task.agent_address.clone(), Encoding::Protobuf, &self.seams);
         let agent = agent.with_credential(self.credential.as_ref());
-        let task_id = task.task_id.clone();
         let printed = self.outputs.entry(id.to_owned()).or_default();
-        if let Err(error) = copy_output(&agent, &task_id, printed).await {
+        if let Err(error) = copy_output(&agent, &task.sandbox(&framework.value), printed).await {
             self.complain_once(id, format!("the output of {id} cannot be read: {error:#}"));
         }
     }
@@ -298,18 +287,19 @@ fn describe(id: &str, state: TaskState, status: &TaskStatus, framework: &Framewo
 }
 
 /// Copies what is new of a task's output to ours.
-async fn copy_output(agent: &AgentClient, task_id: &str, printed: &mut Printed) -> anyhow::Result<()> {
-    let state: serde_json::Value = serde_json::from_slice(&agent.state().await?).context("invalid agent state")?;
-    let sandbox = sandbox(&state, task_id).context("the agent reports no sandbox for the task")?;
+async fn copy_output(agent: &AgentClient, sandbox: &str, printed: &mut Printed) -> anyhow::Result<()> {
     for file in ["stdout", "stderr"] {
         let offset = printed.entry(file).or_insert(0);
-        while *offset < OUTPUT_BYTES_MAX {
-            let (_, data) = agent
+        // Up to the size at the first read, so that a task that keeps writing does not starve the others.
+        let mut end = u64::MAX;
+        while *offset < end {
+            let (size, data) = agent
                 .read_file(&format!("{sandbox}/{file}"), *offset, READ_BYTES)
                 .await?;
             if data.is_empty() {
                 break;
             }
+            end = end.min(size);
             *offset += data.len() as u64;
             let mut stream: Box<dyn std::io::Write> = if file == "stdout" {
                 Box::new(std::io::stdout())
@@ -323,41 +313,4 @@ async fn copy_output(agent: &AgentClient, task_id: &str, printed: &mut Printed) 
         }
     }
     Ok(())
-}
-
-/// The sandbox of a task in an agent's `/state`: the `directory` of its executor, which is named after it.
-fn sandbox(state: &serde_json::Value, task_id: &str) -> Option<String> {
-    let frameworks = ["frameworks", "completed_frameworks"]
-        .into_iter()
-        .filter_map(|key| state.get(key)?.as_array());
-    for framework in frameworks.flatten() {
-        let executors = ["executors", "completed_executors"]
-            .into_iter()
-            .filter_map(|key| framework.get(key)?.as_array());
-        for executor in executors.flatten() {
-            let names = ["id", "executor_id"]
-                .into_iter()
-                .filter_map(|key| executor.get(key)?.as_str());
-            if names.into_iter().any(|name| name == task_id) {
-                return executor.get("directory")?.as_str().map(str::to_owned);
-            }
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_sandbox_is_found_among_running_and_completed_executors() {
-        let state = serde_json::json!({
-            "frameworks": [{"executors": [{"id": "a", "directory": "/w/a"}]}],
-            "completed_frameworks": [{"completed_executors": [{"executor_id": "b", "directory": "/w/b"}]}],
-        });
-        assert_eq!(sandbox(&state, "a").as_deref(), Some("/w/a"));
-        assert_eq!(sandbox(&state, "b").as_deref(), Some("/w/b"));
-        assert_eq!(sandbox(&state, "c"), None);
-    }
 }
