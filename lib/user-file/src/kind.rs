@@ -141,7 +141,7 @@ fn has_key(json: &str, key: &str) -> bool {
 }
 
 fn is_credential(line: &str) -> bool {
-    const SYNTAX: [char; 8] = [':', '=', ',', ';', '{', '[', '(', '"'];
+    const SYNTAX: [char; 9] = [':', '=', ',', ';', '{', '[', '(', '<', '"'];
     let words: Vec<&str> = line.split_ascii_whitespace().take(3).collect();
     matches!(words[..], [principal, secret] if !principal.contains(SYNTAX) && !secret.starts_with(SYNTAX))
 }

@@ -180,7 +180,9 @@ fn a_wrong_history_is_refused_with_exit_code_2() -> Result<()> {
     let path = folder.path().join("history");
     let name = path.display().to_string();
     expect(&["check", &name], 2, &[&name])?;
-    std::fs::write(&path, "no history\n")?;
+    std::fs::write(&path, "alice secret\n")?;
+    expect(&["check", &name], 2, &["expected a chaos history", "credentials"])?;
+    std::fs::write(&path, "this is no history\n")?;
     expect(&["check", &name], 2, &["line 1", "not a record"])?;
     std::fs::write(&path, "")?;
     expect(&["check", &name], 2, &["does not begin"])
