@@ -41,6 +41,8 @@ struct Checkpoint {
     node: Option<(String, NodeSettings)>,
     groups: Option<Groups>,
     is_started: bool,
+    #[serde(default)]
+    bursts: bool,
     /// By id.
     tasks: BTreeMap<String, Task>,
     /// Ended tasks, until the agent has acknowledged that.
@@ -247,7 +249,13 @@ impl Node {
                 self.bootstrap = Some(bootstrap);
                 (self.checks, self.checked_at, self.findings) = (JoinSet::new(), None, None);
             }
-            Order::Release(ids) => {
+            Order::Burst(bursts) => self.known.bursts = bursts,
+            Order::Ports(ports) => {
+                if let Some((_, settings)) = &mut self.known.node {
+                    settings.agent_ports = ports;
+                }
+            }
+            Order::Release(ids) | Order::Exchange { tasks: ids, .. } => {
                 for (_, task) in self.known.tasks.iter_mut().filter(|(id, _)| ids.contains(id)) {
                     task.released_at.get_or_insert_with(SystemTime::now);
                 }
@@ -414,6 +422,8 @@ impl Node {
         let report = Report {
             command: settings.command.clone(),
             is_started: self.known.is_started,
+            bursts: Some(false),
+            ports: settings.agent_ports.clone(),
             has_joined: self.services.has_joined(),
             problems: problems.chain(errors.map(|error| error.to_string())).collect(),
             network_problem: self

@@ -49,6 +49,9 @@ pub(crate) struct NodeSettings {
     /// All that the agent has.
     pub(crate) agent_millicores: u64,
     pub(crate) agent_megabytes: u64,
+    /// Intervals, both ends included. [`Order::Ports`] replaces them.
+    #[serde(default)]
+    pub(crate) agent_ports: Vec<(u64, u64)>,
     pub(crate) drain_seconds: u64,
 }
 
@@ -57,8 +60,12 @@ pub(crate) struct NodeSettings {
 pub(crate) struct Share {
     /// The uid by which the kubelet knows the pod.
     pub(crate) pod: String,
+    /// Mesos guarantees the pod the sum over its tasks. That is less than its request while a resize is deferred.
     pub(crate) megabytes: u64,
     pub(crate) grace_seconds: u64,
+    /// The pod's `spec.priority`.
+    #[serde(default)]
+    pub(crate) priority: i32,
 }
 
 /// From the framework.
@@ -70,6 +77,17 @@ pub(crate) enum Order {
     Join(String),
     /// The pods of these tasks are over.
     Release(Vec<String>),
+    /// As [`Order::Release`], and the master is asked to offer the resources to this framework first.
+    Exchange {
+        tasks: Vec<String>,
+        role: String,
+        /// The pod shrinks: the tasks end at once, and the pod keeps its guarantee until its next task arrives.
+        keep_pod: bool,
+    },
+    /// Whether pods may use free memory beyond their tasks. Otherwise they share one hard limit.
+    Burst(bool),
+    /// [`NodeSettings::agent_ports`].
+    Ports(Vec<(u64, u64)>),
     /// End the node.
     Stop,
 }
@@ -87,6 +105,12 @@ pub(crate) struct Report {
     pub(crate) problems: Vec<String>,
     /// Why only pods with `hostNetwork` can. That is how most pod networks are installed.
     pub(crate) network_problem: Option<String>,
+    /// The mode in force. `None` from an executor that knows neither [`Order::Burst`], [`Order::Ports`] nor [`Order::Exchange`].
+    #[serde(default)]
+    pub(crate) bursts: Option<bool>,
+    /// [`NodeSettings::agent_ports`].
+    #[serde(default)]
+    pub(crate) ports: Vec<(u64, u64)>,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

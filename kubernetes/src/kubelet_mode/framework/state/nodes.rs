@@ -364,6 +364,7 @@ impl State {
             kube_proxy_flags: config.kube_proxy_flags.clone(),
             agent_millicores: size.millicores,
             agent_megabytes: size.megabytes,
+            agent_ports: agent.ports.clone(),
             drain_seconds: config.drain_timeout.as_secs(),
         }
     }

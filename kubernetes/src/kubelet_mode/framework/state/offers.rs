@@ -188,6 +188,7 @@ impl State {
             pod: pod.static_uid.as_ref().unwrap_or(&uid).clone(),
             megabytes: size.megabytes,
             grace_seconds: pod.grace_seconds,
+            priority: 0,
         };
         let name = format!("{}/{}", pod.id.namespace, pod.id.name);
         let task = destination.task(&id, name, self.offers.take(place, wish)?, &Assignment::Pod(share));
