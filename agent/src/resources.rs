@@ -143,7 +143,8 @@ fn add_host_defaults(resources: &mut Vec<Resource>, default_role: &str, work_dir
     resources.extend(missing);
 }
 
-fn memory_megabytes() -> Option<f64> {
+/// The memory of the host.
+pub(crate) fn memory_megabytes() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kilobytes: f64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

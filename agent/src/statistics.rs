@@ -8,6 +8,7 @@ use std::path::Path;
 use proto::v1::ResourceStatistics;
 
 use crate::book::ListedContainer;
+use crate::supervisor::cgroup::linked;
 
 /// Fills the statistics of containers in.
 pub(crate) fn fill(containers: &mut [ListedContainer], timestamp: f64) {
@@ -28,6 +29,10 @@ pub(crate) fn fill(containers: &mut [ListedContainer], timestamp: f64) {
             if let Some(own) = own {
                 add(&mut sum, &own);
                 is_known = true;
+            }
+            let slices = cgroup.iter().filter_map(|cgroup| linked(cgroup).ok()).flatten();
+            for usage in slices.filter_map(|slice| of_cgroup(&slice)) {
+                add(&mut sum, &usage);
             }
         }
         listed.container.resource_statistics = is_known.then_some(sum);

@@ -289,7 +289,7 @@ async fn the_limit_of_a_custom_executor_grows_with_its_tasks_and_groups_below_it
             .unwrap()
             .trim()
             .parse::<u64>()
-            .unwrap()
+            .unwrap_or(u64::MAX)
             >> 20
     };
     assert_eq!(megabytes(), 64);
@@ -298,6 +298,19 @@ async fn the_limit_of_a_custom_executor_grows_with_its_tasks_and_groups_below_it
     master.send("RunTaskMessage", &second);
     master.until("two", TaskState::TaskRunning).await;
     assert_eq!(megabytes(), 192);
+    let unlimited = |task| TaskInfo {
+        limits: [("mem".to_owned(), proto::v1::value::Scalar { value: f64::INFINITY })].into(),
+        ..with_memory(task, 1.0)
+    };
+    let mut third = master.run_message(unlimited(custom("three")));
+    third.launch_executor = Some(false);
+    master.send("RunTaskMessage", &third);
+    master.until("three", TaskState::TaskRunning).await;
+    assert!(megabytes() > 1 << 40, "the limit was not lifted");
+    let pids = PathBuf::from(group.to_str().unwrap().replace("/memory/", "/pids/")).join("pids.max");
+    assert_eq!(std::fs::read_to_string(pids).unwrap(), "98304\n");
+    master.run(unlimited(shell("bursting", "grep -x 999 /proc/self/oom_score_adj")));
+    master.until("bursting", TaskState::TaskFinished).await;
 
     // As a container runtime does it: the process is no descendant of the executor.
     let mut pod = std::process::Command::new("sleep").arg("60").spawn().unwrap();

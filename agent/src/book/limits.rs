@@ -3,7 +3,7 @@
 use proto::v1::{Resource, TaskInfo};
 
 use super::{Book, Effect, Executor, ExecutorKind};
-use crate::resources::scalar_total;
+use crate::resources::{memory_megabytes, scalar_total};
 use crate::supervisor::spec::{CPU_PERIOD_MICROS, CPU_WEIGHT_PER_CPU, CgroupSpec};
 
 /// Range of `cpu.weight`.
@@ -12,8 +12,11 @@ const CPU_WEIGHT_MIN_MAX: (f64, f64) = (1.0, 10_000.0);
 /// The kernel takes no smaller `cpu.max`.
 const CPU_MAX_MICROS_MIN: f64 = 1_000.0;
 
-/// `pids.max`: a fork bomb must not take the host with it.
+/// `pids.max` for each task: a fork bomb must not take the host with it.
 const PIDS_MAX: u64 = 32_768;
+
+/// The kernel takes no larger `pids.max`.
+const KERNEL_PIDS_MAX: u64 = 1 << 22;
 
 impl Book {
     /// The control group of a task that the agent runs itself.
@@ -51,7 +54,11 @@ impl Book {
             .filter_map(|task| limit(task, "mem").or_else(|| amount(&task.resources, "mem")));
         let megabytes: f64 = megabytes.chain(amount(own, "mem")).sum();
         let memory_bytes = megabytes.is_finite().then_some((megabytes * 1024.0 * 1024.0) as u64);
-        let cpus = amount(tasks.iter().flat_map(|task| &task.resources).chain(own), "cpus");
+        let allocated = |name| amount(tasks.iter().flat_map(|task| &task.resources).chain(own), name);
+        let cpus = allocated("cpus");
+        let bursts = tasks
+            .iter()
+            .any(|task| limit(task, "mem") > amount(&task.resources, "mem"));
         let (min, max) = CPU_WEIGHT_MIN_MAX;
         Some(CgroupSpec {
             path: root.path.join(process),
@@ -59,9 +66,16 @@ impl Book {
             memory_bytes: memory_bytes.filter(|bytes| *bytes > 0),
             cpu_weight: cpus.map(|cpus| (cpus * CPU_WEIGHT_PER_CPU as f64).clamp(min, max) as u64),
             cpu_max_micros: None,
-            pids_max: Some(PIDS_MAX),
+            pids_max: Some((PIDS_MAX * tasks.len().max(1) as u64).min(KERNEL_PIDS_MAX)),
+            oom_score_adj: allocated("mem").filter(|_| bursts).and_then(oom_score_adj),
         })
     }
+}
+
+/// When the host runs out of memory, this ranks a process above its allocation before any that is within its own.
+/// Apache Mesos and Kubernetes use the same formula.
+fn oom_score_adj(allocated_megabytes: f64) -> Option<u16> {
+    Some((1000.0 - 1000.0 * allocated_megabytes / memory_megabytes()?) as u16)
 }
 
 fn amount<'a>(resources: impl IntoIterator<Item = &'a Resource>, name: &str) -> Option<f64> {

@@ -25,6 +25,9 @@ const DESTROY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Version 1 does not tell when a group has become empty.
 const DESTROY_POLL: Duration = Duration::from_millis(5);
 
+/// See [`linked`].
+const LINK_PREFIX: &str = "linked-";
+
 /// Where processes of an agent are kept.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
@@ -154,16 +157,24 @@ impl<'a> Cgroup<'a> {
 
     /// Moves a process into the group.
     pub(crate) fn adopt(&self, pid: Pid) -> io::Result<()> {
-        self.directories()
-            .try_for_each(|directory| fs::write(directory.join("cgroup.procs"), pid.to_string()))
+        let join = |group: &Path| fs::write(group.join("cgroup.procs"), pid.to_string());
+        self.directories().try_for_each(|directory| match join(directory) {
+            // In version 2, a group that delegates controllers to its children takes no processes.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                let leaf = directory.join("adopted");
+                fs::create_dir_all(&leaf).and_then(|()| join(&leaf))
+            }
+            result => result,
+        })
     }
 
-    /// Kills every process in the group and below it, and waits until they are gone.
+    /// Kills every process in the group, below it and in [`linked`] groups, and waits until they are gone.
     pub(crate) fn kill(&self) -> io::Result<()> {
         // Before Linux 5.14 and with version 1 the kernel cannot kill a whole group. There it keeps the victims from forking.
         for (file, value) in [("cgroup.kill", "1"), ("pids.max", "0")] {
             write_where_known(self.directories(), file, value)?;
         }
+        write_where_known(&linked(&self.0.path)?, "cgroup.kill", "1")?;
         let deadline = Instant::now() + DESTROY_TIMEOUT;
         loop {
             let processes = self.processes()?;
@@ -185,7 +196,11 @@ impl<'a> Cgroup<'a> {
 
     fn processes(&self) -> io::Result<Vec<Pid>> {
         let mut processes = Vec::new();
-        for group in deepest_first(&self.0.path)? {
+        let mut groups = deepest_first(&self.0.path)?;
+        for target in linked(&self.0.path)? {
+            groups.extend(deepest_first(&target)?);
+        }
+        for group in groups {
             let listed = unless_gone(fs::read_to_string(group.join("cgroup.procs")))?;
             // 0 stands for a process of another pid namespace.
             let ids = listed.lines().filter_map(|line| line.parse().ok()).filter(|id| *id > 0);
@@ -194,18 +209,20 @@ impl<'a> Cgroup<'a> {
         Ok(processes)
     }
 
-    /// Whether the kernel killed something in the group for want of memory.
+    /// Whether the kernel killed something in the group for want of memory. A group below it that has reached a limit of
+    /// its own, such as a pod, does not count.
     pub(crate) fn memory_limit_reached(&self) -> bool {
-        let file = if self.is_v1() {
-            "memory.oom_control"
-        } else {
-            "memory.events"
+        let happened = |file: &str, event: &str| {
+            let events = fs::read_to_string(self.0.path.join(file)).ok()?;
+            let mut counts = events.lines().filter_map(|line| line.split_once(' '));
+            Some(counts.any(|(name, count)| name == event && count != "0"))
         };
-        fs::read_to_string(self.0.path.join(file)).is_ok_and(|events| {
-            events
-                .lines()
-                .any(|line| line.strip_prefix("oom_kill ").is_some_and(|count| count.trim() != "0"))
-        })
+        if self.is_v1() {
+            return happened("memory.oom_control", "oom_kill") == Some(true);
+        }
+        // Before Linux 5.2 there is only one file, and its counts are local.
+        let is_local = |event| happened("memory.events.local", event).unwrap_or(true);
+        happened("memory.events", "oom_kill") == Some(true) && (is_local("oom") || is_local("oom_kill"))
     }
 
     /// Removes the group and those below it; fails while something still lives in them.
@@ -217,6 +234,21 @@ impl<'a> Cgroup<'a> {
         }
         Ok(())
     }
+}
+
+/// The systemd slices that belong to a container, although systemd cannot place them inside it. The container claims the
+/// top-level `NAME.slice` by creating the child group `linked-NAME.slice`, which takes the agent's own privileges.
+pub(crate) fn linked(container: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries: Vec<fs::DirEntry> = unless_gone(fs::read_dir(container).and_then(Iterator::collect))?;
+    let target = |entry: &fs::DirEntry| {
+        let name = entry.file_name();
+        let slice = name
+            .to_str()?
+            .strip_prefix(LINK_PREFIX)
+            .filter(|name| name.ends_with(".slice"))?;
+        Some(container.parent()?.with_file_name(slice))
+    };
+    Ok(entries.iter().filter_map(target).collect())
 }
 
 /// Writes a file in those of the directories whose hierarchy has it.
@@ -310,6 +342,7 @@ mod tests {
             cpu_weight: None,
             cpu_max_micros: Some(150_000),
             pids_max: Some(100),
+            oom_score_adj: None,
         };
         let cgroup = Cgroup::create(&spec).unwrap();
         let read = |name: &str| fs::read_to_string(spec.path.join(name)).ok();
@@ -327,6 +360,10 @@ mod tests {
         ] {
             fs::write(spec.path.join("memory.events"), events).unwrap();
             assert_eq!(cgroup.memory_limit_reached(), expected, "{events}");
+        }
+        for (local, expected) in [("oom 0\noom_kill 0\n", false), ("oom 1\noom_kill 0\n", true)] {
+            fs::write(spec.path.join("memory.events.local"), local).unwrap();
+            assert_eq!(cgroup.memory_limit_reached(), expected, "{local}");
         }
     }
 }

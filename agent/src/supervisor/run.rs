@@ -285,10 +285,26 @@ fn in_cgroup<T>(cgroup: Option<&Cgroup>, start: impl FnOnce() -> Result<T, Strin
     cgroup
         .enter()
         .map_err(|error| format!("cannot enter the cgroup: {error}"))?;
-    let started = start();
+    let started = with_oom_score(cgroup.0.oom_score_adj, start);
     if let Err(error) = cgroup.leave() {
         eprintln!("cannot leave the cgroup: {error}");
     }
+    started
+}
+
+/// A process that is started meanwhile inherits the score.
+fn with_oom_score<T>(score: Option<u16>, start: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    const FILE: &str = "/proc/self/oom_score_adj";
+    let Some(score) = score else { return start() };
+    let own = std::fs::read_to_string(FILE).map_err(|error| format!("cannot read {FILE}: {error}"))?;
+    let set = |value: &str| {
+        if let Err(error) = std::fs::write(FILE, value) {
+            eprintln!("cannot write {FILE}: {error}");
+        }
+    };
+    set(&score.to_string());
+    let started = start();
+    set(&own);
     started
 }
 

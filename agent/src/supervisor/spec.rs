@@ -69,6 +69,9 @@ pub(crate) struct CgroupSpec {
     pub(crate) cpu_max_micros: Option<u64>,
     /// `pids.max`.
     pub(crate) pids_max: Option<u64>,
+    /// The `oom_score_adj` of a process that may use more memory than it was allocated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) oom_score_adj: Option<u16>,
 }
 
 /// An image by name.
