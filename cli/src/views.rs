@@ -4,7 +4,7 @@ use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
 use pages::path;
 use pages::text::printable;
-use pages::view::{AgentRow, FrameworkRow, FrameworkState, List, Task, TaskRow};
+use pages::view::{AgentRow, FrameworkRow, FrameworkState, List, Pod, Task, TaskRow};
 use serde::de::DeserializeOwned;
 
 /// The most rows that a master gives at once.
@@ -119,13 +119,31 @@ pub(crate) async fn task(operator: &Operator, name: &str, framework: Option<&str
             found.total
         );
     }
+    if rows.is_empty() && has_kubelets(operator, &framework).await? {
+        bail!(
+            "no task matches '{name}'; a pod has none until it is scheduled, see: kubectl describe pod -n NAMESPACE POD"
+        );
+    }
     // Of an id that was used again, the newest run counts.
     let mut seen = std::collections::BTreeSet::new();
     rows.retain(|row| seen.insert((row.framework.id.clone(), row.id.clone())));
+    // Likewise of the tasks of a pod that was resized.
+    let mut pods = std::collections::BTreeSet::new();
+    rows.retain(|row| {
+        row.id == name
+            || Pod::of_task(&row.id, &row.name)
+                .is_none_or(|pod| pods.insert((row.framework.id.clone(), pod.uid, row.ended)))
+    });
     let rank = |row: &TaskRow| (row.id == name, row.id != name && row.name == name, !row.ended);
     best("task", name, rows, rank, |row| {
         format!("{} --framework={}", row.id, row.framework.id)
     })
+}
+
+async fn has_kubelets(operator: &Operator, framework: &str) -> anyhow::Result<bool> {
+    let filter = [("q", "node."), ("state", "active"), ("framework", framework)];
+    let found: List<TaskRow> = list(operator, path::TASKS, &filter, PAGE_ROWS).await?;
+    Ok(found.items.iter().any(|row| Pod::is_node_task(&row.id, &row.name)))
 }
 
 async fn tasks_with_id(operator: &Operator, id: &str, framework: &str) -> anyhow::Result<Vec<TaskRow>> {

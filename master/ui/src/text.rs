@@ -151,6 +151,16 @@ pub fn constant(name: &str) -> String {
     rest.unwrap_or(name).replace('_', " ").to_lowercase()
 }
 
+/// One argument as it would be typed in a shell.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
+    if is_plain {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use client::{AgentClient, ContainerInput, ContainerSession, Encoding, MasterList, Operator, SessionEvent};
 use nix::sys::signal::Signal;
+use pages::text::shell_word;
+use pages::view::Pod;
 use proto::v1::tty_info::WindowSize;
 use proto::v1::{CommandInfo, ContainerId};
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,6 +47,21 @@ async fn session(masters: &MasterList, operator: &Operator, args: Args) -> anyho
     let view = super::details(operator, &args.task.find(operator).await?).await?;
     let id = shown(&view.task.id);
     ensure!(!view.task.ended, "task {id} has ended: {}", view.task.state);
+    // The task's container is the node's, in which the command would run as root on the host.
+    if let Some(pod) = Pod::of_task(&view.task.id, &view.task.name) {
+        let exec = match (args.tty, args.interactive) {
+            (true, _) => "exec -it",
+            (false, true) => "exec -i",
+            (false, false) => "exec",
+        };
+        let words: Vec<String> = args.command.iter().map(|word| shell_word(word)).collect();
+        bail!(
+            "{} is a Kubernetes pod; use: {} -- {}",
+            view.task.name,
+            pod.kubectl(exec),
+            words.join(" ")
+        );
+    }
     let container = view
         .container_id
         .into_iter()

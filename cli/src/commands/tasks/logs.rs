@@ -1,9 +1,9 @@
 //! `mesoraft tasks logs`: a file of a sandbox through the leader, each byte once, also across failovers.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use client::{Operator, OperatorError};
 use pages::path;
-use pages::view::TaskRow;
+use pages::view::{Pod, TaskRow};
 
 use super::TaskName;
 use crate::output::{complain, write};
@@ -33,6 +33,17 @@ pub(super) struct Args {
 
 pub(super) async fn print(operator: &Operator, args: Args) -> anyhow::Result<()> {
     let mut task = args.task.find(operator).await?;
+    if let Some(pod) = Pod::of_task(&task.id, &task.name)
+        && matches!(args.file.as_str(), "stdout" | "stderr")
+    {
+        let follow = if args.follow { " -f" } else { "" };
+        let tail = args.tail.map(|lines| format!(" --tail={lines}")).unwrap_or_default();
+        bail!(
+            "{} is a Kubernetes pod; use: {}{follow}{tail}",
+            task.name,
+            pod.kubectl("logs")
+        );
+    }
     // Until then it may have no sandbox.
     while args.follow && task.state == "TASK_STAGING" {
         tokio::time::sleep(INTERVAL).await;

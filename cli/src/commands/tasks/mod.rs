@@ -12,10 +12,10 @@ use anyhow::ensure;
 use clap::Subcommand;
 use client::{Encoding, MasterList, Operator};
 use pages::path;
-use pages::view::{Directory, List, Task, TaskItem, TaskPage, TaskRow};
+use pages::view::{Directory, List, Pod, Task, TaskItem, TaskPage, TaskRow};
 
 use crate::credential::MasterFlags;
-use crate::output::{say, shown};
+use crate::output::{complain, say, shown};
 use crate::question::{is_agreed, require_whole_name};
 use crate::views::{self, PAGE_ROWS, of_task};
 use crate::watch::{INTERVAL, ViewFlags};
@@ -126,6 +126,12 @@ async fn run(masters: &MasterList, action: Action) -> anyhow::Result<ExitCode> {
         Action::Logs(args) => logs::print(operator, args).await?,
         Action::Files { task, directory, view } => {
             let (task, directory) = (task.find(operator).await?, directory.unwrap_or_default());
+            if let Some(pod) = Pod::of_task(&task.id, &task.name) {
+                complain(&format!(
+                    "these are the files of the pod's node; for its own, use: {} -- ls",
+                    pod.kubectl("exec")
+                ));
+            }
             view.show(async || files(operator, &task, &directory).await, table::files)
                 .await?;
         }
@@ -205,6 +211,9 @@ async fn kill(operator: &Operator, name: &TaskName, yes: bool, wait: bool) -> an
         operator
             .submit(path::ACTION, path::query(&of_task(&task, &[("action", "kill")])))
             .await?;
+        if Pod::of_task(&task.id, &task.name).is_some() {
+            complain(Pod::KILL_EFFECT);
+        }
     }
     while wait && !task.ended {
         tokio::time::sleep(INTERVAL / 4).await;

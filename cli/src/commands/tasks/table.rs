@@ -3,7 +3,7 @@
 use pages::ansi;
 use pages::text::{self, absence, amount, amounts, bytes, constant, date, number};
 use pages::view::{
-    Directory, List, Measurement, Task, TaskCondition, TaskCounts, TaskItem, TaskPage, TaskRow, Workload,
+    Directory, List, Measurement, Pod, Task, TaskCondition, TaskCounts, TaskItem, TaskPage, TaskRow, Workload,
 };
 
 use crate::output::{columns, fields, from_now, listing, shown};
@@ -105,6 +105,9 @@ pub(crate) fn counts(tasks: &TaskCounts) -> String {
 }
 
 fn state(task: &TaskRow, condition: &TaskCondition) -> String {
+    if let (None, Some(pod)) = (condition.agent_state, condition.notable_pod_state()) {
+        return format!("{}, {pod}", constant(&task.state));
+    }
     match (condition.agent_state, task.healthy) {
         (Some(agent), _) => format!("{}, {}", constant(&task.state), absence(agent)),
         (None, Some(false)) if !task.ended => format!("{}, unhealthy", constant(&task.state)),
@@ -134,6 +137,17 @@ fn log_tail(view: &Task) -> Vec<String> {
     );
     lines.reverse();
     lines
+}
+
+fn pod_details(pod: &Pod) -> Vec<String> {
+    fields([
+        ("pod", pod.name.clone()),
+        ("namespace", pod.namespace.clone()),
+        ("pod state", pod.state.clone().unwrap_or_default()),
+        ("reason", pod.reason.clone().unwrap_or_default()),
+        ("log", pod.kubectl("logs")),
+        ("details", pod.kubectl("describe pod")),
+    ])
 }
 
 pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> {
@@ -184,10 +198,12 @@ pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> 
         ]
         .map(Option::unwrap_or_default)
     });
+    // Masters up to 0.2.0 know nothing of pods.
+    let pod = extra.pod.clone().or_else(|| Pod::of_task(&task.id, &task.name));
     let mut parts = vec![
         head,
         columns(["time", "state", "reason", "message"], history),
-        log_tail(view),
+        pod.as_ref().map_or_else(|| log_tail(view), pod_details),
     ];
     parts.retain(|part| !part.is_empty());
     parts.join(&String::new())

@@ -19,9 +19,10 @@ use master_core::Registry;
 use master_core::allocator::{Demand, EXPLAINED_FRAMEWORKS_MAX};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Agent, AgentRecord};
-use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, ReasonCount};
+use pages::view::{Explanation, Filter, List, Named, OfferRecord, PastOffer, Pod, ReasonCount};
 
 use crate::actor::{self, Context};
+use crate::http::visible::Visible;
 use crate::leadership::{Fate, Leadership};
 pub(crate) use question::Question;
 use reason::Reason;
@@ -54,9 +55,16 @@ pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rig
     let demand = question.demand(&registry)?;
     let tally = tally(context, &registry, question, &demand).await?;
     let counts = tally.counts();
-    let mut summary = wording::summary(&counts, counts.iter().map(|(_, agents)| agents).sum());
-    let in_role = registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
-    if demand.framework.is_none() && in_role.count() > EXPLAINED_FRAMEWORKS_MAX {
+    let total = counts.iter().map(|(_, agents)| agents).sum();
+    let in_role = || registry.frameworks().filter(|it| it.roles().contains(&&*demand.role));
+    let asked = in_role().filter(|it| demand.framework.as_ref().is_none_or(|id| *id == it.id));
+    let (kubernetes, others): (Vec<_>, Vec<_>) =
+        asked.partition(|it| rights.sees_framework(it) && runs_kubelets(&registry, &it.id));
+    let mut summary = match kubernetes.is_empty() {
+        true => wording::summary(&counts, total),
+        false => wording::summary_for_pods(&counts, total, others.is_empty()),
+    };
+    if demand.framework.is_none() && in_role().count() > EXPLAINED_FRAMEWORKS_MAX {
         summary += &format!(" Only {EXPLAINED_FRAMEWORKS_MAX} frameworks of the role were checked: specify one.");
     }
     let reasons = counts.into_iter().map(|(reason, agents)| ReasonCount {
@@ -79,6 +87,12 @@ pub(crate) async fn why_not(context: &Context, question: &Question, rights: &Rig
         },
         offers: None,
     })
+}
+
+/// Tasks are ordered by id, and that of a node comes before those of pods.
+fn runs_kubelets(registry: &Registry, framework: &FrameworkId) -> bool {
+    let first = registry.tasks_of_framework(framework).next();
+    first.is_some_and(|task| Pod::is_node_task(task.id.as_str(), &task.name))
 }
 
 async fn tally<'a>(

@@ -141,3 +141,17 @@ pub(super) fn summary(counts: &[(Reason, usize)], total: usize) -> String {
         ),
     }
 }
+
+/// The same where Kubernetes takes the offers. A pending pod has no task, so the master cannot tell whether it fits.
+pub(super) fn summary_for_pods(counts: &[(Reason, usize)], total: usize, is_only_framework: bool) -> String {
+    let agents = if total == 1 { "agent" } else { "agents" };
+    let offers = match counts.iter().min().filter(|_| is_only_framework) {
+        Some((Reason::Fits, count)) => format!("Mesos can make an offer on {count} of {total} {agents}."),
+        Some((Reason::Suppressed, count)) => {
+            format!("There is room on {count} of {total} {agents}, but Kubernetes is not asking for offers.")
+        }
+        _ => summary(counts, total),
+    };
+    offers
+        + " Whether a pod fits is up to kube-scheduler; for a pending pod, run: kubectl describe pod -n NAMESPACE POD"
+}

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::parts::{self, amounts, badge, code, fact, link, name, optional};
 use super::{Page, Visit, action, files, usage};
 use crate::view::{
-    Action, List, Measurement, Task, TaskCondition, TaskItem, TaskOrder, TaskPage, TaskRow, TasksByName, Word,
+    Action, List, Measurement, Pod, Task, TaskCondition, TaskItem, TaskOrder, TaskPage, TaskRow, TasksByName, Word,
 };
 use crate::{path, text};
 
@@ -58,6 +58,7 @@ fn state(task: &TaskRow, condition: &TaskCondition) -> Markup {
             (None, Some(true)) => { (badge(&task.state)) " " (badge("healthy")) }
             (None, None) => (badge(&task.state)),
         }
+        @if let Some(state) = condition.notable_pod_state() { " " span.badge.plain { (name(state)) } }
     }
 }
 
@@ -245,6 +246,26 @@ fn facts(TaskPage { base: view, extra }: &TaskPage) -> Markup {
     }
 }
 
+/// In place of the command and the log, which would be the node's.
+fn pod_facts(pod: &Pod, task: &TaskRow) -> Markup {
+    html! {
+        section aria-label="Kubernetes pod" {
+            dl.card.facts {
+                (fact("Pod", parts::prose(&pod.name)))
+                (fact("Namespace", name(&pod.namespace)))
+                (fact("Pod state", optional(pod.state.as_deref().map(name))))
+                @if let Some(reason) = &pod.reason { (fact("Reason", parts::prose(reason))) }
+            }
+            dl.card.facts {
+                (fact("Log", code(&pod.kubectl("logs"))))
+                (fact("Details and events", code(&pod.kubectl("describe pod"))))
+                @if !task.ended { (fact("Shell", code(&(pod.kubectl("exec -it") + " -- sh")))) }
+            }
+            @if task.ended { p.dim { "Kubernetes keeps the log until the pod is deleted." } }
+        }
+    }
+}
+
 /// The command and the log. Both may come from the agent, which live updates do not wait for.
 fn output(page: &TaskPage, visit: &Visit<'_>) -> Markup {
     let (view, task) = (&page.base, &page.base.task);
@@ -286,11 +307,15 @@ impl Page for TaskPage {
                     (state(task, &self.extra)) span.dim { " · launched " (parts::time(task.launched_at, visit)) " " }
                     @if self.base.kill_requested && !task.ended { (badge("kill requested")) }
                 }
-                a.button href=(url(path::FILES, task, &[])) { "Files" }
+                a.button href=(url(path::FILES, task, &[])) { @if self.extra.pod.is_some() { "Node files" } @else { "Files" } }
                 @if !task.ended { (action::button(Action::Kill, &task.id, &task.framework.id)) }
             }
             p #cause .callout.bad { @if let Some(cause) = &self.extra.cause { strong { (parts::prose(cause)) } } }
-            @if self.has_failed() { (output(self, visit)) (facts(self)) } @else { (facts(self)) (output(self, visit)) }
+            @match &self.extra.pod {
+                Some(pod) => { (pod_facts(pod, task)) (facts(self)) }
+                None if self.has_failed() => { (output(self, visit)) (facts(self)) }
+                None => { (facts(self)) (output(self, visit)) }
+            }
         }
     }
 }

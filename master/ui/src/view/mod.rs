@@ -43,6 +43,7 @@ mod agents;
 mod allocation;
 mod cluster;
 mod frameworks;
+mod pods;
 mod tasks;
 mod workload;
 
@@ -51,6 +52,7 @@ pub use agents::*;
 pub use allocation::*;
 pub use cluster::*;
 pub use frameworks::*;
+pub use pods::*;
 pub use tasks::*;
 pub use workload::*;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Agent, AgentRow, AgentState, Amounts, Framework, List, Named, Overview, Task, TaskRow, Time};
+use super::{Agent, AgentRow, AgentState, Amounts, Framework, List, Named, Overview, Pod, Task, TaskRow, Time};
 
 /// A released view, which cannot gain fields, and additions to it. Both share one JSON object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -92,6 +92,16 @@ pub struct TaskCondition {
     /// Only on the task's own page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The Kubernetes pod that the task stands for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Pod>,
+}
+
+impl TaskCondition {
+    /// The state of its pod, unless that is simply running.
+    pub fn notable_pod_state(&self) -> Option<&str> {
+        self.pod.as_ref()?.state.as_deref().filter(|state| *state != "Running")
+    }
 }
 
 impl TaskPage {

@@ -101,14 +101,7 @@ fn line(command: &CommandInfo) -> Option<String> {
     if command.shell() {
         return command.value.clone();
     }
-    let quoted = |word: &String| {
-        let is_plain = !word.is_empty() && word.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
-        if is_plain {
-            word.clone()
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-    };
+    let quoted = |word: &String| pages::text::shell_word(word);
     // The first argument usually repeats the program, but not with the Docker containerizer.
     let repeats_program = command
         .arguments

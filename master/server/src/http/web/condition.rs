@@ -6,7 +6,7 @@ use std::sync::Arc;
 use master_core::ids::AgentId;
 use master_core::registry::Task;
 use pages::text;
-use pages::view::{Measurement, TaskCondition, TaskRow};
+use pages::view::{Measurement, Pod, TaskCondition, TaskRow};
 use prost::Message;
 use proto::v1::task_status::Reason;
 use proto::v1::{TaskState, TaskStatus};
@@ -19,6 +19,10 @@ use crate::leadership::glance::Absence;
 const ENDPOINTS_MAX: usize = 16;
 /// The longest DNS name.
 const HOSTNAME_CHARACTERS_MAX: usize = 253;
+/// Labels that a Kubernetes node puts on the status updates of its pods' tasks.
+const POD_STATE: &str = "mesoraft/pod-state";
+const POD_REASON: &str = "mesoraft/pod-reason";
+const POD_USAGE: &str = "A pod's usage counts toward its node's task. kubectl top pod shows it separately.";
 
 /// One field of a `TaskStatus`. Decoding it allocates nothing, which matters in a pass over all tasks.
 #[derive(Message)]
@@ -33,10 +37,30 @@ pub(super) fn is_unhealthy(task: &Task) -> bool {
     latest.is_some_and(|status| Health::decode(status.as_bytes()).is_ok_and(|status| status.healthy == Some(false)))
 }
 
+fn label(status: &TaskStatus, key: &str) -> Option<String> {
+    status
+        .labels
+        .as_ref()?
+        .labels
+        .iter()
+        .find(|label| label.key == key)?
+        .value
+        .clone()
+}
+
+fn pod(task: &Task) -> Option<Pod> {
+    let mut pod = Pod::of_task(task.id.as_str(), &task.name)?;
+    if let Some(status) = task.latest_status().filter(|status| status.state() == task.state) {
+        (pod.state, pod.reason) = (label(&status, POD_STATE), label(&status, POD_REASON));
+    }
+    Some(pod)
+}
+
 /// The message of a status update, or else its reason in words.
 pub(super) fn explanation(status: &TaskStatus) -> Option<String> {
     let message = status.message.clone().filter(|message| !message.is_empty());
     match (status.healthy, message) {
+        (_, message) if label(status, POD_STATE).is_some() => message,
         (Some(false), Some(message)) => Some(format!("Health check failed: {message}")),
         (Some(false), None) => Some("Health check failed".to_owned()),
         (Some(true), None) if status.reason() == Reason::TaskHealthCheckStatusUpdated => {
@@ -71,6 +95,7 @@ pub(super) fn of(
     task: &Task,
 ) -> TaskCondition {
     let mut condition = TaskCondition::default();
+    condition.pod = pod(task);
     if query.with_details {
         condition.cause = cause(task);
     }
@@ -87,6 +112,7 @@ pub(super) fn of(
     if query.with_details && usage::is_measurable(task) {
         condition.usage = Some(match condition.agent_state {
             Some(_) => Measurement::unknown(usage::NOT_CONNECTED),
+            None if condition.pod.is_some() => Measurement::unknown(POD_USAGE),
             None => usage::of_task(web, query, task),
         });
     }

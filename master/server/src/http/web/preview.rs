@@ -6,7 +6,7 @@ use master_core::registry::{Amounts, Quota, amounts_text};
 use master_core::resources::{thousandths_to_f64, top_level_role};
 use master_core::{Registry, validate};
 use pages::text::{self, count};
-use pages::view::{Action, AgentRow, Named, Preview};
+use pages::view::{Action, AgentRow, Named, Pod, Preview};
 
 use super::query::Query;
 use super::scene::{Scene, framework_name};
@@ -59,8 +59,13 @@ pub(super) fn preview(scene: &Scene) -> Result<Preview, Answer> {
         }
         Action::Kill => {
             let (_, task) = tasks::find(&scene.registry, query)?;
-            let sentence = "The task will be killed according to its kill policy. Its framework is notified, and may launch it \
-                 again.";
+            let sentence = if Pod::of_task(id, &task.name).is_some() {
+                Pod::KILL_EFFECT
+            } else if Pod::is_node_task(id, &task.name) {
+                "All pods of this Kubernetes node will be evicted, and then the node shuts down."
+            } else {
+                "The task will be killed according to its kill policy. Its framework is notified, and may launch it again."
+            };
             (task.name.to_string(), Ok(vec![sentence.to_owned()]))
         }
         Action::Drain | Action::Deactivate | Action::Reactivate | Action::MarkGone => {

@@ -211,6 +211,10 @@ pub(super) async fn one(web: &Arc<Web>, query: &Query) -> Result<TaskPage, Answe
         extra: condition::of(web, query, &absent, &base.task, task),
         base,
     };
+    if let Some(pod) = &page.extra.pod {
+        page.base.log_error = Some(format!("Kubernetes has this pod's log: {}", pod.kubectl("logs")));
+        return Ok(page);
+    }
     let log = match query.format {
         Format::Html => query.get("log").or(Some(page.default_log())),
         Format::Json => query.get("log").or(page.has_failed().then_some(page.default_log())),
