@@ -11,7 +11,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::groups::MOUNT;
+use super::groups::{Driver, MOUNT};
 use super::protocol::NodePrograms;
 use super::runtime::{Health, Runtime, Version};
 use super::services::{Bootstrap, has_certificate};
@@ -32,6 +32,8 @@ const KUBE_PROXY_PORTS: [u16; 2] = [10256, 10249];
 pub(super) struct Findings {
     pub(super) problems: Vec<String>,
     pub(super) network_problem: Option<String>,
+    /// `None` if the runtime has not responded.
+    pub(super) driver: Option<Driver>,
 }
 
 /// Says what keeps this machine from becoming a node; empty if nothing does. With the text of a bootstrap kubeconfig it also checks
@@ -56,6 +58,13 @@ pub(super) async fn examine(programs: &NodePrograms, bootstrap: Option<&str>, is
         problems.push(format!("the kubelet needs root, but this runs as user {user}"));
     }
     let unified = std::fs::read_to_string(Path::new(MOUNT).join("cgroup.controllers"));
+    if findings.driver == Some(Driver::Systemd) && (unified.is_err() || !Path::new("/run/systemd/system").exists()) {
+        problems.push(
+            "the runtime uses the systemd cgroup driver, which needs cgroups v2 under systemd: boot with \
+             systemd.unified_cgroup_hierarchy=1, or set SystemdCgroup = false"
+                .to_owned(),
+        );
+    }
     if !Path::new(MOUNT).join("memory").exists() && !unified.is_ok_and(|names| names.contains("memory")) {
         problems.push(format!(
             "{MOUNT} has no memory controller: boot with cgroup_enable=memory"
@@ -85,9 +94,15 @@ async fn program(name: &str, path: &str) -> Result<(), String> {
     )
     .await;
     let flag = name.replace('-', "_");
+    let alternative = match name {
+        "kube-proxy" => "; if it runs as a DaemonSet, pass an empty --kube_proxy=",
+        _ => "",
+    };
     let output = asked
         .map_err(|_| format!("'{path} --version' timed out after {ANSWER_TIMEOUT:?}"))?
-        .map_err(|error| format!("cannot start '{path}' ({error}): install {name}, or give its path with --{flag}"))?;
+        .map_err(|error| {
+            format!("cannot start '{path}' ({error}): install {name}, or give its path with --{flag}{alternative}")
+        })?;
     let printed = String::from_utf8_lossy(&output.stdout);
     let version = printed.trim().strip_prefix("Kubernetes ");
     let version = version.ok_or_else(|| format!("'{path}' is not {name}: --version prints no Kubernetes version"))?;
@@ -103,14 +118,15 @@ fn too_old(name: &str, version: &str, (major, minor): (u32, u32)) -> Option<Stri
 async fn runtime(socket: &Path) -> Findings {
     let asked = async {
         let runtime = Runtime::connect(socket).await?;
-        Ok((runtime.version().await?, runtime.health().await?))
+        let (version, health) = (runtime.version().await?, runtime.health().await?);
+        Ok((version, runtime.driver(&health).await?, health))
     };
     judge_runtime(&socket.display().to_string(), asked.await)
 }
 
-fn judge_runtime(socket: &str, answer: Result<(Version, Health), tonic::Status>) -> Findings {
+fn judge_runtime(socket: &str, answer: Result<(Version, Driver, Health), tonic::Status>) -> Findings {
     let mut findings = Findings::default();
-    let (Version { name, version }, health) = match answer {
+    let (Version { name, version }, driver, health) = match answer {
         Ok(answer) => answer,
         Err(status) => {
             let (major, minor) = CONTAINERD_MIN;
@@ -141,16 +157,7 @@ fn judge_runtime(socket: &str, answer: Result<(Version, Health), tonic::Status>)
             _ => {}
         }
     }
-    if health
-        .info
-        .get("config")
-        .is_some_and(|config| config.contains("\"SystemdCgroup\":true"))
-    {
-        findings.problems.push(format!(
-            "{name} uses the systemd cgroup driver, which cannot put pods inside a Mesos container: set SystemdCgroup \
-             = false"
-        ));
-    }
+    findings.driver = Some(driver);
     findings
 }
 

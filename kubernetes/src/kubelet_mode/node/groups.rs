@@ -1,8 +1,12 @@
-//! The control group of all pods. It lies inside the executor's: the limits of Mesos hold for pods, and an agent that destroys the
-//! container ends them.
+//! The cgroup of all pods. An agent that destroys the executor's container must end them too.
+//!
+//! With the cgroupfs driver it lies inside the container. The systemd driver can only create slices, so there it is the
+//! usual `kubepods.slice`, and the container has a link to it that the agent follows.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{fs, io};
 
 use nix::errno::Errno;
@@ -15,8 +19,42 @@ use super::at;
 /// Where the kubelet expects the hierarchies.
 pub(super) const MOUNT: &str = "/sys/fs/cgroup";
 const PODS: &str = "pods";
-/// Where the kubelet puts pods below its root, by quality of service.
-const CLASSES: [&str; 3] = ["kubepods", "kubepods/burstable", "kubepods/besteffort"];
+const SLICE: &str = "kubepods.slice";
+/// An empty cgroup of this name makes a mesoraft agent treat the slice as a part of the container.
+const LINK: &str = "linked-kubepods.slice";
+
+/// How the kubelet and the runtime create cgroups. The two must agree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) enum Driver {
+    #[default]
+    Cgroupfs,
+    Systemd,
+}
+
+impl Driver {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Driver::Cgroupfs => "cgroupfs",
+            Driver::Systemd => "systemd",
+        }
+    }
+
+    /// The parents of pods below `kubepods`, by quality of service.
+    fn classes(self) -> [&'static str; 3] {
+        match self {
+            Driver::Cgroupfs => ["", "burstable", "besteffort"],
+            Driver::Systemd => ["", "kubepods-burstable.slice", "kubepods-besteffort.slice"],
+        }
+    }
+
+    fn pod_uid(self, group: &Path) -> Option<String> {
+        let name = group.file_name()?.to_str()?;
+        Some(match self {
+            Driver::Cgroupfs => name.strip_prefix("pod")?.to_owned(),
+            Driver::Systemd => name.strip_suffix(".slice")?.split_once("-pod")?.1.replace('_', "-"),
+        })
+    }
+}
 
 /// The groups of one executor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,7 +62,9 @@ pub(super) struct Groups {
     /// The executor's group, relative to a hierarchy.
     container: PathBuf,
     /// Version 2.
-    is_unified: bool,
+    pub(super) is_unified: bool,
+    #[serde(default)]
+    pub(super) driver: Driver,
 }
 
 impl Groups {
@@ -41,20 +81,72 @@ impl Groups {
         Some(Groups {
             container: container.to_owned(),
             is_unified: path_of("memory").is_none(),
+            driver: Driver::default(),
         })
+    }
+
+    /// Fails if the runtime was switched to another driver under a running kubelet.
+    pub(super) fn check_driver(&self, found: Option<Driver>) -> io::Result<()> {
+        match found.filter(|found| *found != self.driver) {
+            None => Ok(()),
+            Some(found) => Err(io::Error::other(format!(
+                "the runtime's cgroup driver has changed from {} to {}: drain and reactivate the agent",
+                self.driver.name(),
+                found.name()
+            ))),
+        }
     }
 
     /// The kubelet's `--cgroup-root`.
     pub(super) fn root(&self) -> PathBuf {
-        self.below(Path::new("/"))
+        match self.driver {
+            Driver::Cgroupfs => self.below(Path::new("/")),
+            Driver::Systemd => "/".into(),
+        }
     }
 
     fn below(&self, hierarchy: &Path) -> PathBuf {
-        hierarchy.join(&self.container).join(PODS)
+        match self.driver {
+            Driver::Cgroupfs => hierarchy.join(&self.container).join(PODS),
+            Driver::Systemd => hierarchy.join(SLICE),
+        }
     }
 
-    fn memory(&self) -> PathBuf {
-        self.below(&Path::new(MOUNT).join(if self.is_unified { "" } else { "memory" }))
+    fn hierarchy(&self, controller: &str) -> PathBuf {
+        Path::new(MOUNT).join(if self.is_unified { "" } else { controller })
+    }
+
+    /// The cgroup that limits all pods. Like the following ones, it is in the memory hierarchy.
+    pub(super) fn memory(&self) -> PathBuf {
+        self.below(&self.hierarchy("memory"))
+    }
+
+    /// The executor's container.
+    pub(super) fn container(&self) -> PathBuf {
+        self.hierarchy("memory").join(&self.container)
+    }
+
+    /// The container's own processes, if they had to leave it.
+    pub(super) fn daemons(&self) -> PathBuf {
+        self.container().join("daemons")
+    }
+
+    /// The parent of all containers of the agent.
+    pub(super) fn all_tasks(&self) -> PathBuf {
+        self.container().with_file_name("")
+    }
+
+    /// The topmost cgroup that the kubelet creates.
+    pub(super) fn kubepods(&self) -> PathBuf {
+        self.kubepods_in("memory")
+    }
+
+    fn kubepods_in(&self, controller: &str) -> PathBuf {
+        let all = self.below(&self.hierarchy(controller));
+        match self.driver {
+            Driver::Cgroupfs => all.join("kubepods"),
+            Driver::Systemd => all,
+        }
     }
 
     fn hierarchies(&self) -> io::Result<Vec<PathBuf>> {
@@ -66,6 +158,10 @@ impl Groups {
 
     /// Makes the root of pods with every controller, which the kubelet demands and does not do itself.
     pub(super) fn create(&self) -> io::Result<()> {
+        if self.driver == Driver::Systemd {
+            let link = self.container().join(LINK);
+            return fs::create_dir_all(&link).map_err(at(&link));
+        }
         if self.is_unified {
             self.vacate()?;
         }
@@ -82,13 +178,11 @@ impl Groups {
 
     /// In version 2 a group that hands controllers down can have no processes of its own.
     fn vacate(&self) -> io::Result<()> {
-        let container = Path::new(MOUNT).join(&self.container);
-        let leaf = container.join("daemons");
+        let leaf = self.daemons();
         fs::create_dir_all(&leaf).map_err(at(&leaf))?;
-        let members = read(&container.join("cgroup.procs"))?;
-        members
-            .lines()
-            .try_for_each(|pid| write(&leaf.join("cgroup.procs"), pid))
+        members(&self.container())?
+            .iter()
+            .try_for_each(|pid| write(&leaf.join("cgroup.procs"), &pid.to_string()))
     }
 
     fn inherit(&self, parent: &Path, group: &Path) -> io::Result<()> {
@@ -107,22 +201,21 @@ impl Groups {
         Ok(())
     }
 
-    /// Limits the memory of all pods together. Version 1 refuses a limit below what cannot be reclaimed.
-    pub(super) fn limit(&self, megabytes: u64) -> io::Result<()> {
-        let file = if self.is_unified {
-            "memory.max"
-        } else {
-            "memory.limit_in_bytes"
-        };
-        write(&self.memory().join(file), &(megabytes << 20).to_string())
-    }
-
     /// The groups of pods by uid.
     pub(super) fn pods(&self) -> io::Result<BTreeMap<String, PathBuf>> {
+        self.pods_in("memory")
+    }
+
+    /// The same in the hierarchy of another controller.
+    pub(super) fn pods_in(&self, controller: &str) -> io::Result<BTreeMap<String, PathBuf>> {
         let mut pods = BTreeMap::new();
-        for class in CLASSES {
-            let named = |group: PathBuf| Some((group.file_name()?.to_str()?.strip_prefix("pod")?.to_owned(), group));
-            pods.extend(children(&self.memory().join(class))?.into_iter().filter_map(named));
+        for class in self.driver.classes() {
+            let named = |group: PathBuf| Some((self.driver.pod_uid(&group)?, group));
+            pods.extend(
+                children(&self.kubepods_in(controller).join(class))?
+                    .into_iter()
+                    .filter_map(named),
+            );
         }
         Ok(pods)
     }
@@ -134,6 +227,9 @@ impl Groups {
 
     /// Removes the groups; the agent does so only in the hierarchies that it uses itself.
     pub(super) fn remove(&self) -> io::Result<()> {
+        if self.driver == Driver::Systemd {
+            return stop_slice();
+        }
         for hierarchy in self.hierarchies()? {
             remove_below(&self.below(&hierarchy))?;
             let container = hierarchy.join(&self.container);
@@ -145,12 +241,28 @@ impl Groups {
     }
 }
 
-/// The processes in a group and below it.
-pub(super) fn processes(group: &Path) -> io::Result<Vec<Pid>> {
-    let listed = unless_gone(fs::read_to_string(group.join("cgroup.procs"))).map_err(at(group))?;
+/// systemd would recreate the cgroups of units that are still active.
+fn stop_slice() -> io::Result<()> {
+    let output = Command::new("systemctl").args(["stop", SLICE]).output();
+    let output = output.map_err(at(Path::new("systemctl")))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("cannot stop {SLICE}: {}", said.trim()))),
+    }
+}
+
+/// The processes in a group itself.
+pub(super) fn members(group: &Path) -> io::Result<Vec<Pid>> {
+    let listed = read(&group.join("cgroup.procs"))?;
     // A process of another namespace is listed as 0, which `kill` takes for the caller's own process group.
     let pids = listed.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0);
-    let mut found: Vec<Pid> = pids.map(Pid::from_raw).collect();
+    Ok(pids.map(Pid::from_raw).collect())
+}
+
+/// The processes in a group and below it.
+pub(super) fn processes(group: &Path) -> io::Result<Vec<Pid>> {
+    let mut found = members(group)?;
     for child in children(group)? {
         found.extend(processes(&child)?);
     }
@@ -174,7 +286,7 @@ fn remove_below(group: &Path) -> io::Result<()> {
     unless_gone(fs::remove_dir(group)).map_err(at(group))
 }
 
-fn children(group: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn children(group: &Path) -> io::Result<Vec<PathBuf>> {
     let entries: Vec<fs::DirEntry> = unless_gone(fs::read_dir(group).and_then(Iterator::collect)).map_err(at(group))?;
     let folders = entries
         .iter()
@@ -190,8 +302,18 @@ fn unless_gone<T: Default>(result: io::Result<T>) -> io::Result<T> {
     })
 }
 
-fn read(file: &Path) -> io::Result<String> {
-    fs::read_to_string(file).map_err(at(file))
+/// Empty if the cgroup does not exist.
+pub(super) fn read(file: &Path) -> io::Result<String> {
+    unless_gone(fs::read_to_string(file)).map_err(at(file))
+}
+
+/// Writes a value, unless the file has it already or the cgroup does not exist.
+pub(super) fn set(file: &Path, value: &str) -> io::Result<()> {
+    if read(file)?.trim() == value {
+        return Ok(());
+    }
+    let opened = fs::File::options().write(true).open(file);
+    unless_gone(opened.and_then(|mut opened| opened.write_all(value.as_bytes()))).map_err(at(file))
 }
 
 fn write(file: &Path, text: &str) -> io::Result<()> {
@@ -201,6 +323,14 @@ fn write(file: &Path, text: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_are_recognized_by_the_names_of_their_slices() {
+        let uid = |name: &str| Driver::Systemd.pod_uid(Path::new(name));
+        assert_eq!(uid("kubepods-pod12_ab.slice").unwrap(), "12-ab");
+        assert_eq!(uid("kubepods-burstable-pod12_ab.slice").unwrap(), "12-ab");
+        assert_eq!(uid("kubepods-burstable.slice"), None);
+    }
 
     #[test]
     fn only_a_group_that_is_named_after_the_container_is_ours() {

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use super::groups::Driver;
 use crate::cluster::with_causes;
 
 /// Limit of a call that waits for no container.
@@ -35,6 +36,29 @@ pub(super) struct Health {
     /// containerd puts its settings here, as JSON under `config`.
     #[prost(btree_map = "string, string", tag = "2")]
     pub(super) info: BTreeMap<String, String>,
+}
+
+impl Health {
+    /// The driver of containerd's default runtime.
+    fn configured_driver(&self) -> Option<Driver> {
+        let config: serde_json::Value = serde_json::from_str(self.info.get("config")?).ok()?;
+        let containerd = &config["containerd"];
+        let runtime = &containerd["runtimes"][containerd["defaultRuntimeName"].as_str()?];
+        (runtime["options"]["SystemdCgroup"] == true).then_some(Driver::Systemd)
+    }
+}
+
+#[derive(Message)]
+struct RuntimeConfig {
+    #[prost(message, optional, tag = "1")]
+    linux: Option<LinuxConfig>,
+}
+
+#[derive(Message)]
+struct LinuxConfig {
+    /// 0 is systemd, 1 is cgroupfs.
+    #[prost(int32, tag = "1")]
+    cgroup_driver: i32,
 }
 
 #[derive(Message)]
@@ -108,6 +132,20 @@ impl Runtime {
     pub(super) async fn health(&self) -> Result<Health, Status> {
         // As a message, a bool is its field 1: here `verbose`.
         self.call("Status", true, CALL_TIMEOUT).await
+    }
+
+    /// The cgroup driver that the runtime reports to kubelets. containerd 1 shows it only in its settings.
+    pub(super) async fn driver(&self, health: &Health) -> Result<Driver, Status> {
+        let reported = match self.call("RuntimeConfig", (), CALL_TIMEOUT).await {
+            Ok(RuntimeConfig { linux }) => linux,
+            Err(status) if status.code() == tonic::Code::Unimplemented => None,
+            Err(status) => return Err(status),
+        };
+        Ok(match reported {
+            Some(LinuxConfig { cgroup_driver: 0 }) => Driver::Systemd,
+            Some(_) => Driver::Cgroupfs,
+            None => health.configured_driver().unwrap_or_default(),
+        })
     }
 
     /// Stops all containers of these pods at once, then frees their networks. `pods` are grace periods in seconds by uid.

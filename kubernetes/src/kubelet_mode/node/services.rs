@@ -2,9 +2,11 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,12 +16,16 @@ use serde_json::{Value, json};
 use super::daemon::Daemon;
 use super::groups::Groups;
 use super::protocol::{NODE_MEGABYTES, NODE_MILLICORES, NodeSettings, encode};
-use super::{HOME, at, replace};
+use super::{HOME, at, isolation, replace};
 use crate::names::KUBELET_LABEL;
 
 /// The kubelet keeps this link at its newest client certificate.
 const CERTIFICATE: &str = "pki/kubelet-client-current.pem";
 const BOOTSTRAP: &str = "bootstrap.kubeconfig";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The servers behind the stub of systemd-resolved.
+const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
+const ISOLATION_INTERVAL: Duration = Duration::from_secs(2);
 
 fn home(file: &str) -> PathBuf {
     Path::new(HOME).join(file)
@@ -66,6 +72,7 @@ pub(super) struct Services {
     kubelet: Daemon,
     kube_proxy: Daemon,
     lock: Option<File>,
+    isolated_at: Option<Instant>,
 }
 
 impl Services {
@@ -74,6 +81,7 @@ impl Services {
             kubelet: Daemon::adopt("kubelet"),
             kube_proxy: Daemon::adopt("kube-proxy"),
             lock: None,
+            isolated_at: None,
         }
     }
 
@@ -130,6 +138,23 @@ impl Services {
     /// Starts what does not run.
     pub(super) fn keep(&mut self, settings: &NodeSettings, groups: &Groups) -> io::Result<()> {
         self.lock()?;
+        // First, so that the daemons inherit the executor's OOM score. They must run even if it fails.
+        let isolated = self.isolate(groups);
+        self.keep_daemons(settings, groups).and(isolated)
+    }
+
+    fn isolate(&mut self, groups: &Groups) -> io::Result<()> {
+        match self.isolated_at {
+            None => isolation::protect_executor(groups)?,
+            Some(at) if at.elapsed() < ISOLATION_INTERVAL => return Ok(()),
+            Some(_) => {}
+        }
+        isolation::keep(groups)?;
+        self.isolated_at = Some(Instant::now());
+        Ok(())
+    }
+
+    fn keep_daemons(&mut self, settings: &NodeSettings, groups: &Groups) -> io::Result<()> {
         self.kubelet.keep(|| {
             // Flags override all files, so what the guarantees rest on is a flag.
             let mut command = on_node(&settings.programs.kubelet, settings);
@@ -145,7 +170,7 @@ impl Services {
                     settings.programs.runtime_socket.display()
                 ),
                 format!("--cgroup-root={}", groups.root().display()),
-                "--cgroup-driver=cgroupfs".to_owned(),
+                format!("--cgroup-driver={}", groups.driver.name()),
                 "--cgroups-per-qos=true".to_owned(),
             ]);
             command
@@ -193,6 +218,20 @@ fn on_node(program: &str, settings: &NodeSettings) -> Command {
     command
 }
 
+/// In a pod, the address of a local stub resolver is the pod itself: CoreDNS would forward to itself.
+fn resolv_conf() -> &'static str {
+    let has_stub = fs::read_to_string(RESOLV_CONF).is_ok_and(|text| {
+        let mut servers = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next());
+        servers.any(|server| server.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()))
+    });
+    match has_stub && Path::new(RESOLVED_UPSTREAMS).exists() {
+        true => RESOLVED_UPSTREAMS,
+        false => RESOLV_CONF,
+    }
+}
+
 /// Defaults; the operator's file overrides them.
 fn kubelet_config(settings: &NodeSettings) -> io::Result<Value> {
     // What the agent does not offer is not allocatable, so that the scheduler spreads and preempts by the right sizes.
@@ -210,6 +249,8 @@ fn kubelet_config(settings: &NodeSettings) -> io::Result<Value> {
         "rotateCertificates": true,
         "clusterDNS": settings.cluster_dns,
         "clusterDomain": "cluster.local",
+        "resolvConf": resolv_conf(),
+        "podPidsLimit": isolation::pod_pids_max()?,
         "systemReserved": {"cpu": format!("{millicores}m"), "memory": format!("{megabytes}Mi")},
         // Apache Mesos 1.11 knows only cgroups v1, and its machines may have swap.
         "failCgroupV1": false,
