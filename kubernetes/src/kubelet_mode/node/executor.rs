@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
+use std::pin::pin;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use client::{CallOutcome, Executor, ExecutorConfig, ExecutorEvents, ExecutorNotice};
 use futures_util::future::LocalBoxFuture;
 use proto::v1::executor::{Event, event};
-use proto::v1::task_status::Source;
 use proto::v1::{TaskInfo, TaskState, TaskStatus};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::check::{Findings, examine};
 use super::groups::{self, Groups};
-use super::protocol::{Assignment, DAEMONS_MEGABYTES, NODE_MEGABYTES, NodeSettings, Order, Report, Share, encode};
+use super::memory::Memory;
+use super::pod_tasks::{Ending, PodTasks};
+use super::pod_watch::PodWatch;
+use super::ports::PortGuard;
+use super::protocol::{Assignment, NodeSettings, Order, Report, encode};
 use super::runtime::Runtime;
 use super::services::Services;
-use super::{evictions, replace};
+use super::{evictions, replace, status, upgrade};
 
 const CHECKPOINT: &str = "node.json";
 const TICK: Duration = Duration::from_millis(250);
@@ -28,8 +32,8 @@ const TICK: Duration = Duration::from_millis(250);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest grace period of pods that end with their node.
 const STOP_GRACE: Duration = Duration::from_secs(30);
-/// What the kubelet gets beyond a pod's grace period, before the pod is killed for it.
-const KUBELET_PATIENCE: Duration = Duration::from_secs(10);
+/// A drain kills the tasks of a node and of its pods within this time of each other.
+const DRAIN_SPREAD: Duration = Duration::from_secs(2);
 /// How long the agent has to take the last updates.
 const LAST_UPDATES: Duration = Duration::from_secs(5);
 const NO_GROUP: &str =
@@ -41,24 +45,13 @@ struct Checkpoint {
     node: Option<(String, NodeSettings)>,
     groups: Option<Groups>,
     is_started: bool,
+    /// [`Order::Burst`].
     #[serde(default)]
     bursts: bool,
-    /// By id.
-    tasks: BTreeMap<String, Task>,
-    /// Ended tasks, until the agent has acknowledged that.
-    finished: BTreeSet<String>,
-    /// Tasks that Mesos wants back: when the node ends if they have not, and the grace period of pods then.
-    kills: BTreeMap<String, (SystemTime, Duration)>,
-    /// Pods whose tasks have ended, while they have a group: a kubelet that is cut off would start them again.
-    ended_pods: BTreeSet<String>,
+    #[serde(flatten)]
+    pods: PodTasks,
     /// Why the node ends, and the grace period of pods.
     stop: Option<(String, Duration)>,
-}
-
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Task {
-    share: Share,
-    released_at: Option<SystemTime>,
 }
 
 struct Node {
@@ -66,9 +59,13 @@ struct Node {
     known: Checkpoint,
     stored: Checkpoint,
     services: Services,
+    ports: PortGuard,
     bootstrap: Option<String>,
-    /// The limit that pods have now.
-    megabytes: Option<u64>,
+    memory: Memory,
+    watch: PodWatch,
+    /// Pods that the runtime is stopping for us, and the calls that return them when it has.
+    stopping: BTreeSet<String>,
+    stops: JoinSet<String>,
     updates: VecDeque<TaskStatus>,
     is_subscribed: bool,
     /// The node ends without a drain. Not stored: a successor of this process has no time left for evictions.
@@ -82,6 +79,7 @@ struct Node {
 }
 
 /// Runs the node executor in the current directory, its sandbox, until the node has ended and none of its pods is left.
+/// When its binary is upgraded, it exits the process with a code on which the executor's shell restarts it.
 ///
 /// # Errors
 /// Its checkpoint cannot be read, or pods cannot be ended. The agent then ends them with the container.
@@ -97,8 +95,12 @@ pub fn run_node_executor(config: ExecutorConfig, seams: Seams) -> LocalBoxFuture
             stored: known.clone(),
             known,
             services: Services::adopt(),
+            ports: PortGuard::default(),
             bootstrap: None,
-            megabytes: None,
+            memory: Memory::default(),
+            watch: PodWatch::default(),
+            stopping: BTreeSet::new(),
+            stops: JoinSet::new(),
             updates: VecDeque::new(),
             is_subscribed: false,
             is_shut_down: false,
@@ -117,6 +119,7 @@ impl Node {
     async fn run(&mut self, mut events: ExecutorEvents) -> io::Result<()> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut upgrade, mut is_upgraded) = (pin!(upgrade::installed()), false);
         loop {
             if let Some((reason, grace)) = self.known.stop.clone() {
                 return self.end(&reason, grace, &mut events).await;
@@ -124,40 +127,43 @@ impl Node {
             tokio::select! {
                 notice = events.next() => self.notice(notice),
                 Some(findings) = self.checks.join_next() => self.findings = Some(findings?),
+                Some(()) = self.watch.changed() => {}
+                Some(pod) = self.stops.join_next() => drop(self.stopping.remove(&pod?)),
+                () = &mut upgrade, if !is_upgraded => is_upgraded = true,
                 _ = ticks.tick() => {}
             }
             self.examine();
+            self.enforce_kills();
             // A full disk or a refused write keeps new pods away, but is no reason to end those that run.
             let results = [self.keep_services(), self.settle_tasks(), self.save()];
             if self.known == self.stored {
                 self.send_updates().await;
             }
             self.report(results.into_iter().filter_map(Result::err)).await;
+            if is_upgraded && self.is_idle() {
+                tracing::info!("restarting from the newly installed binary; pods keep running");
+                std::process::exit(upgrade::RESTART_CODE);
+            }
         }
+    }
+
+    /// Whether a successor of this process would miss nothing.
+    fn is_idle(&self) -> bool {
+        let is_busy = self.known.stop.is_some() || !self.updates.is_empty() || !self.stops.is_empty();
+        self.is_subscribed && !is_busy && self.known == self.stored
     }
 
     fn task_ids(&self) -> Vec<String> {
         let node = self.known.node.iter().map(|(id, _)| id);
-        self.known.tasks.keys().chain(node).cloned().collect()
+        self.known.pods.ids().chain(node).cloned().collect()
     }
 
     /// The process before this one may have died between its checkpoint and its updates.
     fn repeat_updates(&mut self) {
         for id in self.task_ids() {
-            let is_killed = self.known.kills.contains_key(&id);
-            self.update(
-                &id,
-                if is_killed {
-                    TaskState::TaskKilling
-                } else {
-                    TaskState::TaskRunning
-                },
-                None,
-            );
+            self.updates.push_back(self.known.pods.status(&id));
         }
-        for id in self.known.finished.clone() {
-            self.update(&id, TaskState::TaskFinished, None);
-        }
+        self.updates.extend(self.known.pods.unacknowledged());
     }
 
     fn notice(&mut self, notice: Option<ExecutorNotice>) {
@@ -199,11 +205,7 @@ impl Node {
         match serde_json::from_slice(&task.data.unwrap_or_default()) {
             Ok(Assignment::Node(settings)) => self.known.node = Some((id.clone(), *settings)),
             Ok(Assignment::Pod(share)) if self.known.node.is_some() => {
-                self.known.ended_pods.remove(&share.pod);
-                self.known.tasks.entry(id.clone()).or_insert(Task {
-                    share,
-                    released_at: None,
-                });
+                self.known.pods.launch(&id, share, SystemTime::now());
             }
             refused => {
                 let reason = match refused {
@@ -219,8 +221,8 @@ impl Node {
         self.update(&id, TaskState::TaskRunning, None);
     }
 
-    /// The kubelet would start a killed pod again. So the framework gets the grace period to evict it, and if that passes the whole
-    /// node ends.
+    /// The kubelet would start a killed pod again. So the framework gets the grace period to evict it, and if that passes,
+    /// [`Self::enforce_kills`] acts.
     fn kill(&mut self, kill: &event::Kill) {
         let id = &kill.task_id.value;
         let Some((_, settings)) = self.known.node.as_ref().filter(|_| self.task_ids().contains(id)) else {
@@ -232,11 +234,11 @@ impl Node {
         });
         let grace = STOP_GRACE.min(period / 2);
         let new = (SystemTime::now() + (period - grace), grace);
-        match self.known.kills.get_mut(id) {
+        match self.known.pods.kills.get_mut(id) {
             Some(earlier) => *earlier = new.min(*earlier),
             None => {
-                self.known.kills.insert(id.clone(), new);
-                self.update(id, TaskState::TaskKilling, None);
+                self.known.pods.kills.insert(id.clone(), new);
+                self.updates.push_back(self.known.pods.status(id));
             }
         }
     }
@@ -255,11 +257,8 @@ impl Node {
                     settings.agent_ports = ports;
                 }
             }
-            Order::Release(ids) | Order::Exchange { tasks: ids, .. } => {
-                for (_, task) in self.known.tasks.iter_mut().filter(|(id, _)| ids.contains(id)) {
-                    task.released_at.get_or_insert_with(SystemTime::now);
-                }
-            }
+            Order::Release(ids) => self.known.pods.release(&ids, SystemTime::now()),
+            Order::Shrink(ids) => self.updates.extend(self.known.pods.shrink(&ids, SystemTime::now())),
             Order::Stop => self.stop("the node was drained", STOP_GRACE),
         }
     }
@@ -290,7 +289,8 @@ impl Node {
         let Some((_, settings)) = &self.known.node else {
             return Ok(());
         };
-        let groups = self.known.groups.as_ref().ok_or_else(|| io::Error::other(NO_GROUP))?;
+        let groups = self.known.groups.as_mut().ok_or_else(|| io::Error::other(NO_GROUP))?;
+        let driver = self.findings.as_ref().and_then(|findings| findings.driver);
         let is_fit = self
             .findings
             .as_ref()
@@ -301,6 +301,7 @@ impl Node {
             .filter(|_| is_fit && !self.services.has_joined())
         {
             if !self.known.is_started {
+                groups.driver = driver.unwrap_or_default();
                 self.services.prepare(settings, groups)?;
                 // One that is under way would find the ports taken by our own kubelet.
                 self.checks = JoinSet::new();
@@ -310,74 +311,75 @@ impl Node {
         }
         // Only once that is stored: a successor must know that pods may run.
         if self.stored.is_started {
+            self.ports.keep(settings);
             self.services.keep(settings, groups)?;
+            groups.check_driver(driver)?;
+        }
+        if self.services.has_joined() {
+            self.watch.start(&settings.name);
         }
         Ok(())
     }
 
-    /// Ends released tasks whose pods are gone, and keeps the limit of pods at the sum of the others.
+    /// Stops the node or a single pod once the grace period of its killed task is running out.
+    fn enforce_kills(&mut self) {
+        let Some((id, settings)) = &self.known.node else { return };
+        let now = SystemTime::now();
+        match self.known.pods.kills.get(id) {
+            Some((at, grace)) if *at <= now => self.stop("pods were not evicted within the grace period", *grace),
+            Some((at, _)) if *at <= now + DRAIN_SPREAD => {}
+            _ => {
+                for (pod, grace) in self.known.pods.force_expired(now) {
+                    tracing::info!(pod, "stopping a pod whose task was killed");
+                    let socket = settings.programs.runtime_socket.clone();
+                    self.stopping.insert(pod.clone());
+                    self.stops.spawn(async move {
+                        stop_pods(&socket, &BTreeMap::from([(pod.clone(), grace)])).await;
+                        pod
+                    });
+                }
+            }
+        }
+    }
+
+    /// Reports the pods' states, and ends the tasks whose pods are gone.
     fn settle_tasks(&mut self) -> io::Result<()> {
-        if let Some((_, grace)) = self.known.kills.values().find(|(at, _)| *at <= SystemTime::now()) {
-            self.stop("pods were not evicted within the grace period", *grace);
-        }
         if self.updates.is_empty() && self.agent.all_acknowledged() {
-            self.known.finished.clear();
+            self.known.pods.acknowledged();
         }
-        let Some(groups) = self.known.groups.clone().filter(|_| self.known.is_started) else {
-            return Ok(());
-        };
-        let over = self.tasks_over(&groups)?;
-        let staying = self.known.tasks.iter().filter(|(id, _)| !over.contains(id));
-        let megabytes = NODE_MEGABYTES - DAEMONS_MEGABYTES + staying.map(|(_, task)| task.share.megabytes).sum::<u64>();
-        if self.megabytes != Some(megabytes) {
-            // Memory goes back to Mesos only when pods cannot use it any more.
-            groups.limit(megabytes).map_err(|error| match error.kind() {
-                io::ErrorKind::ResourceBusy => io::Error::other(format!(
-                    "pods use more than the {megabytes} MB that they request, so terminated pods keep their tasks: set \
-                     memory limits"
-                )),
-                _ => error,
-            })?;
-            self.megabytes = Some(megabytes);
+        for update in self.known.pods.observe(&self.watch, SystemTime::now()) {
+            // Only the latest state counts, so the queue does not grow while the agent is away.
+            self.updates.retain(|queued| queued.task_id != update.task_id);
+            self.updates.push_back(update);
         }
-        for id in over {
-            let pod = self.known.tasks.remove(&id).map(|task| task.share.pod);
-            self.known.ended_pods.extend(pod.filter(|pod| !self.is_wanted(pod)));
-            self.known.kills.remove(&id);
-            self.update(&id, TaskState::TaskFinished, None);
-            self.known.finished.insert(id);
+        let groups = self.known.groups.clone().filter(|_| self.known.is_started);
+        let over = self.tasks_over(groups.as_ref())?;
+        if let (Some(groups), Some((_, settings))) = (&groups, &self.known.node) {
+            let guarantees = self.known.pods.guarantees(&over);
+            self.memory.keep(groups, settings, self.known.bursts, guarantees)?;
         }
+        self.updates.extend(over.iter().map(|id| self.known.pods.end(id)));
         Ok(())
     }
 
-    fn is_wanted(&self, pod: &str) -> bool {
-        self.known
-            .tasks
-            .values()
-            .any(|task| task.share.pod == pod && task.released_at.is_none())
-    }
-
-    fn tasks_over(&mut self, groups: &Groups) -> io::Result<Vec<String>> {
-        let mut over = Vec::new();
-        if self.known.ended_pods.is_empty() && self.known.tasks.values().all(|task| task.released_at.is_none()) {
+    /// `groups` is `None` until the kubelet has started.
+    fn tasks_over(&mut self, groups: Option<&Groups>) -> io::Result<Vec<String>> {
+        let (ending, mut over) = (self.known.pods.ending(&self.stopping, SystemTime::now()), Vec::new());
+        if self.known.pods.ended_pods.is_empty() && ending.is_empty() {
             return Ok(over);
         }
-        let pods = groups.pods()?;
-        self.known.ended_pods.retain(|pod| pods.contains_key(pod));
-        for pod in &self.known.ended_pods {
-            groups::kill_below(&pods[pod])?;
-        }
-        for (id, Task { share, released_at }) in &self.known.tasks {
-            let Some(released_at) = released_at else { continue };
-            let patience = Duration::from_secs(share.grace_seconds) + KUBELET_PATIENCE;
-            let is_over = match pods.get(&share.pod).filter(|_| !self.is_wanted(&share.pod)) {
-                None => true,
-                Some(group) if released_at.elapsed().is_ok_and(|waited| waited > patience) => {
-                    groups::kill_below(group)?
-                }
-                Some(group) => groups::processes(group)?.is_empty(),
+        let pods = groups.map(Groups::pods).transpose()?.unwrap_or_default();
+        for (id, pod, ending) in ending {
+            let is_over = match (pods.get(pod), ending) {
+                (None, _) | (_, Ending::Nothing) => true,
+                (Some(group), Ending::Kill) => groups::kill_below(group)?,
+                (Some(group), Ending::Exit) => groups::processes(group)?.is_empty(),
             };
             over.extend(is_over.then(|| id.clone()));
+        }
+        self.known.pods.ended_pods.retain(|pod| pods.contains_key(pod));
+        for pod in &self.known.pods.ended_pods {
+            groups::kill_below(&pods[pod])?;
         }
         Ok(over)
     }
@@ -391,15 +393,7 @@ impl Node {
     }
 
     fn update(&mut self, id: &str, state: TaskState, message: Option<&str>) {
-        self.updates.push_back(TaskStatus {
-            task_id: id.into(),
-            state: state.into(),
-            message: message.map(str::to_owned),
-            source: Some(Source::Executor.into()),
-            uuid: Some(uuid::Uuid::new_v4().as_bytes().to_vec().into()),
-            timestamp: SystemTime::UNIX_EPOCH.elapsed().ok().map(|since| since.as_secs_f64()),
-            ..TaskStatus::default()
-        });
+        self.updates.push_back(status::plain(id, state, message));
     }
 
     async fn send_updates(&mut self) {
@@ -422,7 +416,7 @@ impl Node {
         let report = Report {
             command: settings.command.clone(),
             is_started: self.known.is_started,
-            bursts: Some(false),
+            bursts: Some(self.known.bursts),
             ports: settings.agent_ports.clone(),
             has_joined: self.services.has_joined(),
             problems: problems.chain(errors.map(|error| error.to_string())).collect(),
@@ -458,32 +452,20 @@ impl Node {
         self.services.kill()?;
         if let (Some((_, settings)), Some(groups), true) = (&self.known.node, &self.known.groups, self.known.is_started)
         {
+            let shares = self.known.pods.guarantees(&[]);
             let with_grace = |pod: String| {
-                let task = self.known.tasks.values().find(|task| task.share.pod == pod);
-                (
-                    pod,
-                    task.map_or(0, |task| task.share.grace_seconds.min(grace.as_secs())),
-                )
+                let seconds = shares.get(&pod).map_or(0, |share| share.grace_seconds);
+                (pod, seconds.min(grace.as_secs()))
             };
             let pods = groups.pods()?.into_keys().map(with_grace).collect();
-            let stopped = async {
-                Runtime::connect(&settings.programs.runtime_socket)
-                    .await?
-                    .stop(&pods)
-                    .await
-            };
-            if let Err(status) = stopped.await {
-                tracing::warn!(
-                    error = status.message(),
-                    "the runtime did not stop all pods; killing them"
-                );
-            }
+            stop_pods(&settings.programs.runtime_socket, &pods).await;
             while !groups.kill_all()? {
                 sleep(TICK).await;
             }
             if let Err(error) = groups.remove() {
                 tracing::warn!(%error, "cgroups remain; the next node on this machine will remove them");
             }
+            self.ports.end().await;
         }
         for id in self.task_ids() {
             self.update(&id, TaskState::TaskKilled, Some(reason));
@@ -496,5 +478,15 @@ impl Node {
             tracing::info!("the agent has not acknowledged the last updates; it will terminate the tasks itself");
         }
         Ok(())
+    }
+}
+
+/// Stops pods gracefully; `pods` are grace periods in seconds by uid. The caller kills what is left.
+async fn stop_pods(socket: &Path, pods: &BTreeMap<String, u64>) {
+    if let Err(status) = async { Runtime::connect(socket).await?.stop(pods).await }.await {
+        tracing::warn!(
+            error = status.message(),
+            "the runtime did not stop all pods; killing them"
+        );
     }
 }

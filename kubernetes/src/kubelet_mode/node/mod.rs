@@ -6,10 +6,16 @@
 //! | --- | --- |
 //! | `protocol.rs` | what framework and executor tell each other |
 //! | `executor.rs` | the loop: tasks, orders, the end |
+//! | `pod_tasks.rs`, `status.rs` | the pods' tasks and their status updates |
+//! | `pod_watch.rs`, `pod_state.rs` | the pods' states, from the API server |
+//! | `upgrade.rs` | switching to a newly installed binary |
 //! | `services.rs`, `daemon.rs` | kubelet and kube-proxy: their settings, and keeping them running |
 //! | `evictions.rs` | a last chance for budgets when Mesos shuts the executor down |
 //! | `check.rs` | what the machine lacks |
-//! | `groups.rs` | the pods' control groups inside the executor's |
+//! | `groups.rs` | the pods' cgroups, with either cgroup driver |
+//! | `memory/` | bursting, and evictions under memory pressure |
+//! | `isolation.rs` | process limits, CPU weights and OOM scores |
+//! | `ports/` | keeps Services from taking the traffic of Mesos tasks |
 //! | `runtime.rs` | the container runtime (CRI) |
 //!
 //! Must never report the end of a task while a process of its pod runs, or need the API server to end pods.
@@ -19,9 +25,17 @@ mod daemon;
 mod evictions;
 mod executor;
 mod groups;
+mod isolation;
+mod memory;
+mod pod_state;
+mod pod_tasks;
+mod pod_watch;
+mod ports;
 pub(crate) mod protocol;
 mod runtime;
 mod services;
+mod status;
+mod upgrade;
 
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -77,13 +77,8 @@ pub(crate) enum Order {
     Join(String),
     /// The pods of these tasks are over.
     Release(Vec<String>),
-    /// As [`Order::Release`], and the master is asked to offer the resources to this framework first.
-    Exchange {
-        tasks: Vec<String>,
-        role: String,
-        /// The pod shrinks: the tasks end at once, and the pod keeps its guarantee until its next task arrives.
-        keep_pod: bool,
-    },
+    /// The pods of these tasks shrink: the tasks end at once, and a pod keeps its guarantee until its next task arrives.
+    Shrink(Vec<String>),
     /// Whether pods may use free memory beyond their tasks. Otherwise they share one hard limit.
     Burst(bool),
     /// [`NodeSettings::agent_ports`].
@@ -105,7 +100,7 @@ pub(crate) struct Report {
     pub(crate) problems: Vec<String>,
     /// Why only pods with `hostNetwork` can. That is how most pod networks are installed.
     pub(crate) network_problem: Option<String>,
-    /// The mode in force. `None` from an executor that knows neither [`Order::Burst`], [`Order::Ports`] nor [`Order::Exchange`].
+    /// The mode in force. `None` from an executor that knows neither [`Order::Burst`], [`Order::Ports`] nor [`Order::Shrink`].
     #[serde(default)]
     pub(crate) bursts: Option<bool>,
     /// [`NodeSettings::agent_ports`].

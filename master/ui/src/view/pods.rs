@@ -38,6 +38,7 @@ impl Pod {
     pub fn is_node_task(id: &str, name: &str) -> bool {
         // The nonce is a random 64-bit number, unlike the counter in another framework's `node.1`.
         let is_nonce = |nonce: &str| nonce.len() > 8 && u64::from_str_radix(nonce, 16).is_ok();
+        let id = id.strip_suffix("-unlimited").unwrap_or(id);
         id.strip_prefix("node.").is_some_and(is_nonce) && name.strip_prefix("node ").is_some_and(is_dns_name)
     }
 
