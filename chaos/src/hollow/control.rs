@@ -15,6 +15,7 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use super::agent::NewExecutor;
 use super::counts::Counts;
 use super::shard::{Control, Mail, Memory, Shard, ShardService};
 use super::{EXITED_MAX, Fleet, FleetConfig, Leader, MAILBOX_MAX};
@@ -30,6 +31,7 @@ const BIND_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Common {
     pub(super) config: FleetConfig,
+    pub(super) new_executor: Option<NewExecutor>,
     pub(super) seams: Seams,
     pub(super) counts: Arc<Counts>,
     pub(super) suspicion: mpsc::Sender<String>,
@@ -96,6 +98,7 @@ impl Host {
             Arc::clone(&common.counts),
             common.suspicion.clone(),
             links,
+            common.new_executor,
         );
         let mut leader = common.leader.clone();
         // A host that comes back has to learn who leads although nothing has changed.

@@ -34,6 +34,8 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tracing::info;
 
+use self::agent::NewExecutor;
+pub use self::agent::{ExecutorAction, HollowExecutor};
 use self::control::{Common, Host};
 pub use self::counts::{Counts, Snapshot};
 use self::shard::Mail;
@@ -143,10 +145,27 @@ impl Fleet {
     /// # Errors
     /// Those of binding a port.
     pub async fn start(config: FleetConfig, seams: Seams) -> io::Result<Fleet> {
+        Self::start_hosts(config, seams, None).await
+    }
+
+    /// Like [`Fleet::start`]. Each custom executor that a framework launches is simulated by a result of `new_executor`.
+    ///
+    /// # Errors
+    /// Those of binding a port.
+    pub async fn start_with_executors(
+        config: FleetConfig,
+        seams: Seams,
+        new_executor: fn() -> Box<dyn HollowExecutor>,
+    ) -> io::Result<Fleet> {
+        Self::start_hosts(config, seams, Some(new_executor)).await
+    }
+
+    async fn start_hosts(config: FleetConfig, seams: Seams, new_executor: Option<NewExecutor>) -> io::Result<Fleet> {
         let (suspicion, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let (leader_sender, leader) = watch::channel(None);
         let common = Common {
             config,
+            new_executor,
             seams: seams.clone(),
             counts: Arc::default(),
             suspicion: suspicion.clone(),

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 
-use super::agent::{HollowAgent, Outgoing, Surroundings, TICKS_PER_RETRY, TaskKey};
+use super::agent::{HollowAgent, NewExecutor, Outgoing, Surroundings, TICKS_PER_RETRY, TaskKey};
 use super::control::Common;
 use super::counts::Counts;
 use super::observe::Observer;
@@ -118,6 +118,7 @@ pub(super) struct Shard {
     registration_spread: Duration,
     heeds_commands: bool,
     oversubscribes: bool,
+    new_executor: Option<NewExecutor>,
     rises_again: bool,
     pace: u32,
     observer: Option<Recorder>,
@@ -189,6 +190,7 @@ impl Shard {
         counts: Arc<Counts>,
         suspicion: mpsc::Sender<String>,
         links: Links,
+        new_executor: Option<NewExecutor>,
     ) -> Self {
         let now = Instant::now();
         let pace = config.pace.max(1);
@@ -209,6 +211,7 @@ impl Shard {
             registration_spread: config.registration_spread,
             heeds_commands: config.heeds_commands,
             oversubscribes: config.oversubscribes,
+            new_executor,
             rises_again: config.rises_again,
             pace,
             observer: config.observer.clone(),
@@ -415,6 +418,7 @@ impl Shard {
             starting_updates: self.starting_updates,
             heeds_commands: self.heeds_commands,
             oversubscribes: self.oversubscribes,
+            new_executor: self.new_executor,
             observer: Observer {
                 recorder: self.observer.as_ref(),
                 master: sender,
@@ -462,6 +466,9 @@ impl Shard {
                 Due::RepeatUpdates => {
                     for slot in 0..self.agents.len() {
                         self.with_agent(slot, None, HollowAgent::overdue);
+                        if self.new_executor.is_some() {
+                            self.with_agent(slot, None, HollowAgent::tick_executors);
+                        }
                     }
                     self.due.push(Reverse((
                         now + UPDATE_RETRY / TICKS_PER_RETRY / self.pace,

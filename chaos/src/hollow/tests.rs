@@ -67,6 +67,7 @@ impl Scene {
     fn tell(&mut self, name: &str, message: &impl Message) -> Vec<Outgoing> {
         let seams = Seams::real();
         let around = Surroundings {
+            new_executor: None,
             counts: &self.counts,
             now: 1.0,
             uuid: &|| seams.random_uuid(),

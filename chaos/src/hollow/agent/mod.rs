@@ -1,5 +1,6 @@
 //! One hollow agent: messages in, messages out. No I/O here, and no clock but the times handed in.
 
+mod executors;
 mod messages;
 mod task;
 mod tasks;
@@ -10,16 +11,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::internal::{
-    AcknowledgeOperationStatusMessage, ApplyOperationMessage, DrainSlaveMessage, KillTaskMessage, PingSlaveMessage,
-    PongSlaveMessage, RegisterSlaveMessage, ReregisterSlaveMessage, RunTaskGroupMessage, RunTaskMessage,
-    ShutdownExecutorMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage, SlaveReregisteredMessage,
-    StatusUpdateAcknowledgementMessage, UnregisterSlaveMessage, UpdateFrameworkMessage, UpdateSlaveMessage,
-    update_slave_message,
+    AcknowledgeOperationStatusMessage, ApplyOperationMessage, DrainSlaveMessage, FrameworkToExecutorMessage,
+    KillTaskMessage, PingSlaveMessage, PongSlaveMessage, RegisterSlaveMessage, ReregisterSlaveMessage,
+    RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage,
+    SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage, UnregisterSlaveMessage, UpdateFrameworkMessage,
+    UpdateSlaveMessage, update_slave_message,
 };
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::task_status::Reason;
 use proto::v1::{AgentId, AgentInfo, ExecutorInfo, FrameworkInfo, TaskState, Uuid, agent_info};
 
+pub(super) use self::executors::NewExecutor;
+pub use self::executors::{ExecutorAction, HollowExecutor};
 use self::messages::{key, operation_status, revocable_cpus, to_master};
 use self::task::HollowTask;
 use super::counts::{Counts, add, subtract};
@@ -62,11 +65,15 @@ pub(super) struct Surroundings<'a> {
     pub(super) heeds_commands: bool,
     /// Whether there are revocable resources, and always others.
     pub(super) oversubscribes: bool,
+    pub(super) new_executor: Option<NewExecutor>,
     pub(super) observer: Observer<'a>,
 }
 
 /// Task ids are unique per framework.
 pub(super) type TaskKey = (Arc<str>, Arc<str>);
+
+/// An executor, and its behavior if the fleet simulates that.
+type Executor = (ExecutorInfo, Option<Box<dyn HollowExecutor>>);
 
 /// Calls of [`HollowAgent::overdue`] after which an update that is not acknowledged is sent again.
 pub(super) const TICKS_PER_RETRY: u32 = 10;
@@ -89,7 +96,7 @@ pub(super) struct HollowAgent {
     ticks: u32,
     frameworks: BTreeMap<Arc<str>, FrameworkInfo>,
     /// Executors of frameworks (command tasks have none), by framework id and their own.
-    executors: BTreeMap<(String, String), ExecutorInfo>,
+    executors: BTreeMap<(String, String), Executor>,
     /// The operator wants it empty: until it is, nothing more is started.
     is_draining: bool,
     /// Registrations that were answered.
@@ -210,7 +217,7 @@ impl HollowAgent {
             slave: self.info.clone(),
 
             version: Some(VERSION.to_owned()),
-            executor_infos: self.executors.values().cloned().collect(),
+            executor_infos: self.executors.values().map(|(info, _)| info.clone()).collect(),
             frameworks: self.frameworks.values().cloned().collect(),
             agent_capabilities: capabilities(),
             resource_version_uuid,
@@ -265,6 +272,7 @@ impl HollowAgent {
                 self.launch(&message.framework, tasks, executor, message.launch_executor, around)
             }
             "KillTaskMessage" => self.kill(&KillTaskMessage::decode(body)?, around),
+            "FrameworkToExecutorMessage" => self.tell_executor(FrameworkToExecutorMessage::decode(body)?, around),
             "DrainSlaveMessage" => {
                 DrainSlaveMessage::decode(body)?;
                 self.drain(around)

@@ -83,7 +83,9 @@ impl HollowAgent {
                 framework_id: Some(framework_id.clone()),
                 ..executor.clone()
             };
-            self.executors.entry(key).or_insert(executor);
+            self.executors
+                .entry(key)
+                .or_insert_with(|| (executor, around.new_executor.map(|new| new())));
         }
         let executor_id = executor.map(|executor| executor.executor_id.clone());
         let task = Task {
@@ -105,6 +107,10 @@ impl HollowAgent {
             out.extend(self.change(&key, TaskState::TaskStarting, None, around));
         }
         out.extend(self.change(&key, TaskState::TaskRunning, None, around));
+        if let Some(executor) = executor {
+            let ids = (framework_id.value.clone(), executor.executor_id.value.clone());
+            out.extend(self.with_executor(&ids, around, |executor| executor.launched(info)));
+        }
         let own_life = if around.heeds_commands { life::of(info) } else { None };
         self.began.push((key, own_life));
         out
