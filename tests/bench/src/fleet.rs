@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos::hollow::{Fleet, FleetConfig};
+use chaos::hollow::{Fleet, FleetConfig, HollowExecutor};
 use chaos::launcher::{Launcher, LauncherConfig};
 use cluster_tests::cluster::{Builder, Cluster};
 use cluster_tests::node::Node;
 use cluster_tests::wait::wait_for_slowly;
 use master_core::resources::Resources;
+use seams::Seams;
 use tokio::runtime::Runtime;
 
 use crate::{masters, secured};
@@ -135,6 +136,27 @@ fn start_launcher(
 
 /// Starts hollow agents and waits until all are registered. So many of them share a port and a connection to the master.
 pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_per_port: usize) -> Result<Fleet> {
+    start_fleet(runtime, cluster, agents, agents_per_port, Fleet::start)
+}
+
+/// Like [`start_agents`], with simulated custom executors.
+pub fn start_agents_with_executors(
+    runtime: &Runtime,
+    cluster: &Cluster,
+    agents: usize,
+    new_executor: fn() -> Box<dyn HollowExecutor>,
+) -> Result<Fleet> {
+    let start = async |config, seams| Fleet::start_with_executors(config, seams, new_executor).await;
+    start_fleet(runtime, cluster, agents, AGENTS_PER_PORT, start)
+}
+
+fn start_fleet(
+    runtime: &Runtime,
+    cluster: &Cluster,
+    agents: usize,
+    agents_per_port: usize,
+    start: impl AsyncFnOnce(FleetConfig, Seams) -> std::io::Result<Fleet>,
+) -> Result<Fleet> {
     let masters = secured::masters(cluster)?;
     let seams = masters.seams();
     let config = FleetConfig {
@@ -144,7 +166,7 @@ pub fn start_agents(runtime: &Runtime, cluster: &Cluster, agents: usize, agents_
         ..FleetConfig::new(masters, agents, resources(AGENT_RESOURCES)?.to_proto())
     };
     let begin = Instant::now();
-    let fleet = runtime.block_on(Fleet::start(config, seams))?;
+    let fleet = runtime.block_on(start(config, seams))?;
     wait_for("the agents register", || {
         fleet.counts().snapshot().registered >= agents as u64
     })?;

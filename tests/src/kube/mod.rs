@@ -98,6 +98,11 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
+    /// The etcd process.
+    pub fn etcd(&self) -> &Node {
+        &self.etcd
+    }
+
     /// Starts the API server again, and waits until it answers.
     pub fn restart_api_server(&mut self) -> Result<()> {
         self.api_server.start()?;

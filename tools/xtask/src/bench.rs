@@ -162,6 +162,16 @@ const BENCHES: &[Bench] = &[
         without: None,
         quick: &["--trials=2", "--pods=50", "--agents=5"],
     },
+    Bench {
+        name: "extender",
+        package: "bench",
+        program: "bench-extender",
+        what: "kube-scheduler places 20,000 pods on 2,000 simulated nodes, with and without the Mesos extender",
+        needs: packages::GO,
+        has_control_plane: true,
+        without: None,
+        quick: &["--trials=1", "--nodes=50", "--pods=500", "--limited_pods=200"],
+    },
 ];
 
 /// Runs the benchmark named by the first argument with the rest as its arguments, or all of them. All of them run even
