@@ -167,7 +167,7 @@ impl Allocator {
         given
     }
 
-    fn book_offer(&mut self, agent_number: u32, slot: u32, resources: Resources) -> Option<Allocation> {
+    pub(super) fn book_offer(&mut self, agent_number: u32, slot: u32, resources: Resources) -> Option<Allocation> {
         let owner = self.slots.get(slot as usize)?.as_ref()?.clone();
         let agent = self.agents.get_mut(agent_number)?;
         let allocated = resources.allocated_to(&owner.role);

@@ -37,7 +37,7 @@ impl Standing {
     }
 
     /// What the role may still be given; None: whatever there is.
-    fn room(&self, name: usize) -> Option<i64> {
+    pub(super) fn room(&self, name: usize) -> Option<i64> {
         let limit = self.quota.limits.iter().find(|(of, _)| *of == name);
         limit.map(|(_, limit)| limit.saturating_sub(self.consumed.get(name)).max(0))
     }

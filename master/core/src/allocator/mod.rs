@@ -23,6 +23,7 @@ mod headroom;
 mod invariants;
 mod quantities;
 mod quotas;
+mod reoffer;
 mod role_tree;
 mod shuffle;
 mod slab;

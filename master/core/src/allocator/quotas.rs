@@ -57,6 +57,12 @@ impl Quotas {
         }
     }
 
+    /// Whether resources can pass from one role to another without leaving a guarantee unsatisfied.
+    pub(super) fn may_move(&self, from: &str, to: &str) -> bool {
+        let from = top_level_role(from);
+        from == top_level_role(to) || self.roles.get(from).is_none_or(|quota| quota.guarantees.is_empty())
+    }
+
     /// How the role stands, if it has a quota.
     fn standing(&self, role: &str) -> Option<Standing> {
         let consumed = self.sum.consumed.get(role).cloned();
@@ -159,6 +165,17 @@ impl Allocator {
         let amount = self.names.quantities_where(offer, |entry| entry.kind().is_for_quota());
         let mut limits = standing.quota.limits.iter();
         limits.any(|(name, limit)| amount.get(*name) > 0 && standing.consumed.get(*name) > *limit)
+    }
+
+    /// The part of an offer that the limit of the role's tree allows.
+    pub(super) fn within_limit(&mut self, role: &str, offer: &Resources) -> Resources {
+        self.quotas.refresh(&self.agents, &mut self.names);
+        let standing = self.quotas.standing(top_level_role(role));
+        let counted = offer.filter(|entry| entry.is_scalar() && entry.kind().is_for_quota());
+        let mut allowed = offer.clone();
+        allowed.take_available(&counted);
+        allowed.add(&counted.shrunk_to(|name| standing.as_ref()?.room(self.names.find(name)?)));
+        allowed
     }
 
     /// Whether less is free than is held back for guarantees, of something that is in this offer; an offer that is itself

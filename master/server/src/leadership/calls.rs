@@ -202,8 +202,10 @@ impl Leadership {
                     },
                 );
             }
-            // The built-in allocator of Mesos ignores it too.
-            call::Type::Request => reply.send(HttpResponse::new(202)),
+            call::Type::Request => {
+                self.request_reoffers(framework_id, call.request.unwrap_or_default());
+                reply.send(HttpResponse::new(202));
+            }
             call::Type::AcknowledgeOperationStatus => {
                 with(
                     call.acknowledge_operation_status,

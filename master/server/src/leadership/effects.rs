@@ -54,6 +54,7 @@ impl Leadership {
             // Agents are told of the framework together with the address of its scheduler: that one comes first.
             self.answer(subscribe, outcome.clone());
         }
+        self.note_freed(&effects);
         for effect in effects {
             self.perform(effect);
         }

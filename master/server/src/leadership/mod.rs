@@ -41,6 +41,7 @@ mod proposals;
 mod reconcile;
 mod registration;
 mod removals;
+mod reoffers;
 pub(crate) mod reply;
 pub(crate) mod retired;
 mod senders;
@@ -113,6 +114,7 @@ pub(crate) struct Leadership {
     allocator: Allocator,
     offers: Offers,
     inverse_offers: InverseOffers,
+    reoffers: reoffers::Reoffers,
     launches: Launches,
     remainders: Remainders,
     proposals: Proposals,
@@ -141,6 +143,7 @@ impl Leadership {
             }),
             offers: Offers::new(tenure.master_id()),
             inverse_offers: InverseOffers::default(),
+            reoffers: reoffers::Reoffers::default(),
             launches: Launches::default(),
             remainders: Remainders::default(),
             proposals: Proposals::new(term),

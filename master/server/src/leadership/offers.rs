@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use libprocess::Upid;
 use master_core::Registry;
-use master_core::allocator::{Requested, refuse_duration};
+use master_core::allocator::{Allocation, Requested, refuse_duration};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::registry::{Agent, Executor};
 use master_core::resources::Resources;
@@ -32,6 +32,7 @@ impl Leadership {
             self.allocate(None, due);
         }
         self.make_inverse_offers(now);
+        self.reoffers.expire(now);
         self.timers
             .at(now + self.context.config.allocation_interval, Timer::Allocate);
     }
@@ -45,6 +46,7 @@ impl Leadership {
     /// Offers what the last inputs made available.
     pub(super) fn allocate_requested(&mut self) {
         self.recount_agents();
+        self.reoffer_freed();
         if self.roll_call.has_unoffered() && !self.agents_wait(Instant::now()) {
             let agents = self.roll_call.take_unoffered();
             self.allocate(Some(&agents), Instant::now());
@@ -65,10 +67,15 @@ impl Leadership {
 
     /// One run of the allocator, which was `due` at that moment.
     pub(super) fn allocate(&mut self, only: Option<&BTreeSet<AgentId>>, due: Instant) {
+        self.reoffer_freed();
         let began = Instant::now();
         let seed = self.context.seams.random_u64();
         let allocations = self.allocator.allocate(self.now_micros(), seed, only);
         self.context.metrics.allocation_runs.record(due, began, Instant::now());
+        self.send_offers(allocations);
+    }
+
+    pub(super) fn send_offers(&mut self, allocations: impl IntoIterator<Item = Allocation>) {
         let made_at = self.context.seams.clock.now_micros();
         let mut by_framework: std::collections::BTreeMap<FrameworkId, Vec<v1::Offer>> = Default::default();
         for allocation in allocations {

@@ -4,6 +4,7 @@ mod explain;
 mod facts;
 mod histories;
 mod quotas;
+mod reoffer;
 mod sharing;
 
 use super::*;
