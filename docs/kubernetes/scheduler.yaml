@@ -8,6 +8,7 @@ percentageOfNodesToScore: 100
 extenders:
 - urlPrefix: http://127.0.0.1:10261
   filterVerb: filter
+  preemptVerb: preempt
   bindVerb: bind
   nodeCacheCapable: true
   httpTimeout: 30s

@@ -1,6 +1,6 @@
 //! The agents of the master, as the rest of the framework sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::v1::agent_info::capability;
 use proto::v1::master::response::GetAgents;
@@ -36,6 +36,8 @@ pub(crate) struct Agent {
     /// Intervals of ports, both ends included.
     pub(crate) ports: Vec<(u64, u64)>,
     pub(crate) free_ports: Vec<(u64, u64)>,
+    /// The roles for which something is reserved.
+    reserved_for: BTreeSet<String>,
     /// Attributes with their values as text, and the fault domain, as labels.
     pub(crate) labels: BTreeMap<String, String>,
 }
@@ -53,6 +55,7 @@ pub(crate) struct Agents {
 struct Quota {
     limits: BTreeMap<String, f64>,
     used: BTreeMap<String, f64>,
+    has_guarantee: bool,
 }
 
 impl Agents {
@@ -64,6 +67,7 @@ impl Agents {
             let quota = Quota {
                 limits: limits.collect(),
                 used: used_by(&config.role, listed),
+                has_guarantee: !config.guarantees.is_empty(),
             };
             (config.role.clone(), quota)
         };
@@ -75,11 +79,7 @@ impl Agents {
 
     /// Why the quota of a role leaves no room for this, if it does not.
     pub(crate) fn over_quota(&self, role: &str, wanted: &Demand) -> Option<String> {
-        // That of a parent counts for its children.
-        let parents = role.match_indices('/').map(|(end, _)| &role[..end]);
-        let quotas = parents
-            .chain([role])
-            .filter_map(|role| Some((role, self.quotas.get(role)?)));
+        let quotas = lineage(role).filter_map(|role| Some((role, self.quotas.get(role)?)));
         for (role, quota) in quotas {
             for (name, wanted) in wanted.amounts() {
                 let Some(limit) = quota.limits.get(name) else { continue };
@@ -95,6 +95,24 @@ impl Agents {
             }
         }
         None
+    }
+
+    /// Whether the role already has more than its limit, which was lowered since.
+    pub(crate) fn exceeds_quota(&self, role: &str) -> bool {
+        lineage(role).filter_map(|role| self.quotas.get(role)).any(|quota| {
+            quota
+                .limits
+                .iter()
+                .any(|(name, limit)| quota.used.get(name).is_some_and(|used| *used > limit + SMALLEST))
+        })
+    }
+
+    /// Whether a guarantee or a reservation may keep from other roles what this one frees on an agent.
+    pub(crate) fn retains(&self, role: &str, agent: &str) -> bool {
+        lineage(role).any(|role| {
+            self.quotas.get(role).is_some_and(|quota| quota.has_guarantee)
+                || self.get(agent).is_some_and(|agent| agent.reserved_for.contains(role))
+        })
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<&Agent> {
@@ -167,6 +185,11 @@ impl Agent {
             is_draining: listed.drain_info.is_some(),
             ports: intervals(&listed.total_resources),
             free_ports: free_ports(listed),
+            reserved_for: listed
+                .total_resources
+                .iter()
+                .filter_map(|it| it.reservations.last()?.role.clone())
+                .collect(),
             total,
             free: Demand {
                 cpus: (total.cpus - allocated.cpus).max(0.0),
@@ -194,6 +217,11 @@ fn used_by(role: &str, listed: &GetAgents) -> BTreeMap<String, f64> {
         }
     }
     used
+}
+
+/// A role's ancestors, and the role. Quotas and reservations of each count for it.
+fn lineage(role: &str) -> impl Iterator<Item = &str> {
+    role.match_indices('/').map(|(end, _)| &role[..end]).chain([role])
 }
 
 fn intervals(resources: &[Resource]) -> Vec<(u64, u64)> {

@@ -57,7 +57,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 pub use config::Config;
-pub use kubelet_mode::framework::KubeletsConfig;
+pub use kubelet_mode::framework::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 pub use kubelet_mode::node::{NodePrograms, check_machine, run_node_executor};
 pub use task_mode::kubelet_api::KubeletTls;
 
@@ -156,6 +156,19 @@ pub async fn run_kubelets(
     seams: Seams,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
+    run_kubelets_with(config, kubelets.into(), seams, stop).await
+}
+
+/// [`run_kubelets`] with further settings.
+///
+/// # Errors
+/// See [`RunError`].
+pub async fn run_kubelets_with(
+    config: Config,
+    kubelets: KubeletsOptions,
+    seams: Seams,
+    stop: impl Future<Output = ()>,
+) -> Result<(), RunError> {
     run_either(config, Some(kubelets), seams, stop).await
 }
 
@@ -167,7 +180,7 @@ enum Mode {
 
 async fn run_either(
     config: Config,
-    kubelets: Option<KubeletsConfig>,
+    kubelets: Option<KubeletsOptions>,
     seams: Seams,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
@@ -184,7 +197,7 @@ async fn run_either(
 /// the framework has to stop.
 fn run_until(
     config: Config,
-    kubelets: Option<KubeletsConfig>,
+    kubelets: Option<KubeletsOptions>,
     seams: Seams,
     stopped: oneshot::Receiver<()>,
 ) -> BoxFuture<'static, Result<(), RunError>> {
@@ -193,12 +206,12 @@ fn run_until(
 
 async fn wait_and_lead(
     config: Config,
-    kubelets: Option<KubeletsConfig>,
+    kubelets: Option<KubeletsOptions>,
     seams: Seams,
     stopped: oneshot::Receiver<()>,
 ) -> Result<(), RunError> {
     match &kubelets {
-        Some(kubelets) => kubelets.check().map_err(RunError::Settings)?,
+        Some(kubelets) => kubelets.config.check().map_err(RunError::Settings)?,
         None => kubelet_api::check(&config)?,
     }
     // An eviction that a budget refuses is answered with 429, which the client would repeat until it times out.
@@ -220,7 +233,7 @@ async fn wait_and_lead(
         let mode = match kubelets {
             None => Mode::Tasks(Copies::keep(&cluster, &mut beside).await?),
             Some(own) => {
-                let extender = Extender::open(&own, config.kubelet, &mut election, &mut beside).await?;
+                let extender = Extender::open(&own.config, config.kubelet, &mut election, &mut beside).await?;
                 Mode::Kubelets(Box::new(
                     Kubelets::watch(own, extender, cluster.clone(), &mut beside).await?,
                 ))

@@ -133,6 +133,11 @@ impl Notices {
     pub async fn next(&mut self) -> Option<Notice> {
         self.0.recv().await
     }
+
+    /// A notice that has already arrived, for callers that handle them in batches.
+    pub fn try_next(&mut self) -> Option<Notice> {
+        self.0.try_recv().ok()
+    }
 }
 
 /// One subscription: where calls go to.

@@ -95,6 +95,23 @@ pub(crate) struct Wish {
     pub(crate) ports: ports::Wanted,
 }
 
+impl Wish {
+    /// What `other` does not cover, in the thousandths that Mesos counts.
+    pub(crate) fn beyond(mut self, other: &Wish) -> Wish {
+        let (own, less) = (&mut self.amounts, other.amounts);
+        for (own, less) in [
+            (&mut own.cpus, less.cpus),
+            (&mut own.mem, less.mem),
+            (&mut own.disk, less.disk),
+            (&mut own.gpus, less.gpus),
+        ] {
+            *own = ((*own - less) * 1000.0).round().max(0.0) / 1000.0;
+        }
+        self.ports.fixed.retain(|port| !other.ports.fixed.contains(port));
+        self
+    }
+}
+
 /// The whole pod, with its executor.
 pub(crate) fn of_pod(pod: &Pod) -> Wish {
     Wish {

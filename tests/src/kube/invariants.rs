@@ -7,27 +7,18 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use serde_json::{Value, json};
 
 use super::fleet::{ask_leader, items, text};
 use crate::http;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Of a node's task, what is not for pods.
-const DAEMONS_MEGABYTES: f64 = 256.0;
 
 /// A thread that samples until it is finished.
 pub struct Sampler {
     stop: SyncSender<()>,
     thread: JoinHandle<Result<usize>>,
-}
-
-/// The control group `pods` of one node.
-struct Group {
-    megabytes_max: f64,
-    /// Uids of the pods that have a process.
-    running: Vec<String>,
 }
 
 impl Sampler {
@@ -42,12 +33,12 @@ impl Sampler {
         let thread = std::thread::spawn(move || {
             let (mut before, mut compared) = (Value::Null, 0);
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let (bound, groups) = (bound_tasks(api_port).unwrap_or_default(), groups(&parent, local));
+                let (bound, running) = (bound_tasks(api_port).unwrap_or_default(), running_pods(&parent, local));
                 // Tests kill masters and API servers.
                 let Ok((_, mut after)) = ask_leader(&json!({"type": "GET_TASKS"})) else {
                     continue;
                 };
-                compared += compare(&before, &bound, &groups, &after["get_tasks"])
+                compared += compare(&before, &bound, &running, &after["get_tasks"])
                     .inspect_err(|error| println!("BROKEN: {error}"))?;
                 before = after["get_tasks"].take();
             }
@@ -60,7 +51,7 @@ impl Sampler {
     pub fn finish(self) -> Result<()> {
         drop(self.stop);
         let compared = self.thread.join().map_err(|_| anyhow!("the sampler has panicked"))??;
-        println!("the invariants held in {compared} samples of nodes");
+        println!("the invariants held in {compared} samples of pods");
         ensure!(compared > 0, "no pod was ever seen in a control group");
         Ok(())
     }
@@ -91,7 +82,8 @@ fn below(parent: &Path, prefix: &str) -> Vec<(PathBuf, String)> {
         .collect()
 }
 
-fn groups(parent: &Path, local: u32) -> Vec<Group> {
+/// The uids of the pods that have a process.
+fn running_pods(parent: &Path, local: u32) -> Vec<String> {
     let machines = below(parent, &format!("mesoraft-local-{local}-")).into_iter();
     let containers = machines
         .flat_map(|(it, _)| below(&it, "mesoraft-agent-"))
@@ -99,30 +91,18 @@ fn groups(parent: &Path, local: u32) -> Vec<Group> {
     let has_process = |(container, _): &(PathBuf, String)| {
         fs::read(container.join("cgroup.procs")).is_ok_and(|pids| !pids.is_empty())
     };
-    let group = |root: PathBuf| {
-        let pods = ["", "burstable", "besteffort"]
-            .iter()
-            .flat_map(|class| below(&root.join("kubepods").join(class), "pod"));
-        let running = pods
-            .filter(|(pod, _)| below(pod, "").iter().any(has_process))
-            .map(|(_, uid)| uid)
-            .collect();
-        let limit = ["memory.limit_in_bytes", "memory.max"]
-            .iter()
-            .find_map(|file| fs::read_to_string(root.join(file)).ok())?;
-        Some(Group {
-            megabytes_max: limit.trim().parse().unwrap_or(f64::INFINITY) / 1_048_576.0,
-            running,
-        })
-    };
-    containers
-        .filter_map(|(container, _)| group(container.join("pods")))
+    let classes = containers
+        .flat_map(|(it, _)| ["", "burstable", "besteffort"].map(|class| it.join("pods/kubepods").join(class)));
+    classes
+        .flat_map(|class| below(&class, "pod"))
+        .filter(|(pod, _)| below(pod, "").iter().any(has_process))
+        .map(|(_, uid)| uid)
         .collect()
 }
 
 /// The sample was taken between two answers of the master, so a task counts unless the first knew of its end. Returns how many
-/// nodes were compared.
-fn compare(before: &Value, bound: &[String], groups: &[Group], after: &Value) -> Result<usize> {
+/// pods were compared.
+fn compare(before: &Value, bound: &[String], running: &[String], after: &Value) -> Result<usize> {
     fn id(task: &Value) -> &str {
         text(&task["task_id"]["value"])
     }
@@ -150,32 +130,14 @@ fn compare(before: &Value, bound: &[String], groups: &[Group], after: &Value) ->
     }
     let live = || all.iter().filter(|task| !ended.contains(id(task)));
     let mut compared = 0;
-    for group in groups {
-        let mut executor = None;
-        // A pod that came past the scheduler gets its first task afterwards.
-        for uid in group
-            .running
-            .iter()
-            .filter(|uid| all.iter().any(|task| id(task).contains(*uid)))
-        {
-            let task = live()
-                .filter(|task| id(task).contains(uid))
-                .max_by_key(|task| bound.iter().any(|it| it == id(task)));
-            let task = task.with_context(|| format!("pod {uid} runs although its task has ended"))?;
-            executor = executor.or(bound.iter().any(|it| it == id(task)).then_some(&task["executor_id"]));
-        }
-        let Some(executor) = executor else { continue };
-        let resources = live()
-            .filter(|task| task["executor_id"] == *executor)
-            .flat_map(|task| items(&task["resources"]));
-        let given: f64 = resources
-            .filter(|it| it["name"] == "mem")
-            .filter_map(|it| it["scalar"]["value"].as_f64())
-            .sum();
+    // A pod that came past the scheduler gets its first task afterwards.
+    for uid in running
+        .iter()
+        .filter(|uid| all.iter().any(|task| id(task).contains(*uid)))
+    {
         ensure!(
-            group.megabytes_max + DAEMONS_MEGABYTES <= given,
-            "pods of {executor} may use {} MB, but its tasks have {given}",
-            group.megabytes_max
+            live().any(|task| id(task).contains(uid)),
+            "pod {uid} runs although its task has ended"
         );
         compared += 1;
     }

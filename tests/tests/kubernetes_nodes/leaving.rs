@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::kube::fleet::{Fleet, ask_leader, eventually, eventually_says, mesoraft, tasks};
 use cluster_tests::kube::is_ready;
-use cluster_tests::kube::stage::{maker, uids};
+use cluster_tests::kube::stage::{maker, restarts, uids};
 use serde_json::{Value, json};
 
 use crate::{SERVER, deployment, server};
@@ -27,7 +27,7 @@ fn pods_leave_by_their_budgets_and_none_outlives_its_task() -> Result<()> {
     fleet.kubectl("uncordon agent-2")?;
     a_drain_waits_for_the_budget(&fleet)?;
     maintenance_is_prepared(&fleet)?;
-    a_destroyed_container_takes_its_pods_along(&fleet)?;
+    pods_restart_after_a_destroyed_container(&fleet)?;
     fleet.kubectl("drain agent-1 --ignore-daemonsets --timeout=7m")?;
     all_on(&fleet, "agent-2")?;
     without_an_api_server(&fleet)?;
@@ -154,12 +154,13 @@ fn maintenance_is_prepared(fleet: &Fleet) -> Result<()> {
     fleet.wait_for_node("agent-2")
 }
 
-fn a_destroyed_container_takes_its_pods_along(fleet: &Fleet) -> Result<()> {
+fn pods_restart_after_a_destroyed_container(fleet: &Fleet) -> Result<()> {
     fleet.kubectl("cordon agent-2")?;
     let before = uids(&fleet.ready("web", 2)?);
     fleet.kill_on("agent-1", "sh -c while :")?;
-    eventually("the pods are replaced", || {
-        ensure!(uids(&fleet.api.pods("web")?).is_disjoint(&before));
+    eventually("the pods are restarted", || {
+        let pods = fleet.api.pods("web")?;
+        ensure!(uids(&pods) == before && pods.iter().all(|pod| restarts(pod) > 0));
         Ok(())
     })?;
     all_on(fleet, "agent-1")?;

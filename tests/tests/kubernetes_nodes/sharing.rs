@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{PATIENCE, binary};
 use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, items, mesoraft, tasks, text};
-use cluster_tests::kube::stage::{pod, restarts};
+use cluster_tests::kube::stage::pod;
 use serde_json::json;
 
 use crate::{deployment, joining, poor_hosts, server};
@@ -24,7 +24,7 @@ fn pods_get_what_mesos_gives_and_a_poor_node_gets_none() -> Result<()> {
 }
 
 /// Waits until the tasks whose names begin like this have so much memory in this role.
-fn has(name: &str, role: &str, megabytes: f64) -> Result<()> {
+pub(crate) fn has(name: &str, role: &str, megabytes: f64) -> Result<()> {
     eventually(&format!("{name} has {megabytes} MB"), || {
         let tasks = tasks()?;
         let named = tasks.iter().filter(|task| text(&task["name"]).starts_with(name));
@@ -94,17 +94,9 @@ fn pods_past_the_scheduler(fleet: &Fleet) -> Result<()> {
     }
     has("default/by-hand", "kubernetes", 40.0)?;
     fleet.ready("by-hand", 1)?;
-    let larger = json!({"spec": {"containers": [{"name": "main", "resources": {"limits": {"memory": "90Mi"}}}]}});
+    let larger = json!({"spec": {"containers": [{"name": "main", "resources": {"requests": {"memory": "90Mi"}, "limits": {"memory": "4Gi"}}}]}});
     fleet.kubectl(&format!("patch pod by-hand --subresource=resize --patch={larger}"))?;
     has("default/by-hand", "kubernetes", 90.0)?;
-
-    let greedy = json!({"name": "main", "image": "busybox:1", "command": ["dd", "if=/dev/zero", "of=/dev/null", "bs=1000M", "count=1"]});
-    fleet.api.apply(&pod("greedy", "Never", &greedy))?;
-    eventually_says("\"exitCode\":137", || Ok(json!(fleet.api.pods("greedy")?).to_string()))?;
-    ensure!(
-        restarts(&fleet.ready("by-hand", 1)?[0]) == 0,
-        "a neighbour has paid for the greedy pod"
-    );
 
     fleet.event_says("reports", "allows 200 mem: 200 are in use, the pod requests 40")?;
     eventually_says("NotFound", || {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use client::ExecutorConfig;
-use kubernetes::{KubeletsConfig, NodePrograms};
+use kubernetes::{KubeletsConfig, KubeletsOptions, MemoryAccounting, NodePrograms};
 use user_file::Kind;
 
 use crate::commands::{run_command, run_to_end};
@@ -83,7 +83,11 @@ pub(super) struct KubeletsFlags {
     #[arg(long = "kube_proxy_flag", value_name = "FLAG", allow_hyphen_values = true)]
     kube_proxy_flags: Vec<String>,
 
-    /// Memory allocated from Mesos for a container that has neither a request nor a limit
+    /// What a pod's task takes of an agent's memory
+    #[arg(long = "memory_accounting", value_name = "MODE", default_value = "requests")]
+    memory_accounting: Accounting,
+
+    /// With --memory_accounting=limits, the memory of a container that has neither a request nor a limit
     #[arg(long = "container_memory", value_name = "SIZE", default_value = "64MB", value_parser = megabytes)]
     container_megabytes: u64,
 
@@ -91,6 +95,14 @@ pub(super) struct KubeletsFlags {
     /// window
     #[arg(long = "drain_timeout", value_name = "DURATION", default_value = "1hrs")]
     drain_timeout: MesosDuration,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Accounting {
+    /// Its requests; the pod may burst into free memory
+    Requests,
+    /// Its limits; the pods of a node cannot exceed their sum
+    Limits,
 }
 
 fn megabytes(text: &str) -> Result<u64, String> {
@@ -118,9 +130,9 @@ impl KubeletsFlags {
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
 
-    pub(super) fn config(mut self) -> anyhow::Result<KubeletsConfig> {
+    pub(super) fn config(mut self) -> anyhow::Result<KubeletsOptions> {
         let bootstrap = self.machine.bootstrap_kubeconfig.take();
-        Ok(KubeletsConfig {
+        let mut options = KubeletsOptions::from(KubeletsConfig {
             extender_port: self.extender_port,
             attributes: self.attributes,
             bootstrap_kubeconfig: bootstrap
@@ -132,7 +144,12 @@ impl KubeletsFlags {
             kube_proxy_flags: self.kube_proxy_flags,
             container_megabytes: self.container_megabytes,
             drain_timeout: self.drain_timeout.0,
-        })
+        });
+        options.memory_accounting = match self.memory_accounting {
+            Accounting::Requests => MemoryAccounting::Requests,
+            Accounting::Limits => MemoryAccounting::Limits,
+        };
+        Ok(options)
     }
 }
 

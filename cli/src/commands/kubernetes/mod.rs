@@ -169,7 +169,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         };
         match kubelets {
             None => kubernetes::run(config, seams, stop).await?,
-            Some(kubelets) => kubernetes::run_kubelets(config, kubelets, seams, stop).await?,
+            Some(kubelets) => kubernetes::run_kubelets_with(config, kubelets, seams, stop).await?,
         }
         Ok(ExitCode::SUCCESS)
     })

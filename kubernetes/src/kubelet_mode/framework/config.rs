@@ -25,10 +25,40 @@ pub struct KubeletsConfig {
     pub kubelet_config: Option<String>,
     /// Further arguments of kube-proxy.
     pub kube_proxy_flags: Vec<String>,
-    /// Memory that is taken for a container with neither request nor limit.
+    /// Memory that is taken for a container with neither request nor limit, with [`MemoryAccounting::Limits`].
     pub container_megabytes: u64,
     /// How long pods have to leave a machine that is drained, or due for maintenance.
     pub drain_timeout: Duration,
+}
+
+/// What a pod's task takes of an agent's memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryAccounting {
+    /// The pod's requests. It may burst into free memory, up to its limits.
+    #[default]
+    Requests,
+    /// The pod's limits. The pods of a node cannot exceed their sum.
+    Limits,
+}
+
+/// Settings of [`run_kubelets_with`](crate::run_kubelets_with), made from a [`KubeletsConfig`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KubeletsOptions {
+    /// The required settings.
+    pub config: KubeletsConfig,
+    /// Also applies to running nodes.
+    pub memory_accounting: MemoryAccounting,
+}
+
+impl From<KubeletsConfig> for KubeletsOptions {
+    fn from(config: KubeletsConfig) -> Self {
+        KubeletsOptions {
+            config,
+            memory_accounting: MemoryAccounting::default(),
+        }
+    }
 }
 
 impl KubeletsConfig {

@@ -9,8 +9,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::core::Status;
+use proto::ext::resource::{allocated, scalar};
 use proto::v1::scheduler::{Call, call};
-use proto::v1::{Filters, OfferId};
+use proto::v1::{Filters, OfferId, Request};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -126,6 +127,20 @@ impl Effects {
             }
             Action::AcceptInverseOffer(id) => self.accept_inverse_offer(id).await,
             Action::Tell { agent, executor, order } => self.tell(agent, executor, &order).await,
+            Action::Exchange {
+                agent,
+                role,
+                executor,
+                order,
+            } => {
+                if self.request_reoffer(&agent, &role).await {
+                    self.tell(agent, executor, &order).await;
+                }
+            }
+            Action::Defer { pod, why } => {
+                let note = format!("{why}; the pod keeps running, and its request is guaranteed once there is room");
+                self.record(pod, "MesosResizeDeferred", note).await;
+            }
             Action::Join { agent, executor } => match self.config.read_bootstrap() {
                 Ok(bootstrap) => self.tell(agent, executor, &Order::Join(bootstrap)).await,
                 Err(problem) => tracing::error!(agent_id = agent, "a node cannot join: {problem}"),
@@ -204,6 +219,19 @@ impl Effects {
         self.call("ACCEPT_INVERSE_OFFERS", self.scheduler.call(call)).await;
     }
 
+    async fn request_reoffer(&self, agent: &str, role: &str) -> bool {
+        let requests = vec![Request {
+            agent_id: Some(agent.into()),
+            resources: vec![allocated(scalar("cpus", 0.0), role)],
+        }];
+        let call = Call {
+            r#type: Some(call::Type::Request.into()),
+            request: Some(call::Request { requests }),
+            ..Call::default()
+        };
+        self.call("REQUEST", self.scheduler.call(call)).await
+    }
+
     async fn tell(&self, agent: String, executor: String, order: &Order) {
         self.call(
             "MESSAGE",
@@ -235,7 +263,22 @@ impl Effects {
         self.post(pod, "binding", &binding).await
     }
 
+    /// The failure policies of Jobs look for this condition.
+    async fn mark_preempted(&self, pod: &PodName, why: &str) {
+        let patch = json!({"metadata": {"uid": pod.uid}, "status": {"conditions": [{
+            "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler", "message": why,
+            "lastTransitionTime": Time(Timestamp::now()),
+        }]}});
+        let (api, options) = (self.pods(pod), PatchParams::default());
+        if let Err(error) = limited(api.patch_status(&pod.name, &options, &Patch::Strategic(&patch))).await {
+            tracing::warn!(%pod, %error, "cannot set DisruptionTarget on a preempted pod");
+        }
+    }
+
     async fn remove(&self, pod: PodName, how: Removal, why: String) {
+        if how == Removal::Preempt {
+            self.mark_preempted(&pod, &why).await;
+        }
         let removed = if how == Removal::Evict {
             self.post(&pod, "eviction", &pod.eviction()).await
         } else {
@@ -243,6 +286,7 @@ impl Effects {
             limited(self.pods(&pod).delete(&pod.name, &options)).await.map(drop)
         };
         let (reason, note) = match removed {
+            Ok(()) if how == Removal::Preempt => ("Preempted", why),
             Ok(()) => ("MesosEvicted", why),
             Err(WriteError::Gone | WriteError::Outdated) => return,
             Err(WriteError::Unavailable(error)) if error.contains("disruption budget") => (
@@ -251,6 +295,11 @@ impl Effects {
             ),
             Err(error) => ("MesosEvictionWaits", format!("{why}, but {error}")),
         };
+        self.record(pod, reason, note).await;
+    }
+
+    /// Writes an event about a pod.
+    async fn record(&self, pod: PodName, reason: &str, note: String) {
         tracing::info!(namespace = pod.namespace, pod = pod.name, "{reason}: {note}");
         let metadata = ObjectMeta {
             name: Some(pod.name),

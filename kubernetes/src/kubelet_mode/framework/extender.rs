@@ -1,9 +1,9 @@
-//! The scheduler extender: `POST /filter` and `POST /bind`. Source of the messages: `k8s.io/kube-scheduler/extender/v1`.
+//! The scheduler extender: `POST /filter`, `/preempt` and `/bind`. Source of the messages: `k8s.io/kube-scheduler/extender/v1`.
 //!
 //! Every process answers the kube-scheduler of its own machine, on 127.0.0.1. A standby hands the question to the leader over TLS.
 //! The leader's address, certificate and token are on the Lease, so only who may read that can ask from another machine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use tokio::time::timeout;
 
 use super::KubeletsConfig;
 use super::pod::{Facts, PodName};
-use super::state::{Bind, Filter, Input};
+use super::state::{Bind, Filter, Input, Preempt};
 use crate::RunError;
 use crate::cluster::with_causes;
 use crate::election::Election;
@@ -35,6 +35,7 @@ use crate::server_tls as tls;
 
 /// Longer than the leader takes for a bind, shorter than kube-scheduler waits.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(27);
+const NO_NODE_CACHE: &str = "the Mesos extender needs 'nodeCacheCapable: true' in kube-scheduler's configuration";
 
 /// How a process is reached by the others.
 #[derive(Serialize, Deserialize)]
@@ -49,7 +50,7 @@ struct Contact {
 #[serde(rename_all = "PascalCase")]
 struct FilterArgs {
     pod: Pod,
-    node_names: Option<BTreeSet<String>>,
+    node_names: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -60,6 +61,27 @@ struct BindArgs {
     #[serde(rename = "PodUID")]
     pod_uid: String,
     node: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PreemptArgs {
+    pod: Pod,
+    node_name_to_meta_victims: Option<BTreeMap<String, MetaVictims>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct MetaVictims {
+    #[serde(rename = "Pods")]
+    pods: Vec<MetaPod>,
+    #[serde(rename = "NumPDBViolations")]
+    budget_violations: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct MetaPod {
+    #[serde(rename = "UID")]
+    uid: String,
 }
 
 pub(crate) struct Extender {
@@ -138,22 +160,31 @@ impl Extender {
         match verb {
             "filter" => {
                 let FilterArgs { pod, node_names } = serde_json::from_slice(body).map_err(malformed)?;
-                let nodes = node_names
-                    .ok_or("the Mesos extender needs 'nodeCacheCapable: true' in kube-scheduler's configuration")?;
+                let nodes = node_names.ok_or(NO_NODE_CACHE)?;
                 let pod = Facts::of(&pod, self.container_megabytes);
                 let verdicts = self
                     .ask(|reply| Input::Filter(Box::new(Filter { pod, nodes, reply })))
                     .await?;
-                let fitting: Vec<_> = verdicts
+                Ok(match verdicts {
+                    Ok(fitting) => json!({"NodeNames": fitting}),
+                    // Unresolvable: on a node that has room by its own count, kube-scheduler finds no victims and fails.
+                    Err(reasons) => json!({"NodeNames": [], "FailedAndUnresolvableNodes": reasons}),
+                })
+            }
+            "preempt" => {
+                let args: PreemptArgs = serde_json::from_slice(body).map_err(malformed)?;
+                let mut proposed = args.node_name_to_meta_victims.ok_or(NO_NODE_CACHE)?;
+                let pod = Facts::of(&args.pod, self.container_megabytes);
+                let uids = |victims: &MetaVictims| victims.pods.iter().map(|pod| pod.uid.clone()).collect();
+                let victims = proposed
                     .iter()
-                    .filter_map(|(node, verdict)| verdict.is_ok().then_some(node))
+                    .map(|(node, victims)| (node.clone(), uids(victims)))
                     .collect();
-                let failed: BTreeMap<_, _> = verdicts
-                    .iter()
-                    .filter_map(|(node, verdict)| Some((node, verdict.as_ref().err()?)))
-                    .collect();
-                // Unresolvable, or pods would be preempted for resources that Mesos may then give to somebody else.
-                Ok(json!({"NodeNames": fitting, "FailedAndUnresolvableNodes": failed}))
+                let approved = self
+                    .ask(|reply| Input::Preempt(Box::new(Preempt { pod, victims, reply })))
+                    .await?;
+                proposed.retain(|node, _| approved.contains(node));
+                Ok(json!({"NodeNameToMetaVictims": proposed}))
             }
             "bind" => {
                 let args: BindArgs = serde_json::from_slice(body).map_err(malformed)?;
@@ -173,7 +204,7 @@ impl Extender {
                 Ok(json!({}))
             }
             _ => Err(format!(
-                "the Mesos extender supports the verbs filter and bind, not '{verb}'"
+                "the Mesos extender supports the verbs filter, preempt and bind, not '{verb}'"
             )),
         }
     }

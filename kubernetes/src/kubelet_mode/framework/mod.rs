@@ -12,6 +12,7 @@ mod config;
 mod effects;
 mod extender;
 pub(crate) mod pod;
+mod resources;
 mod state;
 mod tasks;
 
@@ -22,20 +23,23 @@ use std::time::{Duration, SystemTime};
 use client::{Notice, Scheduler, SchedulerConfig};
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::runtime::reflector::Store;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
+use proto::v1::Label;
+use proto::v1::framework_info::{Capability, capability};
 use recurring::Recurring;
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-pub use self::config::KubeletsConfig;
+pub use self::config::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 use self::effects::{Effects, node_facts};
 pub(crate) use self::extender::Extender;
 use self::pod::Facts;
-use self::state::{Input, State};
+use self::state::{Budget, Input, State};
 use crate::cluster::Cluster;
 use crate::copies::watched;
 use crate::identity::Identity;
@@ -47,13 +51,18 @@ use crate::{Config, RunError, framework_info, nodes};
 const TICK: Duration = Duration::from_millis(50);
 /// How often it is shown Nodes and namespaces.
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(250);
+const CLUSTER_INTERVAL_PER_NODE: Duration = Duration::from_micros(500);
 const INPUTS_MAX: usize = 1024;
+/// Asks a mesoraft master to offer the resources of lost and exchanged tasks to this framework first.
+const REOFFER: &str = "mesoraft/reoffer";
 
 /// What a process has whether it leads or not.
 pub(crate) struct Kubelets {
     config: KubeletsConfig,
+    accounting: MemoryAccounting,
     extender: Arc<Extender>,
     cluster: Cluster,
+    budgets: Store<PodDisruptionBudget>,
     nodes: Store<Node>,
     namespaces: Store<Namespace>,
 }
@@ -61,7 +70,7 @@ pub(crate) struct Kubelets {
 impl Kubelets {
     /// Begins to watch; the copies are complete when this returns.
     pub(crate) async fn watch(
-        config: KubeletsConfig,
+        options: KubeletsOptions,
         extender: Arc<Extender>,
         cluster: Cluster,
         beside: &mut JoinSet<()>,
@@ -70,7 +79,10 @@ impl Kubelets {
         let namespaces = watched(&cluster, watcher::Config::default(), beside);
         tokio::try_join!(nodes.wait_until_ready(), namespaces.wait_until_ready()).map_err(|_| RunError::Watch)?;
         Ok(Kubelets {
-            config,
+            config: options.config,
+            accounting: options.memory_accounting,
+            // Not awaited: the ClusterRole of 0.2.0 does not allow it, and budgets only rank victims.
+            budgets: watched(&cluster, watcher::Config::default(), beside),
             extender,
             cluster,
             nodes,
@@ -102,6 +114,7 @@ impl Kubelets {
         self.extender.lead(sender);
         let mut state = State::new(
             self.config.clone(),
+            self.accounting,
             config.roles.clone(),
             seams.random_u64(),
             Instant::now(),
@@ -110,8 +123,15 @@ impl Kubelets {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The master is not heard before all pods are known: their tasks would be released.
         let (mut knows_pods, mut knows_agents) = (false, false);
-        let subscription =
-            SchedulerConfig::new(config.masters.clone(), framework_info(config, identity.framework_id()));
+        let mut framework = framework_info(config, identity.framework_id());
+        framework.capabilities.push(Capability {
+            r#type: Some(capability::Type::GpuResources.into()),
+        });
+        framework.labels.get_or_insert_default().labels.push(Label {
+            key: REOFFER.to_owned(),
+            value: None,
+        });
+        let subscription = SchedulerConfig::new(config.masters.clone(), framework);
         let (scheduler, mut notices) = Scheduler::start(subscription, seams)?;
         let effects = Effects::new(
             self.config.clone(),
@@ -133,14 +153,22 @@ impl Kubelets {
                 _ = beside.join_next() => return Err(RunError::Watch),
                 _ = ticks.tick() => {}
             }
+            while knows_pods
+                && knows_agents
+                && inputs.len() < INPUTS_MAX
+                && let Some(notice) = notices.try_next()
+            {
+                inputs.push(heard(Some(notice), &mut identity, metrics).await?);
+            }
             knows_pods |= inputs.iter().any(|input| matches!(input, Input::Pods(_)));
             knows_agents |= inputs.iter().any(|input| matches!(input, Input::Agents(_)));
             // A pod may follow its namespace within a moment, and must not get the default role for that.
             let is_outdated =
                 |input: &Input| matches!(input, Input::Filter(filter) if !state.knows_namespace(&filter.pod));
-            if shown_at.is_none_or(|at| at.elapsed() >= CLUSTER_INTERVAL) || inputs.iter().any(is_outdated) {
+            let pause = CLUSTER_INTERVAL + CLUSTER_INTERVAL_PER_NODE * self.nodes.len() as u32;
+            if shown_at.is_none_or(|at| at.elapsed() >= pause) || inputs.iter().any(is_outdated) {
                 shown_at = Some(Instant::now());
-                inputs.insert(0, self.cluster_facts());
+                inputs.splice(..0, [self.cluster_facts(), self.budgets()]);
                 state
                     .counts()
                     .into_iter()
@@ -151,6 +179,21 @@ impl Kubelets {
                 under_way.spawn(Arc::clone(&effects).perform(number, action));
             }
         }
+    }
+
+    fn budgets(&self) -> Input {
+        let budget = |it: Arc<PodDisruptionBudget>| {
+            Some(Budget {
+                namespace: it.namespace()?,
+                selector: it.spec.as_ref()?.selector.clone()?.try_into().ok()?,
+                allowed: it
+                    .status
+                    .as_ref()
+                    .and_then(|status| status.disruptions_allowed)
+                    .unwrap_or(0),
+            })
+        };
+        Input::Budgets(self.budgets.state().into_iter().filter_map(budget).collect())
     }
 
     fn cluster_facts(&self) -> Input {

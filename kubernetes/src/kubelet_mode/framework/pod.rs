@@ -1,19 +1,16 @@
-//! What the framework keeps of a pod, and what the pod takes of an agent.
+//! What the framework keeps of a pod.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::api::{DeleteParams, Preconditions};
 use serde_json::{Value, json};
 
+use super::resources::PodResources;
 use crate::names::{AGENT, TASK};
-use crate::pod::demand::Demand;
 use crate::pod::{is_deleted, is_over, node, uid};
-use crate::quantity;
 
-/// Taken for a pod that asks for less: Mesos makes no smaller offer.
-const CPUS_MIN: f64 = 0.01;
-const MEGABYTE: f64 = 1_048_576.0;
 /// On the API server's copy of a static pod: the uid that it has at its kubelet.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
@@ -23,6 +20,12 @@ pub(crate) struct PodName {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) uid: String,
+}
+
+impl fmt::Display for PodName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.namespace, self.name)
+    }
 }
 
 impl PodName {
@@ -49,7 +52,14 @@ pub(crate) struct Facts {
     pub(crate) node: Option<String>,
     /// Ids of the task and the agent that it was bound with.
     pub(crate) bound_with: Option<(String, String)>,
-    pub(crate) demand: Demand,
+    pub(crate) resources: PodResources,
+    pub(crate) labels: BTreeMap<String, String>,
+    /// Names the controller that replaces the pod, if it runs a service.
+    pub(crate) workload: Option<String>,
+    pub(crate) priority: i32,
+    pub(crate) may_preempt: bool,
+    /// It may prefer a few nodes to all others.
+    pub(crate) has_preferences: bool,
     pub(crate) host_ports: BTreeSet<u16>,
     pub(crate) has_host_network: bool,
     pub(crate) grace_seconds: u64,
@@ -57,10 +67,8 @@ pub(crate) struct Facts {
     pub(crate) static_uid: Option<String>,
     /// It belongs to its machine, so evicting it is pointless.
     pub(crate) is_daemon: bool,
-    /// A kubelet has taken it.
-    pub(crate) is_started: bool,
-    /// It asks for more than its kubelet has granted.
-    pub(crate) is_resize_pending: bool,
+    /// When a kubelet took it, in Unix seconds.
+    pub(crate) started_at: Option<i64>,
     pub(crate) is_deleted: bool,
     /// Its grace period is over as well, and only a finalizer keeps it.
     pub(crate) is_purged: bool,
@@ -75,7 +83,6 @@ impl Facts {
         let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
         let ports = containers.flat_map(|container| container.ports.iter().flatten());
         let mut owners = pod.metadata.owner_references.iter().flatten();
-        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         // Anybody may write the annotation, and could name another's pod in it. The uids of static pods have no dashes.
         let static_uid = annotation(MIRROR).filter(|uid| !uid.contains('-'));
         Facts {
@@ -89,12 +96,12 @@ impl Facts {
             bound_with: annotation(TASK)
                 .filter(|task| task.contains(uid(pod)))
                 .zip(annotation(AGENT)),
-            demand: Demand {
-                cpus: total(spec, "cpu", 0.0).max(CPUS_MIN),
-                mem: (total(spec, "memory", container_megabytes as f64 * MEGABYTE) / MEGABYTE).ceil(),
-                disk: (total(spec, "ephemeral-storage", 0.0) / MEGABYTE).ceil(),
-                gpus: 0.0,
-            },
+            resources: PodResources::of(pod, container_megabytes),
+            labels: pod.metadata.labels.clone().unwrap_or_default(),
+            workload: workload(pod),
+            priority: spec.priority.unwrap_or(0),
+            may_preempt: spec.preemption_policy.as_deref() != Some("Never"),
+            has_preferences: spec.affinity.is_some() || spec.topology_spread_constraints.is_some(),
             host_ports: ports.filter_map(|port| u16::try_from(port.host_port?).ok()).collect(),
             has_host_network: spec.host_network == Some(true),
             grace_seconds: spec
@@ -104,58 +111,45 @@ impl Facts {
                 .cast_unsigned(),
             is_daemon: static_uid.is_some() || owners.any(|owner| owner.kind == "DaemonSet"),
             static_uid,
-            is_started: pod.status.as_ref().is_some_and(|status| status.start_time.is_some()),
-            is_resize_pending: conditions.any(|condition| condition.type_ == "PodResizePending"),
+            started_at: pod
+                .status
+                .as_ref()
+                .and_then(|status| Some(status.start_time.as_ref()?.0.as_second())),
             is_deleted: is_deleted(pod),
             is_purged: pod.metadata.deletion_grace_period_seconds == Some(0),
             is_over: is_over(pod),
         }
     }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.node.is_none() && !self.is_deleted
+    }
+
+    /// Whether it may have had processes on its node.
+    pub(super) fn has_run(&self) -> bool {
+        self.started_at.is_some() || self.bound_with.is_some()
+    }
+
+    pub(super) fn is_bound_with(&self, task: &str) -> bool {
+        self.bound_with.as_ref().is_some_and(|(id, _)| id == task)
+    }
 }
 
-/// The most that the pod needs at any time, by Kubernetes's rule: init containers run one by one, each beside the sidecars before
-/// it. Of memory the limit counts, because Mesos holds the node to what it has given.
-fn total(spec: &PodSpec, name: &str, default: f64) -> f64 {
-    let stated = |resources: Option<&ResourceRequirements>| {
-        let lists = [
-            resources?.limits.as_ref().filter(|_| name == "memory"),
-            resources?.requests.as_ref(),
-        ];
-        let mut amounts = lists.into_iter().filter_map(|list| quantity::parse(list?.get(name)?));
-        amounts.find(|amount| *amount > 0.0)
-    };
-    let of = |container: &Container| stated(container.resources.as_ref()).unwrap_or(default);
-    let (mut sidecars, mut peak) = (0.0, 0.0_f64);
-    for container in spec.init_containers.iter().flatten() {
-        peak = peak.max(sidecars + of(container));
-        if container.restart_policy.as_deref() == Some("Always") {
-            sidecars += of(container);
-        }
+/// A Job's next pod is new work, which has to compete with other frameworks.
+fn workload(pod: &Pod) -> Option<String> {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    let owner = owners.find(|owner| owner.controller == Some(true))?;
+    if pod.spec.as_ref()?.restart_policy.as_deref() != Some("Always") {
+        return None;
     }
-    let of_containers = peak.max(sidecars + spec.containers.iter().map(of).sum::<f64>());
-    let overhead = spec.overhead.as_ref().and_then(|list| quantity::parse(list.get(name)?));
-    stated(spec.resources.as_ref()).unwrap_or(of_containers) + overhead.unwrap_or(0.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::pod::sample;
-
-    #[test]
-    fn a_pod_takes_its_peak_and_the_limit_of_its_memory() {
-        let pod = sample(json!({
-            "initContainers": [
-                {"name": "sidecar", "restartPolicy": "Always", "resources": {"requests": {"cpu": "250m", "memory": "10Mi"}}},
-                {"name": "migrate", "resources": {"requests": {"cpu": "2"}}},
-            ],
-            "containers": [
-                {"name": "a", "resources": {"requests": {"cpu": "1", "memory": "50Mi"}, "limits": {"cpu": "8", "memory": "100Mi"}}},
-                {"name": "b"},
-            ],
-            "overhead": {"memory": "1Mi"},
-        }));
-        let demand = Facts::of(&pod, 64).demand;
-        assert_eq!((demand.cpus, demand.mem), (2.25, 10.0 + 100.0 + 64.0 + 1.0));
-    }
+    // A Deployment has a ReplicaSet for each revision.
+    let revision = pod
+        .metadata
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get("pod-template-hash"));
+    let name = revision
+        .and_then(|hash| owner.name.strip_suffix(hash))
+        .unwrap_or(&owner.name);
+    Some(format!("{}/{}/{name}", pod.metadata.namespace.as_ref()?, owner.kind))
 }

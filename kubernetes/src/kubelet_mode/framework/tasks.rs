@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto::v1::{CommandInfo, DurationInfo, ExecutorInfo, KillPolicy, Resource, TaskInfo, executor_info};
+use proto::v1::{CommandInfo, DurationInfo, ExecutorInfo, KillPolicy, Resource, TaskInfo, executor_info, value};
 
 use crate::kubelet_mode::node::protocol::{Assignment, encode};
 use crate::pod::demand::Demand;
@@ -10,12 +10,15 @@ use crate::pod::demand::Demand;
 /// What an executor gets to end its pods, above the 45 s for evictions and the 30 s that it gives the rest.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(90);
 
+/// Ends the id of a node whose task has an infinite memory limit.
+pub(super) const UNLIMITED: &str = "-unlimited";
+
 /// What a task is for.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Purpose {
     /// `node.NONCE`, which is also the id of its executor.
     Node,
-    /// `pod.UID.MILLICORES.MEGABYTES.NONCE`. A pod that grows gets a further one.
+    /// `pod.UID.MILLICORES.MEGABYTES.NONCE`. A pod that grows gets a further one, and one that shrinks a replacement.
     Pod { uid: String, size: Size },
 }
 
@@ -39,6 +42,13 @@ impl Size {
             cpus: self.millicores as f64 / 1000.0,
             mem: self.megabytes as f64,
             ..Demand::default()
+        }
+    }
+
+    pub(super) fn plus(self, other: Size) -> Size {
+        Size {
+            millicores: self.millicores + other.millicores,
+            megabytes: self.megabytes + other.megabytes,
         }
     }
 
@@ -81,6 +91,11 @@ pub(super) fn command(program: &str) -> String {
     format!(
         "while :; do '{quoted}' kubernetes node; code=$?; [ $code -gt 128 ] || [ $code = 101 ] || exit $code; sleep 1; done"
     )
+}
+
+/// An entry of `TaskInfo.limits`.
+pub(super) fn memory_limit(megabytes: f64) -> (String, value::Scalar) {
+    ("mem".to_owned(), value::Scalar { value: megabytes })
 }
 
 /// Where tasks go.

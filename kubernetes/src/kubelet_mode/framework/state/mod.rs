@@ -7,34 +7,46 @@
 //! | --- | --- |
 //! | `offers.rs` | which offers are wanted, held, used and declined |
 //! | `placement.rs` | the answers to kube-scheduler |
+//! | `preemption.rs` | which pods make way for one of higher priority |
+//! | `launches.rs` | which tasks pods need |
+//! | `vacancies.rs` | how resources pass from one task to the next |
 //! | `pods.rs` | what follows when pods and tasks differ |
 //! | `nodes.rs` | joining and leaving, and what a Node says |
 
+mod launches;
 mod nodes;
 mod offers;
 mod placement;
 mod pods;
+mod preemption;
 #[cfg(test)]
 mod tests;
+mod vacancies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use proto::v1::scheduler::Event;
+use proto::v1::task_status::Source;
 use proto::v1::{InverseOffer, OfferId, TaskInfo, TaskState, TaskStatus};
 use tokio::time::Instant;
 
 pub(super) use self::nodes::{NodeFacts, Standing};
 pub(super) use self::placement::{Bind, BindReply, Filter};
-use super::KubeletsConfig;
+pub(super) use self::preemption::{Budget, Preempt};
 use super::pod::{Facts, PodName};
 use super::tasks::{Purpose, Size};
+use super::{KubeletsConfig, MemoryAccounting};
 use crate::agents::Agents;
 use crate::kubelet_mode::node::protocol::{Order, Report};
 
 /// How often all pods, tasks and nodes are compared.
 const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
+/// Keeps audits to a small share of the time in a large cluster.
+const AUDIT_INTERVAL_PER_POD: Duration = Duration::from_micros(50);
+/// The updates of a node and its pods that end together arrive within this time.
+const SETTLE: Duration = Duration::from_secs(1);
 /// Pause before something is done again that has shown no effect.
 const RETRY: Duration = Duration::from_secs(3);
 /// A task that never existed, on an agent that never did. It is asked for behind all others, so its answer says that they are known.
@@ -51,7 +63,9 @@ pub(super) enum Input {
     PodGone(String),
     /// All Nodes by name, and all namespaces with the roles they name.
     Cluster(BTreeMap<String, NodeFacts>, BTreeMap<String, Option<String>>),
+    Budgets(Vec<Budget>),
     Filter(Box<Filter>),
+    Preempt(Box<Preempt>),
     Bind(Bind),
     /// The answer to [`Action::Verify`]: the pod of this task has no node.
     Unbound(String),
@@ -74,6 +88,18 @@ pub(super) enum Action {
         agent: String,
         executor: String,
         order: Order,
+    },
+    /// Asks the master to offer to this role what the order frees, then sends it.
+    Exchange {
+        agent: String,
+        role: String,
+        executor: String,
+        order: Order,
+    },
+    /// Reports that a running pod waits for resources.
+    Defer {
+        pod: PodName,
+        why: String,
     },
     /// Sends [`Order::Join`] with the newest token.
     Join {
@@ -113,6 +139,8 @@ pub(super) enum Removal {
     Evict,
     /// With its grace period; the kubelet confirms.
     Delete,
+    /// The same, marked as a victim.
+    Preempt,
     /// At once: nothing of it runs.
     Purge,
 }
@@ -129,6 +157,10 @@ struct Task {
     is_released: bool,
     /// Another process has launched it, and may have released it.
     is_inherited: bool,
+    /// It is known to hold all of its pod, including ports, disk and GPUs.
+    is_whole: bool,
+    /// Somebody has ended it on purpose, so its pod gets no other.
+    is_revoked: bool,
 }
 
 impl Task {
@@ -141,11 +173,17 @@ impl Task {
             is_confirmed: false,
             is_released: false,
             is_inherited: false,
+            is_whole: false,
+            is_revoked: false,
         }
     }
 
     fn is_over(&self) -> bool {
         self.is_dead() || self.state == TaskState::TaskUnknown
+    }
+
+    fn is_live_on(&self, agent: &str) -> bool {
+        self.agent == agent && !self.is_over() && !self.is_released
     }
 
     /// Nothing of it runs, for certain or by an operator's word.
@@ -167,6 +205,13 @@ struct Node {
     report: Option<Report>,
 }
 
+impl Node {
+    /// Files the task that lifts the executor's memory limit, if the node's own task does not.
+    fn burst_key(&self) -> String {
+        self.id.replace("node.", "burst-")
+    }
+}
+
 /// What may not be done again yet, by a word for it and its object.
 #[derive(Default)]
 struct Pauses(BTreeMap<(&'static str, String), Instant>);
@@ -184,13 +229,18 @@ impl Pauses {
 
 pub(super) struct State {
     config: KubeletsConfig,
+    accounting: MemoryAccounting,
     /// The first is that of nodes, and of namespaces that name none.
     roles: Vec<String>,
     now: Instant,
     wall: SystemTime,
     nonce: u64,
     is_subscribed: bool,
+    /// Subscribed, and all tasks are known. They stay known through a master's failover, so placements resume at once.
     is_reconciled: bool,
+    knows_tasks: bool,
+    /// The current master has listed them.
+    is_confirmed: bool,
     agents: Arc<Agents>,
     /// Ids of agents by the names of their nodes.
     agent_ids: BTreeMap<String, String>,
@@ -209,6 +259,13 @@ pub(super) struct State {
     vacant: BTreeSet<String>,
     /// Pods on a node whose tasks do not cover them, by uid, and since when.
     uncovered: BTreeMap<String, Instant>,
+    /// The same for pods whose tasks are too large.
+    oversized: BTreeMap<String, Instant>,
+    /// Agents whose nodes need the task of [`Node::burst_key`].
+    capped: BTreeSet<String>,
+    vacancies: vacancies::Vacancies,
+    exchanges: BTreeMap<offers::Place, vacancies::Exchange>,
+    preemptions: preemption::Preemptions,
     offers: offers::Offers,
     placements: placement::Placements,
     pauses: Pauses,
@@ -218,15 +275,24 @@ pub(super) struct State {
 
 impl State {
     /// `nonce` is random: task ids count on from it.
-    pub(super) fn new(config: KubeletsConfig, roles: Vec<String>, nonce: u64, now: Instant) -> Self {
+    pub(super) fn new(
+        config: KubeletsConfig,
+        accounting: MemoryAccounting,
+        roles: Vec<String>,
+        nonce: u64,
+        now: Instant,
+    ) -> Self {
         State {
             config,
+            accounting,
             roles,
             now,
             wall: SystemTime::UNIX_EPOCH,
             nonce,
             is_subscribed: false,
             is_reconciled: false,
+            knows_tasks: false,
+            is_confirmed: false,
             agents: Arc::default(),
             agent_ids: BTreeMap::new(),
             stored_nodes: BTreeMap::new(),
@@ -238,6 +304,11 @@ impl State {
             inverse_offers: BTreeMap::new(),
             vacant: BTreeSet::new(),
             uncovered: BTreeMap::new(),
+            oversized: BTreeMap::new(),
+            capped: BTreeSet::new(),
+            vacancies: BTreeMap::new(),
+            exchanges: BTreeMap::new(),
+            preemptions: preemption::Preemptions::default(),
             offers: offers::Offers::default(),
             placements: placement::Placements::default(),
             pauses: Pauses::default(),
@@ -252,15 +323,18 @@ impl State {
         for input in inputs {
             self.take(input);
         }
-        if self.is_subscribed && self.audited_at.is_none_or(|at| now >= at + AUDIT_INTERVAL) {
+        let interval = AUDIT_INTERVAL + AUDIT_INTERVAL_PER_POD * self.pods.len() as u32;
+        if self.is_subscribed && self.audited_at.is_none_or(|at| now >= at + interval) {
             self.audited_at = Some(now);
             self.pauses.0.retain(|_, until| *until > now);
             self.ask();
             if self.is_reconciled {
                 let occupancy = self.audit_pods();
+                self.audit_vacancies();
                 self.audit_tasks();
                 self.audit_nodes(&occupancy);
                 self.nudge();
+                self.preempt();
                 self.decline();
             }
         }
@@ -271,6 +345,7 @@ impl State {
         }
         self.answer_binds();
         self.answer_filters();
+        self.answer_preemptions();
         std::mem::take(&mut self.actions)
     }
 
@@ -310,27 +385,50 @@ impl State {
                 self.endings.retain(|agent, _| agents.get(agent).is_some());
                 self.agents = agents;
             }
-            Input::Pods(pods) => self.pods = pods,
-            Input::Pod(pod) => drop(self.pods.insert(pod.id.uid.clone(), *pod)),
+            Input::Pods(pods) => {
+                for former in std::mem::replace(&mut self.pods, pods).into_values() {
+                    self.vacate_if_ended(former);
+                }
+            }
+            Input::Pod(pod) => {
+                if !pod.is_pending() {
+                    self.placements.waiting.remove(&pod.id.uid);
+                }
+                if let Some(former) = self.pods.insert(pod.id.uid.clone(), *pod) {
+                    self.vacate_if_ended(former);
+                }
+            }
             Input::PodGone(uid) => {
-                self.pods.remove(&uid);
+                if let Some(former) = self.pods.remove(&uid) {
+                    self.vacate_if_ended(former);
+                }
                 self.placements.waiting.remove(&uid);
             }
             Input::Cluster(nodes, roles) => (self.stored_nodes, self.namespace_roles) = (nodes, roles),
             Input::Filter(filter) => self.filter(*filter),
-            Input::Bind(bind) => self.placements.binds.push((bind, self.now)),
+            Input::Budgets(budgets) => self.preemptions.budgets = budgets,
+            Input::Preempt(question) => self.propose_victims(*question),
+            Input::Bind(bind) => self.bind(bind),
             Input::Unbound(task) => self.unbound(&task),
             Input::CallFailed(offers) => self.offers.call_failed(offers),
         }
     }
 
     fn connection(&mut self, is_subscribed: bool) {
-        (self.is_subscribed, self.is_reconciled, self.audited_at) = (is_subscribed, false, None);
+        (self.is_subscribed, self.is_confirmed, self.audited_at) = (is_subscribed, false, None);
+        self.is_reconciled = is_subscribed && self.knows_tasks;
+        self.placements.owes_nudge = true;
         self.offers = offers::Offers::default();
         self.pauses = Pauses::default();
+        if self.knows_tasks {
+            // The first offers must not queue behind the status of every task.
+            self.pauses.allow("reconcile all", "", self.now + RETRY);
+        }
         self.inverse_offers.clear();
         // Nobody is evicted for time in which no offer could come.
         self.uncovered.clear();
+        self.oversized.clear();
+        self.preemptions.planned.clear();
         let of_pods = self.tasks.values_mut().flat_map(BTreeMap::values_mut);
         for task in of_pods.chain(self.nodes.values_mut().map(|node| &mut node.task)) {
             task.is_confirmed = false;
@@ -389,15 +487,24 @@ impl State {
                     task.used_at = now;
                 }
                 if !task.is_dead() {
+                    task.is_revoked = !task.is_released
+                        && match status.state() {
+                            TaskState::TaskGoneByOperator => true,
+                            TaskState::TaskKilled if status.source() == Source::Executor => true,
+                            state => state.is_terminal() && task.state == TaskState::TaskKilling,
+                        };
                     (task.state, task.is_confirmed) = (status.state(), true);
                 }
                 if was_staging && task.is_over() {
                     self.launch_failed(&uid, status);
+                } else if task.is_over() && !task.is_released {
+                    // Its executor may have ended too.
+                    self.pauses.allow("launch", &uid, now + SETTLE);
                 }
             }
-            None if id == LAST_QUESTION && !self.is_reconciled => {
-                (self.is_reconciled, self.audited_at) = (true, None);
-                self.placements.owes_nudge = true;
+            None if id == LAST_QUESTION && !self.is_confirmed => {
+                (self.is_reconciled, self.knows_tasks, self.is_confirmed) = (true, true, true);
+                self.audited_at = None;
             }
             None => {}
         }
@@ -406,7 +513,7 @@ impl State {
     /// Asks for tasks that the master has said nothing about, or that may have got lost on their way.
     fn ask(&mut self) {
         let next = self.now + RETRY;
-        if !self.is_reconciled {
+        if !self.is_confirmed {
             if self.pauses.allow("reconcile all", "", next) {
                 self.actions.push(Action::ReconcileAll);
             }
@@ -446,6 +553,23 @@ impl State {
             .get(&pod.id.namespace)
             .and_then(Option::as_deref)
             .unwrap_or(self.default_role())
+    }
+
+    fn report(&self, agent: &str) -> Option<&Report> {
+        self.nodes.get(agent)?.report.as_ref()
+    }
+
+    /// Whether the executor knows [`Order::Shrink`].
+    fn can_shrink(&self, agent: &str) -> bool {
+        self.report(agent).is_some_and(|report| report.bursts.is_some())
+    }
+
+    fn live_pod(&self, uid: &str) -> Option<&Facts> {
+        self.pods.get(uid).filter(|pod| !pod.is_over)
+    }
+
+    fn live_tasks<'a>(&'a self, uid: &str, agent: &'a str) -> impl Iterator<Item = (&'a String, &'a Task)> + use<'a> {
+        self.tasks_of(uid).filter(move |(_, task)| task.is_live_on(agent))
     }
 
     fn tasks_of(&self, uid: &str) -> impl Iterator<Item = (&String, &Task)> + use<'_> {

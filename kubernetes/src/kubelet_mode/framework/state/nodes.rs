@@ -1,5 +1,6 @@
 //! Which agents become nodes, how they join and leave, and what their Nodes say.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -7,17 +8,17 @@ use std::time::{Duration, SystemTime};
 use proto::v1::{TaskState, TaskStatus, Unavailability};
 
 use super::pods::Occupancy;
-use super::{Action, Node, RETRY, State, Task};
+use super::{Action, Node, RETRY, SETTLE, State, Task};
 use crate::agents::Agent;
 use crate::kubelet_mode::framework::pod::Facts;
-use crate::kubelet_mode::framework::tasks::{self, Destination, Purpose, Size};
+use crate::kubelet_mode::framework::tasks::{self, Destination, Purpose, Size, UNLIMITED};
 use crate::kubelet_mode::node::protocol::{Assignment, NODE_MEGABYTES, NODE_MILLICORES, NodeSettings, Order, Report};
-use crate::pod::demand::Wish;
+use crate::pod::demand::{Demand, Wish};
 
 /// Shortest time between two executors of one agent.
 const RELAUNCH: Duration = Duration::from_secs(10);
 /// How often the same warning is logged.
-const WARN_INTERVAL: Duration = Duration::from_secs(600);
+pub(super) const WARN_INTERVAL: Duration = Duration::from_secs(600);
 const NODE_SIZE: Size = Size {
     millicores: NODE_MILLICORES,
     megabytes: NODE_MEGABYTES,
@@ -96,6 +97,11 @@ impl State {
                 tracing::warn!(agent_id = agent, "{why}");
                 self.endings.insert(agent.to_owned(), why);
                 self.nodes.remove(agent);
+                // Their own updates follow, but the next executor must not be launched without them.
+                let tasks = self.tasks.values_mut().flat_map(BTreeMap::values_mut);
+                for task in tasks.filter(|task| task.agent == agent && task.state == TaskState::TaskRunning) {
+                    task.state = TaskState::TaskUnknown;
+                }
             }
             Some(node) => (node.task.state, node.task.is_confirmed) = (task.state, true),
             None if task.is_over() => {}
@@ -163,6 +169,21 @@ impl State {
         self.nodes.get(agent).is_some_and(is_ending) || self.is_due_for_maintenance(agent)
     }
 
+    /// Whether an agent without an executor gets a new one.
+    pub(super) fn will_return(&self, agent: &str) -> bool {
+        !self.is_leaving(agent)
+            && self
+                .agents
+                .get(agent)
+                .is_some_and(|agent| !agent.is_draining && self.is_chosen(agent))
+    }
+
+    pub(super) fn is_usable(&self, agent: &str) -> bool {
+        self.agents
+            .get(agent)
+            .is_some_and(|agent| self.standing(&agent.host.node).is_usable())
+    }
+
     fn is_chosen(&self, agent: &Agent) -> bool {
         self.config
             .attributes
@@ -208,9 +229,11 @@ impl State {
             .iter()
             .filter(|(_, facts)| **facts != NodeFacts::Foreign);
         let mut names: BTreeSet<String> = ours.map(|(name, _)| name.clone()).collect();
+        self.capped.clear();
         for agent in agents.iter() {
             let (id, name) = (&agent.id, &agent.host.node);
             if self.nodes.contains_key(id) {
+                self.configure(agent);
                 self.guide(agent, occupancy);
             } else if !self.is_chosen(agent) {
                 continue;
@@ -240,6 +263,55 @@ impl State {
         for name in names {
             self.publish(name);
         }
+    }
+
+    /// Brings the settings of a running executor up to date.
+    fn configure(&mut self, agent: &Agent) {
+        let (id, next) = (&agent.id, self.now + RETRY);
+        let Some(node) = self.nodes.get(id).filter(|_| !self.is_leaving(id)) else {
+            return;
+        };
+        let Some(Report {
+            bursts: Some(bursts),
+            ports,
+            ..
+        }) = &node.report
+        else {
+            return;
+        };
+        let (executor, bursts, knows_ports) = (node.id.clone(), *bursts, *ports == agent.ports);
+        let burst =
+            self.should_burst(id) && (executor.ends_with(UNLIMITED) || self.lift_limit(agent, &node.burst_key()));
+        if bursts != burst && self.pauses.allow("burst", &executor, next) {
+            self.tell(id, Order::Burst(burst));
+        }
+        if !knows_ports && self.pauses.allow("ports", &executor, next) {
+            self.tell(id, Order::Ports(agent.ports.clone()));
+        }
+    }
+
+    /// An executor may use the sum of its tasks' limits, so one infinite limit lifts it. Returns whether such a task runs.
+    fn lift_limit(&mut self, agent: &Agent, key: &str) -> bool {
+        if let Some((_, task)) = self.live_tasks(key, &agent.id).next() {
+            return task.state != TaskState::TaskStaging;
+        }
+        self.capped.insert(agent.id.clone());
+        let place = (agent.id.clone(), self.default_role().to_owned());
+        let wish = Wish {
+            amounts: Demand {
+                mem: 1.0,
+                ..Demand::default()
+            },
+            ..Wish::default()
+        };
+        if !self.pauses.has("launch", key)
+            && !self.exchanges.contains_key(&place)
+            && let Some(mut task) = self.placeholder(key, format!("bursting on {}", agent.host.node), &place, &wish)
+        {
+            task.limits.extend([tasks::memory_limit(f64::INFINITY)]);
+            self.accept(&place, vec![task]);
+        }
+        false
     }
 
     /// Tells an executor what to do next.
@@ -319,6 +391,18 @@ impl State {
             let Some(room) = self.offers.rooms.get(&place).filter(|room| !room.offers.is_empty()) else {
                 continue;
             };
+            // What this ACCEPT leaves goes to other frameworks, so it includes the pods that wait to run again.
+            let mut claims = self.claims();
+            claims.retain(|claim| claim.place == place);
+            if !claims.is_empty()
+                && self
+                    .offers
+                    .received_at
+                    .is_some_and(|at| self.now < at.min(room.since + RETRY) + SETTLE)
+            {
+                continue;
+            }
+            claims.sort_by_key(|claim| Reverse(self.pods.get(&claim.uid).map(|pod| pod.priority)));
             let mut downtimes = room.offers.iter().filter_map(|offer| offer.unavailability.as_ref());
             let wish = Wish {
                 amounts: NODE_SIZE.demand(),
@@ -330,22 +414,29 @@ impl State {
             } else if !self.nodes.contains_key(&agent.id)
                 && let Some(resources) = self.offers.take(&place, &wish)
             {
-                let (id, settings) = (self.new_id(&Purpose::Node), self.settings(agent));
+                let bursts = self.should_burst(&agent.id);
+                let (id, settings) = (
+                    self.new_id(&Purpose::Node) + if bursts { UNLIMITED } else { "" },
+                    self.settings(agent),
+                );
                 let destination = Destination {
                     agent: &agent.id,
                     executor: &id,
                     command: &settings.command.clone(),
                     drain_timeout: self.config.drain_timeout,
                 };
-                let task = destination.task(
+                let mut own = destination.task(
                     &id,
                     format!("node {}", settings.name),
                     resources,
                     &Assignment::Node(Box::new(settings)),
                 );
-                self.accept(&place, vec![task]);
+                own.limits.extend(bursts.then(|| tasks::memory_limit(f64::INFINITY)));
                 let task = Task::new(&agent.id, NODE_SIZE, self.now);
                 self.nodes.insert(agent.id.clone(), Node { id, task, report: None });
+                let of_pods = claims.iter().filter_map(|claim| self.pod_task(claim));
+                let tasks = [own].into_iter().chain(of_pods).collect();
+                self.accept(&place, tasks);
             }
             self.vacant.remove(&agent.id);
             self.pauses.allow("executor", &agent.id, self.now + RELAUNCH);

@@ -1,17 +1,23 @@
 //! The answers to kube-scheduler. `filter` promises nothing; `bind` is the one point at which a pod and resources meet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::v1::{TaskState, TaskStatus};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::launches::Claim;
 use super::offers::Place;
+use super::preemption::Victims;
 use super::{Action, NodeFacts, RETRY, State};
+use crate::kubelet_mode::framework::MemoryAccounting;
 use crate::kubelet_mode::framework::pod::{Facts, PodName};
 use crate::placement::pool::{Missing, Pool};
 use crate::placement::short;
+use crate::pod::demand::Wish;
 
 /// How long after a revival `filter` waits for the offers of all nodes. kube-scheduler does nothing else meanwhile.
 const COLLECT: Duration = Duration::from_millis(150);
@@ -22,15 +28,21 @@ const BIND_PATIENCE: Duration = Duration::from_secs(15);
 /// back-off is 10 s.
 const FORGET: Duration = Duration::from_secs(20);
 const NUDGE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long offers are kept after a placement, for the next pod of a burst.
+const BUSY: Duration = Duration::from_millis(500);
+/// How long a burst waits for a new master or new offers. Otherwise its whole queue would be refused and back off.
+const INTERRUPTION: Duration = Duration::from_millis(1500);
+/// How many fitting nodes kube-scheduler gets to score. It is the size of its own smallest sample.
+const SAMPLE: usize = 100;
 const NO_MASTER: &str = "no Mesos master is reachable";
 
-/// For each node, why the pod cannot go there, if it cannot.
-pub(crate) type Verdicts = BTreeMap<String, Result<(), String>>;
+/// Nodes on which the pod fits, or else the reason of each node.
+pub(crate) type Verdicts = Result<Vec<String>, BTreeMap<String, String>>;
 pub(crate) type BindReply = oneshot::Sender<Result<(), String>>;
 
 pub(crate) struct Filter {
     pub(crate) pod: Facts,
-    pub(crate) nodes: BTreeSet<String>,
+    pub(crate) nodes: Vec<String>,
     pub(crate) reply: oneshot::Sender<Verdicts>,
 }
 
@@ -43,7 +55,12 @@ pub(crate) struct Bind {
 /// A pod that kube-scheduler has asked about, until it is bound.
 pub(super) struct Waiting {
     pub(super) pod: Facts,
-    nodes: BTreeSet<String>,
+    /// Where it was refused.
+    pub(super) nodes: Arc<BTreeSet<String>>,
+    /// What kube-scheduler would evict on other nodes.
+    pub(super) victims: Victims,
+    /// Equal for pods that fit in the same places, such as the replicas of a Deployment.
+    pub(super) shape: u64,
     pub(super) is_refused: bool,
     /// Whether it was told that its quota is used up.
     is_over_quota: bool,
@@ -54,72 +71,192 @@ pub(super) struct Waiting {
     pub(super) misses: u32,
 }
 
+impl Waiting {
+    fn new(pod: &Facts, now: Instant) -> Self {
+        Waiting {
+            pod: pod.clone(),
+            nodes: Arc::default(),
+            victims: Victims::new(),
+            shape: 0,
+            is_refused: false,
+            is_over_quota: false,
+            expected_since: None,
+            asked_at: now,
+            misses: 0,
+        }
+    }
+
+    fn compute_shape(&self) -> u64 {
+        let (pod, mut hasher) = (&self.pod, DefaultHasher::new());
+        let requests = pod.resources.requests;
+        [
+            requests.cpus,
+            requests.mem,
+            requests.disk,
+            requests.gpus,
+            pod.resources.capped_megabytes,
+        ]
+        .map(f64::to_bits)
+        .hash(&mut hasher);
+        (
+            &pod.id.namespace,
+            &pod.workload,
+            pod.priority,
+            &pod.host_ports,
+            pod.has_host_network,
+        )
+            .hash(&mut hasher);
+        (&self.nodes, &self.victims).hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Placements {
     /// By uid.
     pub(super) waiting: BTreeMap<String, Waiting>,
-    filters: Vec<Filter>,
-    /// With their time of arrival.
+    /// With their time of arrival, as are the next.
+    filters: Vec<(Filter, Instant)>,
     pub(super) binds: Vec<(Bind, Instant)>,
     /// kube-scheduler may have put pods aside that are not known here.
     pub(super) owes_nudge: bool,
     nudges: usize,
+    /// When a pod of each role last passed `filter`.
+    placed_at: BTreeMap<String, Instant>,
+    /// Where the next sample starts.
+    sampled: usize,
+    /// Shared by pods that were refused on the same nodes.
+    last_refused: Arc<BTreeSet<String>>,
+}
+
+impl Placements {
+    /// Of each shape, the waiting pod with the most misses.
+    pub(super) fn kinds(&self) -> Vec<&Waiting> {
+        let mut kinds: Vec<&Waiting> = self.waiting.values().collect();
+        kinds.sort_by_key(|waiting| (waiting.shape, std::cmp::Reverse(waiting.misses)));
+        kinds.dedup_by_key(|waiting| waiting.shape);
+        kinds
+    }
 }
 
 impl State {
     pub(super) fn filter(&mut self, filter: Filter) {
-        let misses = self.placements.waiting.get(&filter.pod.id.uid).map_or(0, |before| {
+        let before = self.placements.waiting.get(&filter.pod.id.uid);
+        let misses = before.map_or(0, |before| {
             before
                 .misses
                 .saturating_add((before.is_refused && before.expected_since.is_some()).into())
         });
-        let waiting = Waiting {
-            misses,
-            pod: filter.pod.clone(),
-            nodes: filter.nodes.clone(),
-            is_refused: false,
-            is_over_quota: false,
-            expected_since: Some(self.now),
-            asked_at: self.now,
-        };
         // What kube-scheduler was woken for may have been declined during the pod's back-off.
-        let before = self.placements.waiting.insert(filter.pod.id.uid.clone(), waiting);
         if before.is_none_or(|before| before.expected_since.is_some()) {
             self.offers.clear_filters();
         }
-        self.placements.filters.push(filter);
+        let waiting = Waiting {
+            misses,
+            expected_since: Some(self.now),
+            ..Waiting::new(&filter.pod, self.now)
+        };
+        self.placements.waiting.insert(filter.pod.id.uid.clone(), waiting);
+        self.placements.filters.push((filter, self.now));
+    }
+
+    /// Notes a pod for which kube-scheduler proposes victims. It calls `filter` first only if some node has passed its own filters.
+    pub(super) fn await_room(&mut self, pod: &Facts, victims: Victims) {
+        let before = self.placements.waiting.remove(&pod.id.uid);
+        let filtered = before.filter(|before| before.is_refused && self.now < before.asked_at + RETRY);
+        let mut waiting = filtered.unwrap_or_else(|| {
+            self.offers.clear_filters();
+            Waiting::new(pod, self.now)
+        });
+        (waiting.victims, waiting.is_refused) = (victims, true);
+        waiting.shape = waiting.compute_shape();
+        self.placements.waiting.insert(pod.id.uid.clone(), waiting);
+    }
+
+    pub(super) fn bind(&mut self, bind: Bind) {
+        // The offer may have expired since `filter`.
+        self.offers.clear_filters();
+        self.placements.binds.push((bind, self.now));
+    }
+
+    /// Whether the offers that a revival brings may still arrive in time for a question.
+    pub(super) fn is_collecting(&self, asked_at: Instant) -> bool {
+        self.offers
+            .revived_at
+            .is_some_and(|at| self.now < at.min(asked_at) + COLLECT)
+    }
+
+    /// Whether the role has just placed a pod, so that more are likely to follow.
+    pub(super) fn is_busy(&self, role: &str) -> bool {
+        self.placements
+            .placed_at
+            .get(role)
+            .is_some_and(|at| self.now < *at + BUSY)
     }
 
     pub(super) fn answer_filters(&mut self) {
-        for filter in std::mem::take(&mut self.placements.filters) {
+        for (filter, asked_at) in std::mem::take(&mut self.placements.filters) {
             let (pod, claimed) = (&filter.pod, self.claimed_rooms());
-            let verdicts = filter
-                .nodes
-                .iter()
-                .map(|node| (node.clone(), self.verdict(pod, node, &claimed)));
-            let verdicts: Verdicts = verdicts.collect();
-            let is_over_quota = self.over_quota(pod).is_some();
-            if let Some(waiting) = self.placements.waiting.get_mut(&pod.id.uid) {
-                let is_collecting = self
-                    .offers
-                    .revived_at
-                    .is_some_and(|at| self.now < at.min(waiting.asked_at) + COLLECT);
-                if is_collecting && verdicts.values().any(Result::is_err) {
-                    self.placements.filters.push(filter);
-                    continue;
+            let wanted = if pod.has_preferences {
+                filter.nodes.len()
+            } else {
+                SAMPLE.min(filter.nodes.len())
+            };
+            let fitting = self.sample(&filter, wanted, &claimed);
+            let role = self.role_of(pod).to_owned();
+            let was_placing = self
+                .placements
+                .placed_at
+                .get(&role)
+                .is_some_and(|at| self.now < *at + INTERRUPTION);
+            let is_interrupted =
+                was_placing && (!self.is_reconciled || self.offers.received_at < self.offers.revived_at);
+            if (fitting.len() < wanted && self.is_collecting(asked_at)) || (fitting.is_empty() && is_interrupted) {
+                self.placements.filters.push((filter, asked_at));
+                continue;
+            }
+            let (is_refused, is_over_quota) = (fitting.is_empty(), self.over_quota(pod).is_some());
+            let (nodes, verdicts) = if is_refused {
+                let reasons: BTreeMap<_, _> = filter
+                    .nodes
+                    .iter()
+                    .map(|node| (node.clone(), self.refusal(pod, node, &claimed)))
+                    .collect();
+                if !reasons.keys().eq(self.placements.last_refused.iter()) {
+                    self.placements.last_refused = Arc::new(reasons.keys().cloned().collect());
                 }
-                (waiting.is_refused, waiting.is_over_quota) = (verdicts.values().all(Result::is_err), is_over_quota);
-                waiting.expected_since.take_if(|_| waiting.is_refused);
+                (Arc::clone(&self.placements.last_refused), Err(reasons))
+            } else {
+                self.placements.placed_at.insert(role, self.now);
+                self.placements.sampled += SAMPLE + 1;
+                (Arc::default(), Ok(fitting))
+            };
+            if let Some(waiting) = self.placements.waiting.get_mut(&pod.id.uid) {
+                (waiting.is_refused, waiting.is_over_quota, waiting.nodes) = (is_refused, is_over_quota, nodes);
+                waiting.expected_since.take_if(|_| is_refused);
+                waiting.shape = waiting.compute_shape();
             }
             // kube-scheduler asks again if it has given up waiting.
             filter.reply.send(verdicts).ok();
         }
     }
 
+    /// Up to `wanted` nodes on which the pod fits, starting somewhere else each time.
+    fn sample(
+        &self,
+        Filter { pod, nodes, .. }: &Filter,
+        wanted: usize,
+        claimed: &BTreeMap<Place, Pool>,
+    ) -> Vec<String> {
+        let (last, first) = nodes.split_at(self.placements.sampled % nodes.len().max(1));
+        let fitting = first.iter().chain(last).filter(|node| self.fits(pod, node, claimed));
+        fitting.take(wanted).cloned().collect()
+    }
+
     /// What is left at places where pods wait for their launch.
     fn claimed_rooms(&self) -> BTreeMap<Place, Pool> {
         let mut left = BTreeMap::new();
-        for (_, place, wish) in self.claims() {
+        for Claim { place, wish, .. } in self.claims() {
             if let Some(room) = self.offers.rooms.get(&place) {
                 left.entry(place).or_insert_with(|| room.pool.clone()).place(&wish, 0);
             }
@@ -128,11 +265,15 @@ impl State {
     }
 
     pub(super) fn over_quota(&self, pod: &Facts) -> Option<String> {
-        self.agents.over_quota(self.role_of(pod), &pod.demand)
+        let mut amounts = pod.resources.requests;
+        if self.accounting == MemoryAccounting::Limits {
+            amounts.mem = pod.resources.capped_megabytes;
+        }
+        self.agents.over_quota(self.role_of(pod), &amounts)
     }
 
     /// The agent that has to give resources for a pod on this node; `None` for a node that is not on Mesos.
-    fn agent_for(&self, pod: &Facts, node: &str) -> Result<Option<&String>, String> {
+    pub(super) fn agent_for(&self, pod: &Facts, node: &str) -> Result<Option<&String>, String> {
         match self.stored_nodes.get(node) {
             None => return Err("the Mesos framework has not seen the node yet".to_owned()),
             Some(NodeFacts::Foreign) => return Ok(None),
@@ -155,48 +296,73 @@ impl State {
         }
     }
 
-    /// Reasons leave out what differs between nodes: kube-scheduler counts equal ones.
-    fn verdict(&self, pod: &Facts, node: &str, claimed: &BTreeMap<Place, Pool>) -> Result<(), String> {
-        let Some(agent) = self.agent_for(pod, node)? else {
-            return Ok(());
-        };
-        let Some(wish) = self.shortfall(pod, agent) else {
-            return Ok(());
-        };
-        let role = self.role_of(pod);
-        let place = (agent.clone(), role.to_owned());
+    /// What the pod still lacks at an agent.
+    fn missing(&self, pod: &Facts, agent: &str, claimed: &BTreeMap<Place, Pool>) -> Option<Missing> {
+        let rest = self.beyond_inheritance(pod, agent, self.shortfall(pod, agent)?);
+        let place = (agent.to_owned(), self.role_of(pod).to_owned());
+        if self
+            .exchanges
+            .get(&place)
+            .is_some_and(|exchange| exchange.uid == pod.id.uid)
+        {
+            return None;
+        }
         let pool = claimed
             .get(&place)
             .or_else(|| Some(&self.offers.rooms.get(&place)?.pool));
-        let what = match pool.map(|pool| pool.lacks(&wish)) {
-            Some(None) => return Ok(()),
-            Some(Some(Missing::Port(port))) => format!("port {port}"),
-            _ => {
-                let amounts = wish
-                    .amounts
-                    .amounts()
-                    .map(|(name, amount)| format!("{} {name}", short(amount)));
-                amounts.collect::<Vec<_>>().join(" and ")
-            }
-        };
-        Err(self
-            .over_quota(pod)
-            .unwrap_or_else(|| format!("Mesos has not offered {what} to the role '{role}'")))
+        pool.unwrap_or(&Pool::default()).lacks(&rest)
     }
 
-    /// The waiting pods that could use what is offered.
-    pub(super) fn awaiting(&self, (agent, role): &Place, pool: &Pool) -> impl Iterator<Item = &Waiting> {
-        let node = self.agents.get(agent).map(|agent| &agent.host.node);
-        let node = node.map(|node| (node, self.standing(node)));
-        self.placements
-            .waiting
-            .values()
-            .filter(move |Waiting { pod, nodes, .. }| {
-                node.as_ref()
-                    .is_some_and(|(node, standing)| nodes.contains(*node) && standing.admits(pod))
-                    && self.role_of(pod) == role
-                    && pool.lacks(&self.wish(pod, agent)).is_none()
-            })
+    fn fits(&self, pod: &Facts, node: &str, claimed: &BTreeMap<Place, Pool>) -> bool {
+        self.agent_for(pod, node)
+            .is_ok_and(|agent| agent.is_none_or(|agent| self.missing(pod, agent, claimed).is_none()))
+    }
+
+    /// Reasons leave out what differs between nodes: kube-scheduler counts equal ones.
+    fn refusal(&self, pod: &Facts, node: &str, claimed: &BTreeMap<Place, Pool>) -> String {
+        let agent = match self.agent_for(pod, node) {
+            Ok(agent) => agent.map_or("", String::as_str),
+            Err(reason) => return reason,
+        };
+        match self.missing(pod, agent, claimed) {
+            Some(Missing::Port(port)) => {
+                format!("Mesos has not offered port {port} to the role '{}'", self.role_of(pod))
+            }
+            _ => self.shortage(pod, &self.wish(pod, agent)),
+        }
+    }
+
+    /// Why the pod does not get these amounts.
+    pub(super) fn shortage(&self, pod: &Facts, wish: &Wish) -> String {
+        let role = self.role_of(pod);
+        self.agents.over_quota(role, &wish.amounts).unwrap_or_else(|| {
+            let amounts: Vec<_> = wish
+                .amounts
+                .amounts()
+                .map(|(name, amount)| format!("{} {name}", short(amount)))
+                .collect();
+            format!("Mesos has not offered {} to the role '{role}'", amounts.join(" and "))
+        })
+    }
+
+    /// Whether a waiting pod could use what is offered.
+    pub(super) fn could_use(
+        &self,
+        Waiting {
+            pod, nodes, is_refused, ..
+        }: &Waiting,
+        (agent, role): &Place,
+        pool: &Pool,
+    ) -> bool {
+        let is_candidate = |node: &String| (!is_refused || nodes.contains(node)) && self.standing(node).admits(pod);
+        self.role_of(pod) == role
+            && pool
+                .lacks(&self.beyond_inheritance(pod, agent, self.wish(pod, agent)))
+                .is_none()
+            && self
+                .agents
+                .get(agent)
+                .is_some_and(|agent| is_candidate(&agent.host.node))
     }
 
     /// Wakes kube-scheduler when a refused pod would get another answer. By itself it would ask again after five minutes.
@@ -210,7 +376,13 @@ impl State {
             is_pending && waiting.expected_since.is_none_or(|since| self.now < since + FORGET)
         });
         let claimed = self.claimed_rooms();
-        let offering = self.offers.rooms.keys().filter_map(|(agent, _)| self.agents.get(agent));
+        let offering = self
+            .offers
+            .rooms
+            .keys()
+            .map(|(agent, _)| agent)
+            .chain(self.vacancies.keys())
+            .filter_map(|agent| self.agents.get(agent));
         let foreign = self
             .stored_nodes
             .iter()
@@ -219,11 +391,18 @@ impl State {
             .map(|agent| &agent.host.node)
             .chain(foreign.map(|(name, _)| name))
             .collect();
+        let (preemptors, mut by_shape) = (self.preemptors(), BTreeMap::new());
         let mut is_due = self.placements.owes_nudge;
         for waiting in waiting.values_mut().filter(|waiting| waiting.is_refused) {
-            let fits =
-                |node: &&String| waiting.nodes.contains(*node) && self.verdict(&waiting.pod, node, &claimed).is_ok();
-            if open.iter().any(fits) || waiting.is_over_quota != self.over_quota(&waiting.pod).is_some() {
+            let fits = |node: &&String| waiting.nodes.contains(*node) && self.fits(&waiting.pod, node, &claimed);
+            let fits = match preemptors.contains(&waiting.pod.id.uid) {
+                true => open.iter().any(fits),
+                false => *by_shape.entry(waiting.shape).or_insert_with(|| open.iter().any(fits)),
+            };
+            // A nudge wakes only pods that `filter` has refused.
+            let has_new_reason =
+                !waiting.nodes.is_empty() && waiting.is_over_quota != self.over_quota(&waiting.pod).is_some();
+            if fits || has_new_reason {
                 waiting.expected_since.get_or_insert(self.now);
             }
             // Also when the room is gone again: a pod that kube-scheduler has not heard of would be forgotten here.

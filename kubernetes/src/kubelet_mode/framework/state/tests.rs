@@ -1,25 +1,32 @@
 //! The state against a small model of master, executor and API server, which checks the invariants at every action.
 
+mod sharing;
+
 use proptest::prelude::*;
 use proto::ext::resource::{allocated, scalar};
 use proto::v1::master::response::{GetAgents, get_agents};
 use proto::v1::scheduler::event;
-use proto::v1::{AgentInfo, Attribute, Offer, value};
+use proto::v1::{AgentInfo, Attribute, Offer, agent_info, value};
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::kubelet_mode::framework::resources::PodResources;
 use crate::kubelet_mode::node::NodePrograms;
 use crate::kubelet_mode::node::protocol::encode;
 
 const AGENT: &str = "S1";
 const NODE: &str = "n1";
-const EXECUTOR: &str = "node.1";
+const EXECUTOR: &str = "node.1-unlimited";
 const POD: Size = Size {
     millicores: 1000,
     megabytes: 100,
 };
 /// So many of them fit.
 const ROOM: usize = 3;
+const TOTAL: Size = Size {
+    millicores: ROOM as u64 * POD.millicores,
+    megabytes: ROOM as u64 * POD.megabytes,
+};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -46,6 +53,27 @@ struct World {
     offer: Option<OfferId>,
     is_suppressed: bool,
     under_way: Vec<Action>,
+    /// What another framework uses, and whether it takes all that is not offered to this one.
+    rival: Size,
+    is_rival_greedy: bool,
+    /// By uid.
+    removed: BTreeMap<String, Removal>,
+}
+
+fn resources(size: Size) -> PodResources {
+    PodResources {
+        requests: size.demand(),
+        limit_megabytes: f64::INFINITY,
+        capped_megabytes: size.demand().mem,
+    }
+}
+
+fn size_of_tasks<'a>(ids: impl IntoIterator<Item = &'a String>) -> Size {
+    let size = |id: &String| match Purpose::parse(id) {
+        Some(Purpose::Pod { size, .. }) => size,
+        _ => Size::default(),
+    };
+    ids.into_iter().map(size).fold(Size::default(), Size::plus)
 }
 
 fn state(nonce: u64, now: Instant) -> State {
@@ -65,7 +93,13 @@ fn state(nonce: u64, now: Instant) -> State {
         container_megabytes: 64,
         drain_timeout: Duration::from_secs(60),
     };
-    State::new(config, vec!["*".to_owned()], nonce << 32, now)
+    State::new(
+        config,
+        MemoryAccounting::Requests,
+        vec!["*".to_owned()],
+        nonce << 32,
+        now,
+    )
 }
 
 impl World {
@@ -80,6 +114,9 @@ impl World {
             offer: None,
             is_suppressed: false,
             under_way: Vec::new(),
+            rival: Size::default(),
+            is_rival_greedy: false,
+            removed: BTreeMap::new(),
         };
         world.take(&Step::FrameworkDies);
         world.deliver_all();
@@ -122,7 +159,7 @@ impl World {
                 };
                 self.store(Facts {
                     id,
-                    demand: POD.demand(),
+                    resources: resources(POD),
                     ..Facts::default()
                 });
             }
@@ -181,6 +218,9 @@ impl World {
             ..AgentInfo::default()
         };
         let agents = vec![get_agents::Agent {
+            capabilities: vec![agent_info::Capability {
+                r#type: Some(agent_info::capability::Type::TaskResourceLimits.into()),
+            }],
             agent_info,
             active: true,
             ..Default::default()
@@ -204,18 +244,28 @@ impl World {
         self.take(&Step::MasterDies);
     }
 
+    fn used(&self) -> Size {
+        size_of_tasks(&self.tasks).plus(self.rival)
+    }
+
     fn make_offer(&mut self) {
-        if self.offer.is_some() || self.is_suppressed {
-            return;
+        let free = TOTAL.beyond(self.used());
+        match self.offer {
+            None if self.is_rival_greedy => self.rival = self.rival.plus(free),
+            None if !self.is_suppressed => self.send_offer(free),
+            _ => {}
         }
-        let free = (ROOM - self.tasks.len()) as f64;
+    }
+
+    fn send_offer(&mut self, size: Size) {
         let offers = vec![Offer {
             id: self.offer.insert(self.counter.to_string().into()).clone(),
             agent_id: AGENT.into(),
-            resources: POD
+            executor_ids: vec![EXECUTOR.into()],
+            resources: size
                 .demand()
                 .amounts()
-                .map(|(name, each)| allocated(scalar(name, each * free), "*"))
+                .map(|(name, amount)| allocated(scalar(name, amount), "*"))
                 .collect(),
             ..Offer::default()
         }];
@@ -246,7 +296,11 @@ impl World {
                 if self.offer.take_if(|offer| offers.contains(offer)).is_some() {
                     self.tasks.extend(tasks.iter().map(|task| task.task_id.value.clone()));
                 }
-                assert!(self.tasks.len() <= ROOM, "more was launched than offered");
+                assert_eq!(
+                    self.used().beyond(TOTAL),
+                    Size::default(),
+                    "more was launched than offered"
+                );
                 tasks.iter().for_each(|task| self.answer(&task.task_id.value));
             }
             Action::Decline(offers) => drop(self.offer.take_if(|offer| offers.contains(offer))),
@@ -265,6 +319,7 @@ impl World {
                 let data = encode(&Report {
                     is_started: true,
                     has_joined: true,
+                    bursts: Some(true),
                     ..Report::default()
                 });
                 self.event(|event| {
@@ -276,11 +331,18 @@ impl World {
                 });
             }
             Action::Tell {
-                order: Order::Release(ids),
+                order: Order::Release(ids) | Order::Shrink(ids),
                 ..
             } => {
                 self.tasks.retain(|id| !ids.contains(id));
                 ids.iter().for_each(|id| self.update(id, TaskState::TaskFinished));
+            }
+            Action::Exchange {
+                agent, executor, order, ..
+            } => {
+                let before = self.used();
+                self.deliver(Action::Tell { agent, executor, order });
+                self.send_offer(before.beyond(self.used()));
             }
             Action::Bind { pod, node, with, .. } => {
                 if let Some(pod) = self.pods.get(&pod.uid).filter(|pod| pod.node.is_none()) {
@@ -294,11 +356,23 @@ impl World {
             Action::Verify { pod, task } if self.pods.get(&pod.uid).is_none_or(|pod| pod.node.is_none()) => {
                 self.feed(vec![Input::Unbound(task)])
             }
-            Action::Remove { why, .. } => panic!("a pod was removed from a healthy node: {why}"),
+            Action::Remove { pod, how, .. } => {
+                // Budgets forbid every eviction.
+                self.store(Facts {
+                    is_deleted: how != Removal::Evict,
+                    ..self.pods[&pod.uid].clone()
+                });
+                self.removed.insert(pod.uid, how);
+            }
             Action::Tell { .. } => panic!("a healthy node was stopped"),
             _ => {}
         }
-        for pod in self.pods.values().filter(|pod| pod.node.is_some()) {
+        // A pod that was resized may have replaced its task.
+        for pod in self
+            .pods
+            .values()
+            .filter(|pod| pod.node.is_some() && pod.resources == resources(POD))
+        {
             assert!(
                 self.tasks.contains(&pod.bound_with.as_ref().unwrap().0),
                 "a bound pod has no task"
@@ -411,6 +485,7 @@ proptest! {
         let bound = world.pods.values().filter(|pod| pod.node.is_some()).count();
         prop_assert_eq!(bound, world.pods.len().min(ROOM));
         prop_assert_eq!(world.tasks.len(), bound);
+        prop_assert!(world.removed.is_empty(), "a pod was removed from a healthy node");
         prop_assert!(world.is_suppressed && world.offer.is_none());
     }
 }
