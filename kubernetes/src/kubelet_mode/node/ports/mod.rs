@@ -1,0 +1,192 @@
+//! Keeps Services from taking the traffic of Mesos tasks.
+//!
+//! The API server allocates NodePorts without regard to the agents' ports, and the default ranges overlap. Within the
+//! agent's ranges, a process that listens on a port therefore takes precedence over kube-proxy.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `listeners.rs` | the ports on which processes listen |
+//! | `claims.rs` | the ports that Services use |
+//! | `rules.rs` | the nftables table that runs before kube-proxy's rules |
+//! | `report.rs` | the Node condition, and events on Services |
+//!
+//! Must never depend on the API server to prevent a redirection, or affect a port outside the agent's ranges.
+
+mod claims;
+mod listeners;
+mod report;
+mod rules;
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fmt, io};
+
+use seams::PeekAndUpdate;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+use self::claims::Claims;
+use self::listeners::Listeners;
+use self::report::Status;
+use self::rules::Rules;
+use super::HOME;
+use super::protocol::NodeSettings;
+use super::services::has_certificate;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Unchanged rules are written again this often, because reloading a firewall can delete them.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(30);
+/// Pause after a failed request to the API server.
+const RETRY: Duration = Duration::from_secs(10);
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Protocol {
+    Tcp,
+    Udp,
+}
+
+impl Protocol {
+    fn name(self) -> &'static str {
+        match self {
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Port {
+    number: u16,
+    protocol: Protocol,
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.number, self.protocol.name())
+    }
+}
+
+/// The agent's ports, as inclusive intervals.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Ranges(Vec<(u16, u16)>);
+
+impl Ranges {
+    /// Mesos accepts numbers that are not ports.
+    fn new(intervals: &[(u64, u64)]) -> Self {
+        let clamp = |&(first, last): &(u64, u64)| Some((first.try_into().ok()?, last.try_into().unwrap_or(u16::MAX)));
+        Ranges(intervals.iter().filter_map(clamp).collect())
+    }
+
+    fn contains(&self, port: Port) -> bool {
+        self.0
+            .iter()
+            .any(|(first, last)| (*first..=*last).contains(&port.number))
+    }
+}
+
+/// The rules are in the kernel, so they stay in force while the executor restarts.
+#[derive(Default)]
+pub(super) struct PortGuard {
+    ranges: Ranges,
+    workers: JoinSet<()>,
+}
+
+impl PortGuard {
+    /// Starts to protect the agent's ports, unless it does already.
+    pub(super) fn keep(&mut self, settings: &NodeSettings) {
+        let ranges = Ranges::new(&settings.agent_ports);
+        if ranges == self.ranges {
+            return;
+        }
+        let (claims, status) = (
+            watch::Sender::new(claims::load()),
+            watch::Sender::new(Status::default()),
+        );
+        self.workers = JoinSet::new();
+        self.workers
+            .spawn(report::publish(settings.name.clone(), status.subscribe()));
+        self.workers.spawn(protect(ranges.clone(), claims.subscribe(), status));
+        self.workers
+            .spawn(claims::follow(ranges.clone(), settings.ip.clone(), claims));
+        self.ranges = ranges;
+    }
+
+    /// kube-proxy's rules outlive the node. This leaves only the rules that keep them away from future tasks.
+    pub(super) async fn end(&mut self) {
+        self.workers.shutdown().await;
+        let rules = Rules {
+            untracked: claims::redirected(&claims::load()),
+            ..Rules::default()
+        };
+        if let Err(error) = rules.write().await {
+            tracing::warn!(%error, "cannot protect the agent's ports from the remaining Service rules");
+        }
+    }
+}
+
+async fn protect(ranges: Ranges, mut claims: watch::Receiver<Claims>, status: watch::Sender<Status>) {
+    let (mut listeners, mut written) = (Listeners::default(), None);
+    loop {
+        let claimed = claims.peek_and_update().clone();
+        let result = update_rules(&ranges, &claimed, &mut listeners, &mut written).await;
+        let listening = listeners.ports();
+        let (conflicts, overlaps) = claimed
+            .into_iter()
+            .partition(|claim| !claim.is_health_check && listening.contains(&claim.port));
+        let new = Status {
+            conflicts,
+            overlaps,
+            rules: Some(result.map_err(|error| error.to_string())),
+        };
+        status.send_if_modified(|status| std::mem::replace(status, new) != *status);
+        tokio::select! {
+            Ok(()) = claims.changed() => {}
+            () = sleep(SCAN_INTERVAL) => {}
+        }
+    }
+}
+
+async fn update_rules(
+    ranges: &Ranges,
+    claims: &Claims,
+    listeners: &mut Listeners,
+    written: &mut Option<(Rules, Instant)>,
+) -> io::Result<()> {
+    let (before, scanned) = (listeners.clone(), ranges.clone());
+    *listeners = spawn_blocking(move || before.rescan(&scanned)).await??;
+    let listening = listeners.ports();
+    let rules = Rules {
+        agent: ranges.clone(),
+        untracked: &listening & &claims::redirected(claims),
+        listening: &listening - &listeners.mapped,
+        mapped: listeners.mapped.clone(),
+    };
+    if written
+        .as_ref()
+        .is_none_or(|(old, at)| *old != rules || at.elapsed() >= REWRITE_INTERVAL)
+    {
+        rules.write().await?;
+        *written = Some((rules, Instant::now()));
+    }
+    // IPVS takes packets after the hooks that the rules use. kube-proxy creates this interface in that mode.
+    if Path::new("/proc/sys/net/ipv4/conf/kube-ipvs0").exists() {
+        return Err(io::Error::other(
+            "kube-proxy uses IPVS; use its iptables or nftables mode",
+        ));
+    }
+    Ok(())
+}
+
+/// A client with the kubelet's current certificate. Waits until it has one.
+async fn connect() -> Result<kube::Client, Error> {
+    while !has_certificate() {
+        sleep(SCAN_INTERVAL).await;
+    }
+    Ok(crate::connect(Some(&Path::new(HOME).join("kubeconfig")), false)
+        .await?
+        .client())
+}

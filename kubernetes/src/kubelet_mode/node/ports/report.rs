@@ -1,0 +1,176 @@
+//! Reports conflicts and overlaps, with the kubelet's permissions: in a Node condition, and in events on the Services.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Event, Node};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Client};
+use recurring::Recurring;
+use seams::PeekAndUpdate;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::claims::{Claim, Claims};
+use super::{Error, RETRY, connect};
+use crate::cluster::{MANAGER, limited};
+
+const CONDITION: &str = "MesosPortConflict";
+const REMEDY: &str = "Give the Service a port outside the agents' ranges, and set kube-apiserver's \
+                      --service-node-port-range so that it does not overlap them";
+/// The condition names this many ports.
+const LISTED_MAX: usize = 5;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Status {
+    /// A task listens on these ports.
+    pub(super) conflicts: Claims,
+    /// Mesos may give these to a task.
+    pub(super) overlaps: Claims,
+    /// Whether the rules are in force; `None` before the first attempt.
+    pub(super) rules: Option<Result<(), String>>,
+}
+
+impl Status {
+    /// Status, reason and message.
+    fn condition(&self) -> (&'static str, &'static str, String) {
+        if let Some(Err(problem)) = &self.rules {
+            (
+                "Unknown",
+                "Unprotected",
+                format!("a Service on one of the agent's ports can take a Mesos task's traffic: {problem}"),
+            )
+        } else if !self.conflicts.is_empty() {
+            (
+                "True",
+                "PortInUse",
+                format!(
+                    "Mesos tasks on this node get the traffic for {}. {REMEDY}",
+                    list(&self.conflicts)
+                ),
+            )
+        } else if !self.overlaps.is_empty() {
+            (
+                "False",
+                "RangesOverlap",
+                format!("Mesos may give a task {}. {REMEDY}", list(&self.overlaps)),
+            )
+        } else {
+            (
+                "False",
+                "NoOverlap",
+                "no Service uses a port of the Mesos agent".to_owned(),
+            )
+        }
+    }
+}
+
+fn list(claims: &Claims) -> String {
+    let describe = |it: &Claim| format!("port {} of the Service {}/{}", it.port, it.namespace, it.name);
+    let more = (claims.len() > LISTED_MAX).then(|| "and others".to_owned());
+    claims
+        .iter()
+        .take(LISTED_MAX)
+        .map(describe)
+        .chain(more)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+pub(super) async fn publish(node: String, mut status: watch::Receiver<Status>) {
+    let (mut reporter, mut trouble) = (
+        Reporter {
+            node,
+            ..Reporter::default()
+        },
+        Recurring::default(),
+    );
+    while status.changed().await.is_ok() {
+        let current = status.peek_and_update().clone();
+        if let Err(error) = reporter.report(&current).await {
+            if trouble.is_due(Instant::now()) {
+                tracing::warn!(%error, condition = current.condition().2, "cannot report on port conflicts; retrying");
+            }
+            sleep(RETRY).await;
+            status.mark_changed();
+        }
+    }
+}
+
+#[derive(Default)]
+struct Reporter {
+    node: String,
+    /// The message of the stored condition.
+    message: String,
+    /// The claims that have their event, and whether it is about a conflict.
+    announced: BTreeSet<(Claim, bool)>,
+}
+
+impl Reporter {
+    async fn report(&mut self, current: &Status) -> Result<(), Error> {
+        let client = connect().await?;
+        let (status, reason, message) = current.condition();
+        if message != self.message {
+            let now = Time(Timestamp::now());
+            let patch = Patch::Strategic(json!({"status": {"conditions": [{
+                "type": CONDITION, "status": status, "reason": reason, "message": message,
+                "lastTransitionTime": now, "lastHeartbeatTime": now,
+            }]}}));
+            limited(Api::<Node>::all(client.clone()).patch_status(&self.node, &PatchParams::default(), &patch)).await?;
+            tracing::info!(reason, "{message}");
+            self.message = message;
+        }
+        let conflicts = current.conflicts.iter().map(|claim| (claim.clone(), true));
+        let due: BTreeSet<_> = conflicts
+            .chain(current.overlaps.iter().map(|claim| (claim.clone(), false)))
+            .collect();
+        self.announced.retain(|it| due.contains(it));
+        for (claim, is_conflict) in &due - &self.announced {
+            self.announce(client.clone(), &claim, is_conflict).await?;
+            self.announced.insert((claim, is_conflict));
+        }
+        Ok(())
+    }
+
+    async fn announce(&self, client: Client, claim: &Claim, is_conflict: bool) -> Result<(), Error> {
+        let Claim {
+            port,
+            namespace,
+            name,
+            uid,
+            ..
+        } = claim;
+        let (reason, metadata, message) = if is_conflict {
+            let message = format!("a Mesos task on the node {} uses port {port}", self.node);
+            (CONDITION, json!({"generateName": format!("{name}-")}), message)
+        } else {
+            // All nodes choose the same name, so only one event is stored.
+            let metadata = json!({"name": format!("{uid}.{}.{}", port.number, port.protocol.name())});
+            (
+                "MesosPortOverlap",
+                metadata,
+                format!("Mesos agents offer port {port} to tasks"),
+            )
+        };
+        let now = Time(Timestamp::now());
+        let event: Event = serde_json::from_value(json!({
+            "metadata": metadata,
+            "involvedObject": {"apiVersion": "v1", "kind": "Service", "namespace": namespace, "name": name, "uid": uid},
+            "type": "Warning", "reason": reason, "message": format!("{message}. {REMEDY}"),
+            "source": {"component": MANAGER, "host": self.node},
+            "count": 1, "firstTimestamp": now, "lastTimestamp": now,
+        }))?;
+        let create = async {
+            match Api::namespaced(client, namespace)
+                .create(&PostParams::default(), &event)
+                .await
+            {
+                Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+                created => created.map(drop),
+            }
+        };
+        Ok(limited(create).await?)
+    }
+}
