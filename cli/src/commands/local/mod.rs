@@ -41,6 +41,10 @@ pub(crate) struct Args {
     #[arg(long = "agents", value_name = "N", default_value_t = 3)]
     agents: u16,
 
+    /// Number of GPUs that each agent offers; no device is needed
+    #[arg(long = "gpus", value_name = "N", default_value_t = 0)]
+    gpus: u16,
+
     /// Directory for all data and logs; kept on exit and reused by the next start [default: a temporary directory,
     /// removed after a successful run]
     #[arg(long = "work_dir", value_name = "DIR")]
@@ -72,6 +76,10 @@ pub(crate) struct Args {
     #[arg(long = "image_dir", value_name = "DIR", requires = "kubernetes")]
     image_dir: Option<PathBuf>,
 
+    /// Ports for NodePort Services [default with kubelets: 30000-30999, which is below the agents' ports]
+    #[arg(long = "node_port_range", value_name = "FIRST-LAST", requires = "kubernetes", value_parser = kubernetes::port_range)]
+    node_port_range: Option<(u16, u16)>,
+
     /// Run tasks, kill the leading master three times, show what survived, and stop
     #[arg(long = "demo", conflicts_with = "no_restart")]
     demo: bool,
@@ -93,6 +101,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     create_directory(&work_dir)?;
     let mut plan = Plan::new(args.masters, args.agents, args.port, &work_dir).await?;
+    if args.gpus > 0 {
+        plan.add_gpus(args.gpus);
+    }
     let control_plane = match args.kubernetes {
         true => Some(kubernetes::add(&mut plan, &work_dir, &args).await?),
         false => None,

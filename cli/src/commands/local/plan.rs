@@ -129,6 +129,14 @@ impl Plan {
             .collect();
         addresses.join(",")
     }
+
+    /// Adds GPUs to the resources of each agent.
+    pub(crate) fn add_gpus(&mut self, count: u16) {
+        let flags = self.members.iter_mut().flat_map(|member| &mut member.args);
+        for resources in flags.filter(|flag| flag.starts_with("--resources=")) {
+            *resources += &format!(";gpus:{count}");
+        }
+    }
 }
 
 /// Every member on its ports, below `work_dir`.
