@@ -279,8 +279,12 @@ impl Framework {
     fn spawn(&self, request: impl Future<Output = Done> + Send + 'static) {
         let done = self.done.clone();
         tokio::spawn(async move {
-            // Nobody listens any more when the framework has ended.
-            done.send(request.await).ok();
+            tokio::select! {
+                biased;
+                // A process that has lost the Lease must not continue to write.
+                () = done.closed() => {}
+                result = request => drop(done.send(result)),
+            }
         });
     }
 }
