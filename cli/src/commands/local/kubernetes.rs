@@ -19,8 +19,6 @@ const PROGRAM: &str = "target/clients/kube/kube";
 const VARIABLE: &str = "MESORAFT_KUBE";
 /// Its ports begin so far above the masters': API server, etcd, its peers, controllers, kubelet API, health and metrics, extender.
 const PORT_OFFSET: u16 = 200;
-/// Kubernetes's default range overlaps the agents' ports.
-const NODE_PORTS: (u16, u16) = (30_000, 30_999);
 
 /// Parses `--node_port_range`.
 pub(super) fn port_range(text: &str) -> Result<(u16, u16), &'static str> {
@@ -106,14 +104,13 @@ pub(super) async fn add(plan: &mut Plan, work_dir: &Path, flags: &Args) -> anyho
         log: work_dir.join(format!("{name}.log")),
         args,
     };
-    let node_ports = flags.node_port_range.or(has_kubelets.then_some(NODE_PORTS));
     for (name, port) in [
         ("etcd", ports[1]),
         ("kube-apiserver", ports[0]),
         ("kube-controller-manager", ports[3]),
     ] {
         let mut args = vec!["run".to_owned(), name.to_owned(), data.display().to_string()];
-        if let Some((first, last)) = node_ports.filter(|_| name == "kube-apiserver") {
+        if let Some((first, last)) = flags.node_port_range.filter(|_| name == "kube-apiserver") {
             args.push(format!("--service-node-port-range={first}-{last}"));
         }
         plan.members.push(member(name, port, Some(&program), args));

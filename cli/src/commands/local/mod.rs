@@ -76,7 +76,7 @@ pub(crate) struct Args {
     #[arg(long = "image_dir", value_name = "DIR", requires = "kubernetes")]
     image_dir: Option<PathBuf>,
 
-    /// Ports for NodePort Services [default with kubelets: 30000-30999, which is below the agents' ports]
+    /// Ports for NodePort Services; 30000-30999 avoids the agents' ports [default: 30000-32767]
     #[arg(long = "node_port_range", value_name = "FIRST-LAST", requires = "kubernetes", value_parser = kubernetes::port_range)]
     node_port_range: Option<(u16, u16)>,
 
