@@ -14,7 +14,7 @@
 //! | `placement/` | which offer a pod goes to; pure |
 //! | `nodes.rs`, `agents.rs` | one Node for each agent |
 //! | `task_mode/kubelet_api/` | logs, exec, attach and what pods use, for all agents |
-//! | `election.rs` | one of several processes is the framework |
+//! | `election/` | one of several processes is the framework |
 //! | `cluster.rs`, `copies.rs` | everything that is written to the API server, and what is watched there |
 //! | `status_port.rs`, `metrics.rs` | health and metrics of the process itself |
 //!
@@ -271,9 +271,11 @@ async fn wait_and_lead(
             }
         };
         let is_stopped = tokio::select! {
-            ended = leading => return ended,
+            // A process that was paused must notice the expired Lease before it acts again.
+            biased;
             () = election.lose() => false,
             () = &mut stop => true,
+            ended = leading => return ended,
         };
         metrics.leading.set(0);
         metrics.subscribed.set(0);
