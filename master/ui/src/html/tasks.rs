@@ -256,7 +256,7 @@ fn pod_facts(pod: &Pod, task: &TaskRow) -> Markup {
                 (fact("Pod state", optional(pod.state.as_deref().map(name))))
                 @if let Some(reason) = &pod.reason { (fact("Reason", parts::prose(reason))) }
             }
-            dl.card.facts {
+            dl.card {
                 (fact("Log", code(&pod.kubectl("logs"))))
                 (fact("Details and events", code(&pod.kubectl("describe pod"))))
                 @if !task.ended { (fact("Shell", code(&(pod.kubectl("exec -it") + " -- sh")))) }
