@@ -116,6 +116,11 @@ pub struct Fleet {
 impl Fleet {
     /// Moves this thread into a new network, and starts the cluster there. The registry has `busybox:1`.
     pub fn start(machines: usize) -> Result<Self> {
+        Self::start_with(machines, &[])
+    }
+
+    /// The same, with further flags for `mesoraft local`.
+    pub fn start_with(machines: usize, flags: &[&str]) -> Result<Self> {
         network::enter_own(HOST)?;
         let folder = tempfile::Builder::new().prefix("mesoraft-nodes-").tempdir()?.keep();
         println!("data and logs: {}", folder.display());
@@ -126,6 +131,7 @@ impl Fleet {
             arguments.split(' ').map(str::to_owned).collect(),
             folder.join("local.log"),
         );
+        flags.iter().for_each(|flag| local.add_argument(flag));
         local.set_flag("work_dir", &folder.display().to_string());
         local.set_env("MESORAFT_KUBE", &program()?.display().to_string());
         // For a registry with TLS, which a test may add.

@@ -10,6 +10,7 @@ mod clients;
 mod deny;
 mod fresh_root;
 mod fuzz;
+mod hosts;
 mod kube;
 mod mesos_go;
 mod package;
@@ -44,6 +45,7 @@ usage: cargo xtask <command>
                   `mesoraft chaos run`; histories are kept in target/chaos
   conformance [--nodes=tasks] [--resume] [PATTERN...]
                   the Kubernetes conformance tests (about an hour), or some of them; --resume skips those that have passed
+  hosts           an agent and a Kubernetes node in a virtual machine with cgroups v2, systemd, and containerd 1.7 and 2
   simulate        many seeds of the simulation: --seeds N [--seed S] [--minutes M]; one seed: simulate run --seed S;
                   search for injected bugs: simulate planted [BUG...] [--seeds-max N]
   planted         check that the unit tests find their injected bugs
@@ -86,6 +88,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "bench",
         "chaos",
         "conformance",
+        "hosts",
         "package",
     ]
     .contains(&verb);
@@ -116,6 +119,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "bench" => bench::bench(rest),
         "chaos" => chaos::chaos(rest),
         "conformance" => kube::conformance(rest),
+        "hosts" => hosts::hosts(),
         "fuzz" => fuzz::fuzz(rest),
         "simulate" => simulate::simulate(rest),
         "planted" => planted::by_unit_tests().map(|(_, missed)| missed == 0),

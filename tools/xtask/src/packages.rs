@@ -155,6 +155,20 @@ pub(crate) const SERVERS: &[Need] = &[
     },
 ];
 
+/// What writes and boots the disks of a virtual machine.
+pub(crate) const VIRTUAL_MACHINE: &[Need] = &[
+    Need {
+        what: "QEMU",
+        packages: &["qemu-system-x86"],
+        present: || has("qemu-system-x86_64"),
+    },
+    Need {
+        what: "mkfs.ext4",
+        packages: &["e2fsprogs"],
+        present: || shell::quietly(Command::new("mkfs.ext4").arg("-V")),
+    },
+];
+
 /// The rival of the write benchmark.
 pub(crate) const ETCD: &[Need] = &[Need {
     what: "etcd",

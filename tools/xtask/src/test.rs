@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 
 use crate::programs::{self, Conditions, Program};
 use crate::tidy::Untidy;
-use crate::{clients, fuzz, kube, mesos_go, packages, planted, shell, simulate, tidy};
+use crate::{clients, fuzz, hosts, kube, mesos_go, packages, planted, shell, simulate, tidy};
 
 /// Asks for the linters, too.
 const TIDY: &str = "--tidy";
@@ -54,8 +54,24 @@ enum Suite {
 impl Suite {
     fn filter(self) -> &'static [&'static str] {
         match self {
-            Suite::All => &["--include-ignored", "--skip", SOAK, "--skip", CHILD_PROCESS],
-            Suite::System => &["--ignored", "--skip", SOAK, "--skip", CHILD_PROCESS],
+            Suite::All => &[
+                "--include-ignored",
+                "--skip",
+                SOAK,
+                "--skip",
+                CHILD_PROCESS,
+                "--skip",
+                hosts::MODULE,
+            ],
+            Suite::System => &[
+                "--ignored",
+                "--skip",
+                SOAK,
+                "--skip",
+                CHILD_PROCESS,
+                "--skip",
+                hosts::MODULE,
+            ],
             Suite::Soak => &["--ignored", SOAK],
         }
     }
