@@ -243,6 +243,10 @@ impl Groups {
 
 /// systemd would recreate the cgroups of units that are still active.
 fn stop_slice() -> io::Result<()> {
+    // Stopping a transient unit a second time is an error.
+    if !Path::new(MOUNT).join(SLICE).exists() {
+        return Ok(());
+    }
     let output = Command::new("systemctl").args(["stop", SLICE]).output();
     let output = output.map_err(at(Path::new("systemctl")))?;
     let said = String::from_utf8_lossy(&output.stderr);

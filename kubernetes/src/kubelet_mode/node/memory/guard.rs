@@ -25,8 +25,10 @@ const INTERVAL_MAX: Duration = Duration::from_millis(250);
 const MACHINE_RESERVE_BYTES: u64 = 200 << 20;
 /// The most cache that one sample reclaims by lowering the ceiling, which blocks the thread.
 const RECLAIM_STEP_BYTES: u64 = 64 << 20;
-/// Time for a victim's memory to be freed. Its memory-backed volumes are removed by the kubelet.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a victim's processes to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the kubelet to remove an evicted pod's memory-backed volumes, unless the machine itself is short of memory.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 struct Shared {
@@ -57,7 +59,7 @@ impl Guard {
             node: settings.name.clone(),
             agent_bytes: settings.agent_megabytes << 20,
             shared: shared.clone(),
-            killed_at: BTreeMap::new(),
+            dying: BTreeMap::new(),
             runtime: Handle::current(),
         };
         let builder = thread::Builder::new().name("memory-guard".to_owned());
@@ -91,6 +93,7 @@ struct Sample {
     budget: u64,
     /// Above this, the executor's container would run out of memory.
     ceiling_max: u64,
+    is_machine_short: bool,
 }
 
 struct Sampler {
@@ -98,7 +101,8 @@ struct Sampler {
     node: String,
     agent_bytes: u64,
     shared: Arc<Mutex<Shared>>,
-    killed_at: BTreeMap<String, Instant>,
+    /// Recent victims: when each was killed, and how long its memory may take to be freed.
+    dying: BTreeMap<String, (Instant, Duration)>,
     runtime: Handle,
 }
 
@@ -120,7 +124,7 @@ impl Sampler {
         }
         let started = Instant::now();
         let sample = self.sample()?;
-        let is_futile = sample.used > sample.budget && !self.relieve()?;
+        let is_futile = sample.used > sample.budget && !self.relieve(sample.is_machine_short)?;
         let pods = MemoryGroup::new(&self.groups, self.groups.memory());
         let guaranteed = total_bytes(&lock(&self.shared).guarantees);
         let wanted = sample.budget.max(sample.used).max(guaranteed) + MARGIN_BYTES;
@@ -129,7 +133,7 @@ impl Sampler {
         // At the kubelet's limit for all pods, the kernel would choose the victim.
         MemoryGroup::new(&self.groups, self.groups.kubepods()).remove_limit()?;
         let pause = match is_futile {
-            // Pressure that no pod has caused can last, and measuring every pod is expensive.
+            // Pressure without a further victim can last, and measuring every pod is expensive.
             true => 10 * started.elapsed(),
             false => Duration::from_millis(sample.budget.saturating_sub(sample.used) / GROWTH_BYTES_PER_MILLISECOND),
         };
@@ -149,18 +153,20 @@ impl Sampler {
         let of_machine = (used + available).saturating_sub(MACHINE_RESERVE_BYTES);
         Ok(Sample {
             used,
+            is_machine_short: used > of_machine,
             budget: of_agent.saturating_sub(NODE_MEGABYTES << 20).min(of_machine),
             ceiling_max: limit.saturating_sub(DAEMONS_MEGABYTES << 20),
         })
     }
 
-    /// Kills pods until the rest fit the budget. Returns whether there was a victim.
-    fn relieve(&mut self) -> io::Result<bool> {
-        self.killed_at.retain(|_, at| at.elapsed() < RELEASE_TIMEOUT);
+    /// Kills pods until the rest fit the budget. Returns whether there was a new victim.
+    fn relieve(&mut self, is_urgent: bool) -> io::Result<bool> {
+        self.dying
+            .retain(|_, (at, timeout)| at.elapsed() < if is_urgent { EXIT_TIMEOUT } else { *timeout });
         let pods = self.groups.pods()?;
         let mut candidates = Vec::new();
         for (uid, path) in &pods {
-            let is_dying = self.killed_at.contains_key(uid);
+            let is_dying = self.dying.contains_key(uid);
             if !is_dying && groups::processes(path)?.is_empty() {
                 continue;
             }
@@ -183,7 +189,12 @@ impl Sampler {
         for victim in victims.iter().filter(|victim| !victim.is_dying) {
             let (uid, reason) = (&victim.uid, victim.reason());
             tracing::warn!(pod = uid, reason, "killed a pod");
-            self.killed_at.insert(uid.clone(), Instant::now());
+            let timeout = if victim.is_critical() {
+                EXIT_TIMEOUT
+            } else {
+                TEARDOWN_TIMEOUT
+            };
+            self.dying.insert(uid.clone(), (Instant::now(), timeout));
             let eviction = status::Eviction {
                 node: self.node.clone(),
                 uid: uid.clone(),
@@ -193,6 +204,6 @@ impl Sampler {
             };
             self.runtime.spawn(eviction.publish());
         }
-        Ok(!victims.is_empty())
+        Ok(victims.iter().any(|victim| !victim.is_dying))
     }
 }
