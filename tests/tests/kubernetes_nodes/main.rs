@@ -2,11 +2,16 @@
 //! through several things on one.
 
 mod conformance;
+mod contention;
 mod joining;
 mod leaving;
+mod memory;
+mod node_ports;
+mod pod_tasks;
 mod poor_hosts;
 mod sharing;
 mod under_fire;
+mod virtual_machine;
 mod workloads;
 
 use cluster_tests::kube::stage::maker;

@@ -10,7 +10,7 @@ use cluster_tests::kube::fleet::Fleet;
 /// Those that need a cluster to themselves get a second one, so that they need not wait for the others.
 const CLUSTERS: [(&str, usize); 2] = [("Conformance && !Serial", 16), ("Conformance && Serial", 1)];
 /// A complete run fails below this.
-const PERCENT_MIN: usize = 95;
+const PERCENT_MIN: usize = 98;
 const ABOUT: &str = "These results are for stock kubelets. See the [test setup and images](nodes.md#conformance).";
 
 /// Why some cannot pass here, by parts of their names. Of other failures the page quotes the message.
