@@ -34,6 +34,7 @@ fn pods_burst_and_only_those_above_their_request_are_evicted() -> Result<()> {
         shell: &shell,
     };
     host.pressure_spares_what_is_within_its_allocation()?;
+    host.a_volume_that_is_freed_late_costs_no_other_pod()?;
     host.the_accounting_changes_under_running_pods()?;
     fleet.passed()
 }
@@ -176,6 +177,30 @@ impl Host<'_> {
         })?;
         self.run("kill -CONT $executor")?;
         self.is_evicted("leak")
+    }
+
+    fn a_volume_that_is_freed_late_costs_no_other_pod(&self) -> Result<()> {
+        let fill = "until [ -e go ]; do sleep 1; done; sleep 1; exec dd if=/dev/zero of=/memory/file bs=1M count=1900";
+        let mut filler = running("filler", fill, &json!({}));
+        filler["spec"]["volumes"] = json!([{"name": "memory", "emptyDir": {"medium": "Memory"}}]);
+        filler["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "memory", "mountPath": "/memory"}]);
+        self.fleet.api.apply(&filler)?;
+        self.fleet.api.apply(&running("bystander", &hold(200), &json!({})))?;
+        self.logs("bystander", "holding")?;
+        self.fleet.ready("filler", 1)?;
+        self.fleet.kubectl("exec filler -- touch go")?;
+        let signal = |name| {
+            self.run(&format!(
+                "kill -{name} $(tr -d [ </proc/$executor/cwd/kubelet.pid | cut -d, -f1)"
+            ))
+        };
+        signal("STOP")?;
+        eventually_says("Evicted", || Ok(self.pod("filler")?["status"].to_string()))?;
+        // The fault: the kubelet hangs for longer than a victim's processes get to exit.
+        std::thread::sleep(std::time::Duration::from_secs(12));
+        signal("CONT")?;
+        self.are_unharmed(&["bystander"])?;
+        self.fleet.kubectl("delete pods --all").map(drop)
     }
 
     /// Leaves the fleet without a scheduler extender for a while.
