@@ -32,7 +32,7 @@ pub(crate) fn hosts() -> Result<bool> {
     shell::succeeds(
         shell::cargo(["test"])
             .args(program)
-            .args(["--", "--ignored", "--nocapture", MODULE])
+            .args(["--", "--ignored", "--nocapture", "--test-threads=1", MODULE])
             .env("MESORAFT_BIN", shell::target().join("debug/mesoraft"))
             .env("MESORAFT_KUBE", kube)
             .env("MESORAFT_VM", folder)

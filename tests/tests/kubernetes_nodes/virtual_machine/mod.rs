@@ -19,7 +19,17 @@ const NODE: &str = "agent-1";
 
 #[test]
 #[ignore = "long: cargo xtask hosts"]
-fn a_current_host_is_a_node_with_either_runtime_and_either_driver() -> Result<()> {
+fn containerd_1_7_works_with_either_driver() -> Result<()> {
+    on_a_current_host(with_containerd_1_7)
+}
+
+#[test]
+#[ignore = "long: cargo xtask hosts"]
+fn containerd_2_works_with_either_driver() -> Result<()> {
+    on_a_current_host(with_containerd_2)
+}
+
+fn on_a_current_host(cases: fn(&Host<'_>) -> Result<()>) -> Result<()> {
     let fleet = Fleet::start(0)?;
     // The local cluster's settings would hide the defaults.
     let defaults = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n";
@@ -31,7 +41,7 @@ fn a_current_host_is_a_node_with_either_runtime_and_either_driver() -> Result<()
         fleet: &fleet,
         shell: &shell,
     };
-    let result = all_combinations(&host).with_context(|| {
+    let result = cases(&host).with_context(|| {
         let logs = shell("find /var/lib/mesoraft-agent -name stderr -o -name 'kube*.log' | xargs tail -n 40");
         logs.unwrap_or_else(|error| format!("cannot read the logs: {error}"))
     });
@@ -39,7 +49,7 @@ fn a_current_host_is_a_node_with_either_runtime_and_either_driver() -> Result<()
     result.and_then(|()| fleet.passed())
 }
 
-fn all_combinations(host: &Host<'_>) -> Result<()> {
+fn with_containerd_1_7(host: &Host<'_>) -> Result<()> {
     configure_runtime(true)?;
     shell("mesoraft kubernetes check; systemctl start mesoraft-agent")?;
     the_agent_limits_its_own_tasks()?;
@@ -49,15 +59,19 @@ fn all_combinations(host: &Host<'_>) -> Result<()> {
     eventually("the pod has survived", || host.are_unharmed(&["web"]))?;
     host.pressure_spares_what_is_within_its_allocation()?;
 
-    switch_driver(host, false, "")?;
+    switch_driver(host, false)?;
     a_pod_works(host, "1.7", "/mesoraft-agent-5051/")?;
-    pods_yield_to_processes_outside_mesos(host)?;
+    pods_yield_to_processes_outside_mesos(host)
+}
 
-    switch_driver(host, true, "cp --remove-destination /mnt/containerd-2/* /usr/bin")?;
+fn with_containerd_2(host: &Host<'_>) -> Result<()> {
+    shell("cp --remove-destination /mnt/containerd-2/* /usr/bin")?;
+    configure_runtime(true)?;
+    shell("mesoraft kubernetes check; systemctl start mesoraft-agent")?;
     a_pod_works(host, "2.", "/kubepods.slice/")?;
     pods_end_with_the_container(host)?;
 
-    switch_driver(host, false, "")?;
+    switch_driver(host, false)?;
     a_pod_works(host, "2.", "/mesoraft-agent-5051/")?;
     shell("systemctl daemon-reload")?;
     mesoraft(&format!("tasks exec {} -- true", node_task()?))?;
@@ -74,9 +88,8 @@ fn configure_runtime(uses_systemd: bool) -> Result<String> {
     ))
 }
 
-fn switch_driver(host: &Host<'_>, uses_systemd: bool, upgrade: &str) -> Result<()> {
+fn switch_driver(host: &Host<'_>, uses_systemd: bool) -> Result<()> {
     host.fleet.kubectl("delete pods --all")?;
-    shell(upgrade)?;
     configure_runtime(uses_systemd)?;
     host.fleet.node_says(NODE, "cgroup driver has changed")?;
     mesoraft("agents drain agent-1 --wait")?;
@@ -172,7 +185,7 @@ fn pods_end_with_the_container(host: &Host<'_>) -> Result<()> {
     })?;
     ensure!(count_processes(SERVER)? == 0, "a pod has outlived its task");
     mesoraft("agents reactivate agent-1")?;
-    host.fleet.ready("web", 0)?;
+    host.fleet.kubectl("delete pod web --ignore-not-found")?;
     eventually("a new node runs", node_task)?;
     host.fleet.wait_for_node(NODE)
 }
