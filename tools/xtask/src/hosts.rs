@@ -52,7 +52,8 @@ fn build_image(folder: &Path) -> Result<()> {
     fs::write(&hook, "#!/bin/sh\nmount /dev/vdb /mnt && exec sh /mnt/boot.sh\n")?;
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
     // The package's own initramfs has the modules for the disk of this host.
-    let initramfs = "mktirfs -o /boot/virtio.img -m no -M no --include-modules=virtio_blk,virtio_net $(ls /lib/modules)";
+    let initramfs =
+        "mktirfs -o /boot/virtio.img -m no -M no --include-modules=virtio_blk,virtio_net $(ls /lib/modules)";
     shell::must(Command::new("chroot").arg(&root).args(["sh", "-c", initramfs]))?;
     let partial = image.with_extension("partial");
     shell::must(

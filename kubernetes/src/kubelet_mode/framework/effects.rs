@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{CallOutcome, Scheduler};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -14,9 +15,11 @@ use proto::v1::scheduler::{Call, call};
 use proto::v1::{Filters, OfferId, Request};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
+use tokio::time::timeout;
 
 use super::KubeletsConfig;
 use super::pod::PodName;
+use super::queue::Queue;
 use super::state::{Action, Input, LAST_QUESTION, NodeFacts, Removal, Standing};
 use crate::cluster::{Cluster, WriteError, limited};
 use crate::kubelet_mode::node::protocol::{Order, encode};
@@ -32,6 +35,11 @@ const NUDGED: &str = "mesoraft/offered";
 const REFUSE_SECONDS: f64 = 2.0;
 /// Calls to the master at the same time; each takes a connection.
 const CALLS_MAX: usize = 64;
+/// The same for the API server: Bindings, and other requests about pods or about Nodes.
+const BINDINGS_MAX: usize = 32;
+const WRITES_MAX: usize = 16;
+/// A Binding has to be written or abandoned before its task counts as unused.
+const BINDING_WAIT_MAX: Duration = Duration::from_secs(8);
 
 pub(super) struct Effects {
     config: KubeletsConfig,
@@ -42,6 +50,9 @@ pub(super) struct Effects {
     /// The number of the newest [`Action::Want`] that was sent: an older one must not overtake it.
     wanted: Mutex<u64>,
     calls: Semaphore,
+    bindings: Semaphore,
+    pod_writes: Queue<Action>,
+    node_writes: Queue<Action>,
 }
 
 /// Reads what [`Effects::publish`] writes.
@@ -89,11 +100,26 @@ impl Effects {
             metrics,
             wanted: Mutex::new(0),
             calls: Semaphore::new(CALLS_MAX),
+            bindings: Semaphore::new(BINDINGS_MAX),
+            pod_writes: Queue::new(WRITES_MAX),
+            node_writes: Queue::new(WRITES_MAX),
         })
     }
 
     /// `number` counts the actions. Returns what the state has to hear of it.
     pub(super) async fn perform(self: Arc<Self>, number: u64, action: Action) -> Option<Input> {
+        let (queue, key) = match &action {
+            Action::Publish { node, .. } => (&self.node_writes, node.clone()),
+            Action::Verify { task, .. } => (&self.pod_writes, task.clone()),
+            Action::Remove { pod, how, .. } => (&self.pod_writes, format!("{} {how:?}", pod.uid)),
+            Action::Defer { pod, .. } => (&self.pod_writes, pod.uid.clone()),
+            _ => return self.execute(number, action).await,
+        };
+        let (action, _permit) = queue.admit(key, action).await?;
+        self.execute(number, action).await
+    }
+
+    async fn execute(&self, number: u64, action: Action) -> Option<Input> {
         let master = &self.scheduler;
         let refuse = |seconds| {
             Some(Filters {
@@ -260,6 +286,9 @@ impl Effects {
             "metadata": {"name": pod.name, "uid": pod.uid, "annotations": annotations},
             "target": {"kind": "Node", "name": node},
         });
+        let _permit = timeout(BINDING_WAIT_MAX, self.bindings.acquire())
+            .await
+            .map_err(|_| WriteError::Unavailable("too many Bindings are waiting".to_owned()))?;
         self.post(pod, "binding", &binding).await
     }
 

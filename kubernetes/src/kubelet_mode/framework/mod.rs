@@ -12,6 +12,7 @@ mod config;
 mod effects;
 mod extender;
 pub(crate) mod pod;
+mod queue;
 mod resources;
 mod state;
 mod tasks;
