@@ -58,12 +58,16 @@ fn a_run_gets_the_role_agent_gpus_and_ports_that_it_asks_for() -> Result<()> {
         ("--resources='cpus:1;mem:32;gpus:1'", "300\n"),
         ("--role=web --resources='cpus:1.5;mem:32;ports:[100-100]'", "101\n"),
         ("--role=web --resources='cpus(web):1;mem:32'", "100\n"),
-        ("--role=web --ports=2 --instances=2", "100 101\n102 103\n"),
     ] {
         let line = format!("mesoraft run --timeout=1mins {flags} -- 'echo $PORT0 $PORT1' >out; sort out");
         let output = said(&cluster, &line)?;
         ensure!(output == expected, "{flags}: {output:?}");
     }
+    // Each instance waits for the other: the ports of one that has finished may be assigned again.
+    let task = "echo $PORT0 $PORT1 >>$OUT; until [ $(wc -l <$OUT) = 2 ]; do sleep 0.05; done";
+    let flags = "--timeout=1mins --role=web --ports=2 --instances=2 -e OUT=$PWD/ports";
+    let output = said(&cluster, &format!("mesoraft run {flags} -- '{task}'; sort ports"))?;
+    ensure!(output == "100 101\n102 103\n", "{output:?}");
 
     said(&cluster, "mesoraft weights set web=2.5")?;
     has(&said(&cluster, "mesoraft roles | grep ^web")?, &["2.5", "1 cpus"])?;
