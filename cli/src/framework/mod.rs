@@ -97,6 +97,8 @@ pub(crate) struct Framework {
     happenings: VecDeque<Happening>,
     /// Calls on their way. They run on when `next` is dropped; of launches the outcome matters.
     calls: JoinSet<Option<(Launched, CallOutcome)>>,
+    /// A REVIVE is waiting for the calls in flight.
+    owes_revive: bool,
 }
 
 /// The tasks of one launch: the id as submitted, and the one at the master.
@@ -145,6 +147,7 @@ impl Framework {
             ask_again_at: Instant::now(),
             happenings: VecDeque::new(),
             calls: JoinSet::new(),
+            owes_revive: false,
         })
     }
 
@@ -176,8 +179,10 @@ impl Framework {
     }
 
     fn revive(&mut self) {
+        // If it overtook a DECLINE or an ACCEPT, their filters would stay.
+        self.owes_revive = !self.calls.is_empty();
         // Without a subscription nothing is lost: the next one brings offers by itself.
-        if self.scheduler.master().is_some() {
+        if !self.owes_revive && self.scheduler.master().is_some() {
             self.call("REVIVE", |scheduler| async move { scheduler.revive(Vec::new()).await });
         }
     }
@@ -216,6 +221,9 @@ impl Framework {
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "a call failed"),
         }
+        if self.owes_revive {
+            self.revive();
+        }
     }
 
     fn take(&mut self, notice: Notice) {
@@ -244,12 +252,13 @@ impl Framework {
     fn take_event(&mut self, event: Event) {
         if let Some(offers) = event.offers {
             // Spread over the agents, but never so thinly that something waits that could run.
-            let mut left = offers.offers.len();
+            let (mut left, pending_before) = (offers.offers.len(), self.pending.len());
             for offer in offers.offers {
                 self.take_offer(offer, self.pending.len().div_ceil(left));
                 left -= 1;
             }
-            if !self.pending.is_empty() {
+            // Without a launch, the same offers would only be declined again.
+            if (1..pending_before).contains(&self.pending.len()) {
                 self.revive();
             }
         } else if let Some(update) = event.update {

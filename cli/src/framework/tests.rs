@@ -151,3 +151,18 @@ async fn an_accepted_task_that_nobody_knows_is_lost_and_a_dropped_one_is_launche
     framework.take(update("t", TaskState::TaskDropped, None));
     assert!(matches!(framework.next().await, Some(Happening::Again { id, .. }) if id == "t"));
 }
+
+#[tokio::test]
+async fn a_revive_follows_only_a_partial_launch_and_waits_for_its_accept() {
+    let mut framework = framework();
+    framework.submit(spec("a"));
+    framework.submit(spec("b"));
+    framework.take(offers(0.5));
+    assert!(!framework.owes_revive);
+    framework.take(offers(1.0));
+    while let Some(call) = framework.calls.join_next().await {
+        assert!(framework.owes_revive);
+        framework.call_ended(call);
+    }
+    assert!(!framework.owes_revive);
+}
