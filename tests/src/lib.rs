@@ -24,3 +24,4 @@ pub mod subscriber;
 pub mod terminal;
 pub mod testbed;
 pub mod wait;
+pub mod zookeeper;

@@ -13,7 +13,7 @@ pub fn enter_own(address: &str) -> Result<()> {
 }
 
 /// The same with 127.0.0.1 only.
-pub(crate) fn enter_new() -> Result<()> {
+pub fn enter_new() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("cannot have a network of its own: run this test as root")?;
     ip(&["link", "set", "lo", "up"])
 }
