@@ -68,6 +68,7 @@ struct Proposal {
 }
 
 /// The accepting side of the queue.
+#[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Proposal>,
     bytes: Arc<AtomicUsize>,

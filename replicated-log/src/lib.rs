@@ -38,6 +38,7 @@ mod options;
 mod planted_bugs;
 mod read_index;
 mod recent;
+mod relay;
 mod removed;
 mod runtime;
 mod settings;

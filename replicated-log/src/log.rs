@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use seams::{Peek, Seams};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use self::replica::Replica;
 use crate::config::Config;
@@ -79,6 +79,13 @@ impl<S: StateMachine> ReplicatedLog<S> {
     ) -> Result<(), QueueFull> {
         let reply = move |fate: Result<_, _>| reply(fate.map(erased::typed::<S>));
         self.0.proposer.propose(command, Box::new(reply))
+    }
+
+    /// Proposes `commands` in order at the leader, which may be another replica. Returns the reason as soon as one of
+    /// them may have been lost. The caller then relays again what it has not seen applied, so the state machine must
+    /// ignore duplicates. Leaders up to release 0.2.0 reject this.
+    pub async fn relay(&self, commands: mpsc::Receiver<Bytes>) -> String {
+        crate::relay::to_leader(&self.0.proposer, &self.0.peers, self.status(), commands).await
     }
 
     /// The replica's state, now and whenever it changes.

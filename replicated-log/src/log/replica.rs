@@ -127,6 +127,7 @@ impl Replica {
             peers: peers.clone(),
             snapshots: opened.snapshots,
             format,
+            proposer: proposer.clone(),
             pause: pause.clone(),
             elector: Elector::new(raft.clone(), peers.clone(), status.clone()),
             read_index: read_index.clone(),

@@ -159,8 +159,9 @@ impl Client {
                 .links()
                 .sending(target, request.entries.iter().map(payload_bytes).sum())
         });
+        let awaited = self.peers.awaited_commits().of(target);
         // A request that cannot be encoded ends the stream; the core then starts another.
-        let messages = commits::piggybacked(requests, |request| request.entries.is_empty())
+        let messages = commits::piggybacked(requests, awaited, |request| request.entries.is_empty())
             .map(|request| wire::append_request(&request))
             .take_while(|message| std::future::ready(message.is_ok()));
         let messages = messages.filter_map(|message| std::future::ready(message.ok()));

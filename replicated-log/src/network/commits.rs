@@ -2,29 +2,50 @@
 //!
 //! openraft follows each commit with a request that has no entries. For a lone writer that doubles the messages, and the next
 //! entry waits behind them. No caller waits for such a request, and the one after it says all that it says. openraft matches
-//! replies to requests by log id, not by count, so one may be left out.
+//! replies to requests by log id, not by count, so one may be left out. The exception is a follower that has relayed a
+//! command: its client waits until the follower applies it.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use tokio::sync::Notify;
+
+use crate::NodeId;
 
 /// How long a request without entries waits for another to take its place. Followers apply that much later.
 const LINGER: Duration = Duration::from_millis(1);
 
+/// For each follower, the signal that a command it relayed is committed.
+#[derive(Default)]
+pub(super) struct AwaitedCommits(Mutex<BTreeMap<NodeId, Arc<Notify>>>);
+
+impl AwaitedCommits {
+    pub(super) fn of(&self, follower: NodeId) -> Arc<Notify> {
+        let mut signals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(signals.entry(follower).or_default())
+    }
+}
+
 /// The requests of one stream, less empty ones that another follows at once. The first may be a probe, and never waits.
 pub(super) fn piggybacked<R: Send>(
     requests: impl Stream<Item = R> + Send + Unpin,
+    awaited: Arc<Notify>,
     is_empty: fn(&R) -> bool,
 ) -> impl Stream<Item = R> + Send {
-    futures_util::stream::unfold((requests.fuse(), true), move |(mut requests, is_first)| async move {
+    let first = (requests.fuse(), awaited, true);
+    futures_util::stream::unfold(first, move |(mut requests, awaited, is_first)| async move {
         let mut request = requests.next().await?;
-        if !is_first
-            && is_empty(&request)
-            && let Ok(Some(next)) = tokio::time::timeout(LINGER, requests.next()).await
-        {
-            request = next;
+        if !is_first && is_empty(&request) {
+            tokio::select! {
+                biased;
+                next = requests.next() => request = next.unwrap_or(request),
+                () = awaited.notified() => {}
+                () = tokio::time::sleep(LINGER) => {}
+            }
         }
-        Some((request, (requests, false)))
+        Some((request, (requests, awaited, false)))
     })
 }
 
@@ -39,9 +60,13 @@ mod tests {
         let requests = ["probe", "entry 1", "commit 1", "entry 2", "entry 3", "commit 3"];
         let expected = ["probe", "entry 1", "entry 2", "entry 3", "commit 3"];
         let is_empty = |request: &&str| !request.starts_with("entry");
-        let ending = piggybacked(stream::iter(requests), is_empty);
+        let ending = piggybacked(stream::iter(requests), Arc::default(), is_empty);
         assert_eq!(ending.collect::<Vec<_>>().await, expected);
-        let idle = piggybacked(stream::iter(requests).chain(stream::pending()), is_empty);
+        let idle = piggybacked(
+            stream::iter(requests).chain(stream::pending()),
+            Arc::default(),
+            is_empty,
+        );
         assert_eq!(idle.take(expected.len()).collect::<Vec<_>>().await, expected);
     }
 }

@@ -369,6 +369,18 @@ impl Peer for PeerService {
         }
     }
 
+    async fn relay(
+        &self,
+        request: Request<Streaming<proto::RelayRequest>>,
+    ) -> Result<Response<proto::RelayReply>, Status> {
+        let caller = identity::caller(request.metadata()).map(|(node_id, _)| node_id);
+        let requests = self.check(request)?;
+        let commands = tokio_stream::StreamExt::map_while(requests, |request| Some(request.ok()?.command));
+        let applied = caller.map(|caller| self.context.peers.awaited_commits().of(caller));
+        let failure = crate::relay::propose_all(&self.context.proposer, commands, applied).await;
+        Ok(Response::new(proto::RelayReply { failure }))
+    }
+
     async fn rehearse(
         &self,
         request: Request<proto::RehearseRequest>,

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::Stream;
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
 use recurring::RecurringBy;
 use seams::{Peek, Seams};
 use tokio::time::Instant;
@@ -12,6 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
+use super::commits::AwaitedCommits;
 use super::connections::{Connections, Lane};
 use super::head_start::HeadStart;
 use super::proto::admin_client::AdminClient;
@@ -59,6 +61,7 @@ struct Shared {
     handover: Handover,
     endings: Endings,
     head_start: HeadStart,
+    awaited_commits: AwaitedCommits,
     /// Each snapshot in flight holds a clone.
     snapshots: Arc<()>,
     status: std::sync::OnceLock<tokio::sync::watch::Receiver<ReplicaStatus>>,
@@ -90,6 +93,7 @@ impl Peers {
             handover: Handover::default(),
             endings: Endings::default(),
             head_start: HeadStart::default(),
+            awaited_commits: AwaitedCommits::default(),
             snapshots: Arc::default(),
             status: std::sync::OnceLock::new(),
             caller: Mutex::new(None),
@@ -134,6 +138,10 @@ impl Peers {
 
     pub(crate) fn head_start(&self) -> &HeadStart {
         &self.0.head_start
+    }
+
+    pub(super) fn awaited_commits(&self) -> &AwaitedCommits {
+        &self.0.awaited_commits
     }
 
     /// One round trip and one sync of the slowest reachable member.
@@ -262,6 +270,25 @@ impl Peers {
     ) -> Result<Streaming<proto::ProbeReply>, Status> {
         let requests = self.sign(requests, member)?;
         Ok(self.client(address, Lane::Control)?.probe(requests).await?.into_inner())
+    }
+
+    /// Streams proposals to the leader until one fails, and returns why. A follower's lane for entries is otherwise idle.
+    pub(crate) async fn relay(
+        &self,
+        leader: NodeId,
+        commands: impl Stream<Item = Bytes> + Send + 'static,
+    ) -> Result<String, Status> {
+        let address = self
+            .address_of(leader)
+            .ok_or_else(|| Status::unavailable("the leader has no address"))?;
+        let peers = self.clone();
+        let requests = commands.map(move |command| {
+            peers.links().sending(leader, command.len());
+            proto::RelayRequest { command }
+        });
+        let requests = self.sign(requests, leader)?;
+        let reply = self.client(&address, Lane::Entries)?.relay(requests).await?;
+        Ok(reply.into_inner().failure)
     }
 
     /// Asks a voter to campaign if it still has the vote `after`.

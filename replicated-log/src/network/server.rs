@@ -20,7 +20,7 @@ use super::peer_service::PeerService;
 use super::proto::admin_server::{AdminServer, SERVICE_NAME as ADMIN_SERVICE};
 use super::proto::peer_server::PeerServer;
 use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES};
-use crate::batcher::Pause;
+use crate::batcher::{Pause, Proposer};
 use crate::config::Config;
 use crate::erased::ViewFormat;
 use crate::liveness::election::Elector;
@@ -44,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) peers: Peers,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) format: ViewFormat,
+    pub(crate) proposer: Proposer,
     pub(crate) pause: Pause,
     pub(crate) elector: Elector,
     pub(crate) read_index: ReadIndex,
