@@ -2,6 +2,7 @@
 
 mod authentication;
 mod encryption;
+mod store;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,12 +16,14 @@ use detection::ZnodePath;
 use master_server::health::CertificateSource;
 use master_server::{
     Config, DetectionConfig, FollowerMode, InitialState, InitialStateError, LogControl, Master, RemovalRate,
+    StoreSettings,
 };
 use seams::Seams;
 use tracing::info;
 
 use self::authentication::AuthenticationFlags;
 use self::encryption::EncryptionFlags;
+use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
 use crate::hangup::Hangups;
@@ -136,6 +139,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     detection: DetectionFlags,
+
+    #[command(flatten)]
+    store: StoreFlags,
 
     #[command(flatten)]
     raft: RaftFlags,
@@ -298,23 +304,25 @@ struct DetectionFlags {
     )]
     zk_max_sessions: usize,
 
-    /// Maximum number of watches per client; a client that sets more is disconnected
+    /// Maximum number of watches per client; a client that sets more is disconnected [default: 64, or 100000 with
+    /// --zk_store]
     #[arg(
         long = "zk_max_watches_per_session",
         env = "MESOS_ZK_MAX_WATCHES_PER_SESSION",
-        value_name = "N",
-        default_value_t = 64
+        value_name = "N"
     )]
-    zk_max_watches_per_session: usize,
+    zk_max_watches_per_session: Option<usize>,
 }
 
 impl DetectionFlags {
     fn into_config(self) -> Option<DetectionConfig> {
-        let port = self.zk_port?;
+        let default = DetectionConfig::at(self.zk_port?, self.zk_path);
         Some(DetectionConfig {
             sessions_max: self.zk_max_sessions,
-            watches_per_session_max: self.zk_max_watches_per_session,
-            ..DetectionConfig::at(port, self.zk_path)
+            watches_per_session_max: self
+                .zk_max_watches_per_session
+                .unwrap_or(default.watches_per_session_max),
+            ..default
         })
     }
 }
@@ -411,6 +419,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         // Not `--work_dir` itself, which an agent may share.
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
+        let store = args.store.clone().into_settings(&args.detection);
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
         config.validate()?;
@@ -425,7 +434,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         config.max_connections = connections(open_files).min(config.max_connections);
         Ok(with_last_lines(
             config.audit_log.clone(),
-            serve(config, seams, certificates),
+            serve(config, seams, certificates, store),
         ))
     });
     log_runtime.shutdown_background();
@@ -454,11 +463,16 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
         .with_context(|| format!("cannot start the threads of {name}"))
 }
 
-async fn serve(config: Config, seams: Seams, certificates: CertificateSource) -> anyhow::Result<ExitCode> {
+async fn serve(
+    config: Config,
+    seams: Seams,
+    certificates: CertificateSource,
+    store: Option<StoreSettings>,
+) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let node_id = config.node_id;
-    let master = Master::start_with_certificates(config, seams, certificates)
+    let master = Master::start_with_store(config, seams, certificates, store)
         .await
         .context("cannot start the master")?;
     info!(node_id, address = %master.local_addr(), "master started");

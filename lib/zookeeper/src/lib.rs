@@ -10,6 +10,7 @@
 //! | file | holds |
 //! | --- | --- |
 //! | `codec/` | bytes to requests and replies, and back |
+//! | `protocol/` | all requests and responses of ZooKeeper 3.9, for the store and its clients |
 //! | `path.rs`, `url.rs` | `/mesos`, `zk://host:2181/mesos` |
 //! | `tree.rs` | what is served: a pure value |
 //! | `watches.rs`, `session.rs` | one session: requests and changes of the tree in, bytes out; no input or output |
@@ -23,6 +24,7 @@ mod detector;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod path;
+pub mod protocol;
 mod server;
 mod session;
 mod tree;
@@ -32,6 +34,6 @@ mod words;
 
 pub use detector::{Detector, LeaderNode};
 pub use path::{InvalidPath, ZnodePath};
-pub use server::{Limits, Server, Serving, Statistics};
+pub use server::{Delegate, Limits, Server, Serving, Statistics};
 pub use tree::{Announcement, Tree};
 pub use url::{InvalidUrl, ZkUrl};

@@ -97,6 +97,14 @@ impl Session {
         events.len()
     }
 
+    /// Whether this is a write that gets `NoAuth`.
+    pub(crate) fn rejects(&self, operation: &Operation<'_>) -> bool {
+        match operation {
+            Operation::Create(node) => !self.tree.contains(node.path),
+            other => *other == Operation::Change,
+        }
+    }
+
     /// Answers a request.
     ///
     /// Errors: the client wants more watches than it may have. It would miss changes without them, so its connection has to end.

@@ -114,6 +114,11 @@ impl Tree {
         &self.node
     }
 
+    /// Data of the leader's node.
+    pub fn leader_data(&self) -> &Bytes {
+        &self.data
+    }
+
     /// Whether a client that has seen the state `seen` is ahead of this tree, and would go back in time with it. One that comes from
     /// a real ensemble (its epoch stands in the upper half) is not.
     pub(crate) fn is_behind(&self, seen: i64) -> bool {

@@ -42,6 +42,7 @@ mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 mod version;
+mod zookeeper;
 
 use std::sync::Arc;
 
@@ -123,6 +124,7 @@ pub struct Registry {
     restoration: Option<Arc<Restoration>>,
     /// By term, the latest ones.
     leaderships: OrdMap<u64, Arc<LeadershipRecord>>,
-    /// Sum over the hashes of all records but the cluster's; see `record.rs`.
+    zookeeper: zookeeper_tree::Tree,
+    /// Sum over the hashes of all records but the cluster's and the store's; see `record.rs`.
     records_hash: u128,
 }

@@ -27,6 +27,7 @@ pub const FEATURES: &[Feature] = &[
     LARGE_FILES,
     EQUIVALENT_RESOURCES,
     EXACT_RESTORATION,
+    ZOOKEEPER_STORE,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -63,6 +64,12 @@ pub const EQUIVALENT_RESOURCES: Feature = Feature {
 pub const EXACT_RESTORATION: Feature = Feature {
     since: 6,
     name: "leader detection and task history after a restore",
+};
+
+/// The log may hold batches of the ZooKeeper store, followers relay them to the leader, and snapshots hold its records.
+pub const ZOOKEEPER_STORE: Feature = Feature {
+    since: 7,
+    name: "the ZooKeeper store",
 };
 
 /// The version up to which this program can do everything.

@@ -76,6 +76,8 @@ pub(crate) struct Context {
     pub(crate) last_leader: watch::Sender<Option<LeaderRecord>>,
     /// Counts of the detection port, if it is open.
     pub(crate) detection: Option<Arc<detection::Statistics>>,
+    /// With `--zk_store`.
+    pub(crate) store: Option<zookeeper_server::Store>,
     pub(crate) logging_level: Arc<LoggingLevel>,
     pub(crate) health: crate::health::Monitor,
     /// Empty unless this replica leads.

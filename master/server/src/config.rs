@@ -284,6 +284,13 @@ pub struct ConfigError {
     problem: String,
 }
 
+impl ConfigError {
+    pub(crate) fn new(flag: &'static str, problem: &str) -> Self {
+        let problem = problem.to_owned();
+        ConfigError { flag, problem }
+    }
+}
+
 impl Config {
     /// `host:port` at which the other members reach the Raft port of this one.
     pub fn raft_address(&self) -> String {

@@ -28,7 +28,9 @@ use tokio::time::{Instant, sleep};
 use crate::actor::Context;
 use crate::config::{Config, DetectionConfig};
 use crate::deadline::reached;
+use crate::exposure;
 use crate::leadership::names;
+use crate::store::StoreService;
 
 /// Between two proofs that a quorum is there.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +50,7 @@ pub(crate) struct Port {
     server: detection::Server,
     serving: watch::Sender<Serving>,
     directory: ZnodePath,
+    store: Option<StoreService>,
 }
 
 /// The port with what keeps it up to date. Dropping it ends both, and every session.
@@ -59,14 +62,20 @@ pub(crate) struct Detection {
 
 impl Port {
     /// Binds the port, on the runtime of its own that the configuration may name.
-    pub(crate) async fn open(config: &Config, settings: &DetectionConfig, seams: Seams) -> io::Result<Port> {
+    pub(crate) async fn open(
+        config: &Config,
+        settings: &DetectionConfig,
+        seams: Seams,
+        store: Option<StoreService>,
+    ) -> io::Result<Port> {
         let listen = SocketAddr::new(config.ip.into(), settings.port);
         let limits = Limits {
             sessions_max: settings.sessions_max,
             watches_per_session_max: settings.watches_per_session_max,
         };
         let serving = watch::Sender::new(Serving::default());
-        let starting = detection::Server::start(seams, listen, limits, serving.subscribe());
+        let delegate = store.as_ref().map(StoreService::delegate);
+        let starting = detection::Server::start_with_delegate(seams, listen, limits, serving.subscribe(), delegate);
         let server = match &settings.runtime {
             None => starting.await?,
             Some(runtime) => runtime.spawn(starting).await.map_err(io::Error::other)??,
@@ -75,7 +84,12 @@ impl Port {
             server,
             serving,
             directory: settings.path.clone(),
+            store,
         })
+    }
+
+    pub(crate) fn store(&self) -> Option<zookeeper_server::Store> {
+        self.store.as_ref().map(|service| service.store.clone())
     }
 
     /// What it counts.
@@ -84,12 +98,15 @@ impl Port {
     }
 
     /// Serves the leader from now on.
-    pub(crate) fn serve(self, context: Arc<Context>) -> Detection {
+    pub(crate) fn serve(mut self, context: Arc<Context>) -> Detection {
+        if let Some(store) = &mut self.store {
+            store.connect_to_log(&context);
+        }
         let address = self.server.local_addr();
         tracing::info!(node_id = context.config.node_id, %address, directory = %self.directory, "detection port open");
         Detection {
             _server: self.server,
-            keeper: tokio::spawn(keep(context, self.directory, self.serving)),
+            keeper: tokio::spawn(keep(context, self.directory, self.serving, self.store)),
         }
     }
 }
@@ -125,7 +142,13 @@ fn prove(context: &Arc<Context>, pause: Duration) -> Proof {
     })
 }
 
-async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sender<Serving>) {
+async fn keep(
+    context: Arc<Context>,
+    directory: ZnodePath,
+    serving: watch::Sender<Serving>,
+    mut store: Option<StoreService>,
+) {
+    let mut is_store_open = false;
     let mut leader = context.leader.subscribe();
     let mut last_leader = context.last_leader.subscribe();
     // A restarted replica may know it already.
@@ -138,7 +161,8 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
             biased;
             until = &mut proof => {
                 good_until = until.or(good_until);
-                proof = prove(&context, if until.is_some() { CONFIRM_INTERVAL } else { CONFIRM_AGAIN });
+                let is_settled = until.is_some() && store.as_ref().is_none_or(StoreService::is_settled);
+                proof = prove(&context, if is_settled { CONFIRM_INTERVAL } else { CONFIRM_AGAIN });
             }
             () = reached(good_until) => good_until = None,
             Ok(()) = last_leader.changed() => {
@@ -157,7 +181,19 @@ async fn keep(context: Arc<Context>, directory: ZnodePath, serving: watch::Sende
             tree: tree.filter(|_| good_until.is_some_and(|until| until > Instant::now())),
             leads,
         };
-        publish(&context, &serving, next);
+        let registry = &context.published.load().registry;
+        if store.as_mut().is_none_or(|store| store.update(&next, registry)) {
+            publish(&context, &serving, next);
+        } else {
+            // Ends the read-only sessions from before an upgrade.
+            serving.send_replace(Serving::default());
+        }
+        let warning = exposure::open_store(&context);
+        if !std::mem::replace(&mut is_store_open, warning.is_some())
+            && let Some(warning) = warning
+        {
+            tracing::warn!("{warning}");
+        }
     }
 }
 
@@ -222,7 +258,7 @@ mod tests {
             ..Config::default()
         };
         let settings = DetectionConfig::at(0, "/mesos".parse().unwrap());
-        let port = Port::open(&config, &settings, Seams::real()).await.unwrap();
+        let port = Port::open(&config, &settings, Seams::real(), None).await.unwrap();
         let master = Master::start(config, Seams::real()).await.unwrap();
         let context = Arc::clone(master.context());
         let mut last_leader = context.last_leader.subscribe();

@@ -2,12 +2,15 @@
 //!
 //! TLS itself is part of the networks that a master is given.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use libprocess::Upid;
 use seams::Network;
+use zookeeper_tree::{Acl, Credentials};
 
+use crate::actor::Context;
 use crate::config::Config;
 
 /// What a port asks of connections.
@@ -77,6 +80,26 @@ pub(crate) fn warnings(config: &Config) -> Vec<String> {
             .then(|| format!("clients are not authenticated without {}", unset.join(", "))),
     ];
     with_reference(open)
+}
+
+/// As [`warnings`], if anonymous clients can write at the top of the ZooKeeper store.
+pub(crate) fn open_store(context: &Context) -> Option<String> {
+    let (config, settings) = (&context.config, context.store.as_ref()?.settings());
+    if config.ip.is_loopback() || (settings.tls_only && config.encryption.api == Protection::Mutual) {
+        return None;
+    }
+    let published = context.published.load();
+    let tree = published.registry.zookeeper();
+    let is_open = |path: &&str| {
+        tree.access(path, &Credentials::default(), Acl::ALL & !Acl::READ)
+            .is_ok()
+    };
+    let leader = tree.leader_path()?;
+    let above_leader = leader.match_indices('/').map(|(end, _)| &leader[..end.max(1)]);
+    let open = BTreeSet::from_iter(above_leader.chain(["/zookeeper", "/zookeeper/quota"]).filter(is_open));
+    let open = Vec::from_iter(open).join(", ");
+    let warning = format!("the ZooKeeper store is open: the ACLs of {open} let any client write");
+    with_reference([(!open.is_empty()).then_some(warning)]).pop()
 }
 
 /// Some peers: how many, and the first by name.

@@ -31,6 +31,7 @@ mod secrets;
 mod snapshot_file;
 mod spares;
 mod state_machine;
+mod store;
 mod stream_end;
 mod sums;
 mod version;
@@ -47,3 +48,4 @@ pub use snapshot_file::{
 };
 pub use state_machine::{log_entry, logged_command};
 pub use version::{MESOS_VERSION, VERSION};
+pub use zookeeper_server::Settings as StoreSettings;

@@ -14,7 +14,9 @@ use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
+use zookeeper_server::Store;
 
+use crate::StoreSettings;
 use crate::actor::{self, Context, Inbox, MAILBOX};
 use crate::authentication::Authentication;
 use crate::config::{Config, ConfigError};
@@ -26,6 +28,7 @@ use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
 use crate::state_machine::{Published, ReplicatedRegistry};
+use crate::store::{self, StoreService};
 
 /// The replicated log below `--work_dir`.
 pub(crate) const LOG_DIRECTORY: &str = "replicated_log";
@@ -128,15 +131,30 @@ impl Master {
         seams: Seams,
         certificates: CertificateSource,
     ) -> BoxFuture<'static, Result<Master, StartError>> {
+        Self::start_with_store(config, seams, certificates, None)
+    }
+
+    /// [`Master::start_with_certificates`] for a master that may serve the ZooKeeper store on its detection port.
+    pub fn start_with_store(
+        config: Config,
+        seams: Seams,
+        certificates: CertificateSource,
+        store: Option<StoreSettings>,
+    ) -> BoxFuture<'static, Result<Master, StartError>> {
         for warning in crate::exposure::warnings(&config) {
             tracing::warn!("{warning}");
         }
         // The body of an `async fn` is compiled anew in every program that awaits it, and with this one all of Raft. Behind a
         // pointer it is compiled here.
-        Box::pin(Self::open(config, seams, certificates))
+        Box::pin(Self::open(config, seams, certificates, store))
     }
 
-    async fn open(config: Config, seams: Seams, certificates: CertificateSource) -> Result<Master, StartError> {
+    async fn open(
+        config: Config,
+        seams: Seams,
+        certificates: CertificateSource,
+        store: Option<StoreSettings>,
+    ) -> Result<Master, StartError> {
         config.validate()?;
         let authentication = Authentication::start(&config, &seams)?;
         let listen = SocketAddr::new(config.ip.into(), config.port);
@@ -150,7 +168,8 @@ impl Master {
             .map_err(bound)?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
-        let detection_port = open_detection(&config, seams.clone()).await?;
+        let detection_port = open_detection(&config, seams.clone(), store).await?;
+        let store = detection_port.as_ref().and_then(Port::store);
 
         let empty = Published {
             registry: Registry::default(),
@@ -172,8 +191,9 @@ impl Master {
             announced_sender,
             feed,
             metrics.clone(),
+            store.clone(),
         );
-        let log = start_log(&config, seams.clone(), machine).await?;
+        let log = start_log(&config, seams.clone(), machine, store.as_ref().map(Store::settings)).await?;
 
         let (exited_sender, exited) = mpsc::channel(EXITED_QUEUED);
         #[expect(
@@ -202,6 +222,7 @@ impl Master {
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),
             detection: detection_port.as_ref().map(Port::statistics),
+            store,
             logging_level: Arc::default(),
             health: Monitor::new(certificates),
             weak_peers: ArcSwap::default(),
@@ -355,11 +376,19 @@ fn limits(config: &Config) -> Limits {
 }
 
 /// Binds the detection port, where there shall be one.
-async fn open_detection(config: &Config, seams: Seams) -> Result<Option<Port>, StartError> {
+async fn open_detection(
+    config: &Config,
+    seams: Seams,
+    store: Option<StoreSettings>,
+) -> Result<Option<Port>, StartError> {
+    let store = match store {
+        Some(settings) => Some(StoreService::open(config, settings, &seams).await?),
+        None => None,
+    };
     let Some(settings) = &config.detection else {
         return Ok(None);
     };
-    let opened = Port::open(config, settings, seams).await;
+    let opened = Port::open(config, settings, seams, store).await;
     opened.map(Some).map_err(|source| StartError::Listen {
         address: SocketAddr::new(config.ip.into(), settings.port),
         source,
@@ -378,12 +407,13 @@ async fn start_log(
     config: &Config,
     seams: Seams,
     machine: ReplicatedRegistry,
+    store: Option<&StoreSettings>,
 ) -> Result<ReplicatedLog<ReplicatedRegistry>, replicated_log::StartError> {
     let seams = match &config.encryption.raft_network {
         Some(network) => seams.with_network(network.clone()),
         None => seams.unencrypted(),
     };
-    let starting = ReplicatedLog::start(log_config(config), seams, machine);
+    let starting = ReplicatedLog::start(log_config(config, store), seams, machine);
     match &config.log_runtime {
         None => starting.await,
         Some(runtime) => {
@@ -393,7 +423,7 @@ async fn start_log(
     }
 }
 
-fn log_config(config: &Config) -> replicated_log::Config {
+fn log_config(config: &Config, store: Option<&StoreSettings>) -> replicated_log::Config {
     let listen = SocketAddr::new(config.ip.into(), config.raft_port);
     let mut log = replicated_log::Config::new(config.node_id, config.cluster.clone(), listen);
     log.advertise = config.raft_address();
@@ -412,6 +442,9 @@ fn log_config(config: &Config) -> replicated_log::Config {
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
+    if let Some((shared, store)) = log.support.settings.as_mut().zip(store) {
+        shared.push_str(&store::shared_settings(config, store));
+    }
     log.large_files_since = Some(master_core::version::LARGE_FILES.since);
     let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
     let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());

@@ -17,6 +17,7 @@ use planted::{Bug, is_planted};
 use proto::ext::event_position::EventPosition;
 use replicated_log::{LogPosition, StateMachine};
 use tokio::sync::{mpsc, watch};
+use zookeeper_server::{AppliedBatch, ENTRY_HEADER, Store};
 
 use crate::metrics::Metrics;
 
@@ -46,7 +47,7 @@ pub fn log_entry(command: &Command) -> Bytes {
 
 /// The encoded command in an entry of a master's log; `None` if it is none.
 pub fn logged_command(entry: &[u8]) -> Option<&[u8]> {
-    entry.get(HEADER_BYTES..)
+    entry.get(HEADER_BYTES..).filter(|_| !entry.starts_with(&ENTRY_HEADER))
 }
 
 /// One applied command, as the leadership that proposed it sees it.
@@ -95,6 +96,11 @@ pub(crate) struct ReplicatedRegistry {
     // its proposals are under way (`PROPOSALS_IN_FLIGHT`). A bounded channel would have to block apply instead.
     feed: mpsc::UnboundedSender<Batch>,
     metrics: Arc<Metrics>,
+    /// Without `--zk_store`, the store's batches are applied all the same.
+    store: Option<Store>,
+    store_batches: Vec<AppliedBatch>,
+    /// The term that the store was last told.
+    store_term: u64,
 }
 
 /// What readers see: the registry and how far the log has been applied.
@@ -112,6 +118,7 @@ impl ReplicatedRegistry {
         announced: watch::Sender<u64>,
         feed: mpsc::UnboundedSender<Batch>,
         metrics: Arc<Metrics>,
+        store: Option<Store>,
     ) -> ReplicatedRegistry {
         ReplicatedRegistry {
             node_id,
@@ -127,6 +134,9 @@ impl ReplicatedRegistry {
             announcement: None,
             feed,
             metrics,
+            store,
+            store_batches: Vec::new(),
+            store_term: 0,
         }
     }
 
@@ -147,6 +157,18 @@ impl ReplicatedRegistry {
         }
     }
 
+    fn apply_store_batch(&mut self, position: Position, batch: &zookeeper_tree::Batch) {
+        if let Some(effects) = self.registry.apply_zookeeper(position, batch)
+            && self.store.is_some()
+        {
+            self.store_batches.push(AppliedBatch {
+                master: batch.master,
+                id: batch.id,
+                effects,
+            });
+        }
+    }
+
     fn keep_up_with(&self, cluster: Option<&ClusterVersion>) {
         if let Some(cluster) = cluster.filter(|cluster| cluster.number > self.supported) {
             stop_as_too_old(&TooOld {
@@ -164,8 +186,20 @@ impl ReplicatedRegistry {
     }
 }
 
-/// Reads what [`encode`] wrote. Errors: what is wrong with it.
-pub(crate) fn decode(entry: &[u8]) -> Result<(ProposalId, Command), String> {
+/// What the log carries.
+pub(crate) enum Logged {
+    Command(ProposalId, Command),
+    /// Its header stands in place of a term, and no term is that high.
+    Store(zookeeper_tree::Batch),
+}
+
+/// Reads what [`encode`] or the store wrote. Errors: what is wrong with it.
+pub(crate) fn decode(entry: &[u8]) -> Result<Logged, String> {
+    if let Some(batch) = entry.strip_prefix(&ENTRY_HEADER) {
+        return zookeeper_tree::Batch::decode(batch)
+            .map(Logged::Store)
+            .map_err(|error| error.to_string());
+    }
     let (header, body) = entry.split_at_checked(HEADER_BYTES).ok_or("shorter than its header")?;
     let word = |at: usize| {
         let mut bytes = [0; 8];
@@ -177,7 +211,7 @@ pub(crate) fn decode(entry: &[u8]) -> Result<(ProposalId, Command), String> {
         number: word(8),
     };
     let command = Command::decode(body).map_err(|error| error.to_string())?;
-    Ok((id, command))
+    Ok(Logged::Command(id, command))
 }
 
 /// Applies one command of the log: the same on every replica, and for whoever reads the log of one that does not run.
@@ -223,14 +257,20 @@ impl StateMachine for ReplicatedRegistry {
     type View = Registry;
 
     fn apply(&mut self, position: LogPosition, command: &[u8]) {
+        let position_of_entry = Position {
+            term: position.term,
+            index: position.index,
+        };
         let (id, command) = match decode(command) {
-            Ok(decoded) => decoded,
+            Ok(Logged::Command(id, command)) => (id, command),
+            Ok(Logged::Store(batch)) => return self.apply_store_batch(position_of_entry, &batch),
             Err(problem) => stop_on_unreadable(position, &problem),
         };
         if let CommandKind::RaiseVersion(raise) = &command.kind {
             self.keep_up_with(Some(&raise.to));
         }
         self.metrics.command(&command.kind);
+        self.store.iter().for_each(Store::count_other_command);
         let announced = match &command.kind {
             CommandKind::AnnounceLeader(announce) => Some(announce.node_id),
             _ => None,
@@ -241,11 +281,10 @@ impl StateMachine for ReplicatedRegistry {
         {
             return;
         }
-        let position_of_entry = Position {
-            term: position.term,
-            index: position.index,
-        };
         let mut applied = apply(&mut self.registry, position_of_entry, id, &command);
+        if let (Some(store), Outcome::StateImported) = (&self.store, &applied.outcome) {
+            store.install(position.term, self.registry.zookeeper().clone());
+        }
         self.keep_events(position.index, std::mem::take(&mut applied.events));
         if let (Some(node_id), Outcome::LeaderAnnounced { .. }) = (announced, &applied.outcome) {
             self.feeding = node_id == self.node_id;
@@ -264,6 +303,16 @@ impl StateMachine for ReplicatedRegistry {
         // First, so that whoever sees the state finds the events that follow it.
         self.event_log.append(self.events.drain(..), upto.index);
         self.publish(upto);
+        if let Some(store) = &self.store
+            && (!self.store_batches.is_empty() || self.store_term != upto.term)
+        {
+            self.store_term = upto.term;
+            store.deliver(
+                upto.term,
+                self.registry.zookeeper().clone(),
+                std::mem::take(&mut self.store_batches),
+            );
+        }
         if let Some(term) = self.announcement.take() {
             self.announced.send_replace(term);
         }
@@ -307,6 +356,9 @@ impl StateMachine for ReplicatedRegistry {
         self.feeding = false;
         self.batch.clear();
         self.events.clear();
+        if let Some(store) = &self.store {
+            store.install(upto.term, self.registry.zookeeper().clone());
+        }
         self.event_log.start_over(upto.index);
         self.publish(upto);
         self.announced.send_replace(upto.term);

@@ -3,6 +3,7 @@
 //! Pure functions of bytes, bounded by the frame they are given, and written for both ends: what one encodes the other decodes.
 //! A fuzzer calls [`take_frame`], [`ConnectRequest::decode`], [`Request::decode`] and [`Reply::decode`].
 
+pub(crate) mod code;
 mod frame;
 mod reply;
 mod request;
@@ -14,8 +15,8 @@ pub use frame::{FRAME_BYTES_MAX, put_frame, take_frame};
 pub use reply::{ConnectReply, Event, EventKind, Reply, ReplyHeader, Stat, decode_children, decode_data};
 pub use request::{ConnectRequest, NewNode, Operation, PersistentMode, Request, RestoredWatches};
 
-pub(crate) use reply::{put_acl_of_reader, put_reply};
-pub(crate) use wire::{put_buffer, put_texts};
+pub(crate) use reply::{CONNECTED, put_acl_of_reader, put_reply};
+pub(crate) use wire::{Reader, put_buffer, put_texts};
 
 /// Bytes that do not follow the protocol; the connection they came by is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::frame::put_frame;
 use super::wire::{Reader, put_buffer};
-use super::{Malformed, error_code, xid};
+use super::{Malformed, xid};
 
 /// The reply to the first frame of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,21 +124,12 @@ pub struct Event {
 }
 
 /// The connection is up, says every event.
-const CONNECTED: i32 = 3;
+pub(crate) const CONNECTED: i32 = 3;
 
 impl Event {
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        let header = ReplyHeader {
-            xid: xid::EVENT,
-            zxid: -1,
-            error: error_code::OK,
-        };
-        put_reply(out, header, |out| {
-            out.put_i32(self.kind as i32 + 1);
-            out.put_i32(CONNECTED);
-            put_buffer(out, self.path.as_bytes());
-        });
+        crate::protocol::encode_event(self.kind, &self.path, -1, out);
     }
 }
 

@@ -2,36 +2,9 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::Malformed;
 use super::frame::put_frame;
 use super::wire::{Reader, put_buffer, put_texts};
-
-/// The numbers of the requests.
-mod code {
-    pub(super) const CREATE: i32 = 1;
-    pub(super) const DELETE: i32 = 2;
-    pub(super) const EXISTS: i32 = 3;
-    pub(super) const GET_DATA: i32 = 4;
-    pub(super) const SET_DATA: i32 = 5;
-    pub(super) const GET_ACL: i32 = 6;
-    pub(super) const SET_ACL: i32 = 7;
-    pub(super) const GET_CHILDREN: i32 = 8;
-    pub(super) const SYNC: i32 = 9;
-    pub(super) const PING: i32 = 11;
-    pub(super) const GET_CHILDREN_AND_STAT: i32 = 12;
-    pub(super) const CHECK: i32 = 13;
-    pub(super) const MULTI: i32 = 14;
-    pub(super) const CREATE_2: i32 = 15;
-    pub(super) const RECONFIG: i32 = 16;
-    pub(super) const CREATE_CONTAINER: i32 = 19;
-    pub(super) const DELETE_CONTAINER: i32 = 20;
-    pub(super) const CREATE_TTL: i32 = 21;
-    pub(super) const AUTH: i32 = 100;
-    pub(super) const SET_WATCHES: i32 = 101;
-    pub(super) const SET_WATCHES_2: i32 = 105;
-    pub(super) const ADD_WATCH: i32 = 106;
-    pub(super) const CLOSE: i32 = -11;
-}
+use super::{Malformed, code};
 
 /// The first frame of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

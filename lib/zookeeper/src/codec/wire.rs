@@ -6,31 +6,31 @@ use super::Malformed;
 
 /// Reads primitives off the front of a frame. Nothing is allocated by an announced length, only by what is there.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reader<'f> {
+pub(crate) struct Reader<'f> {
     rest: &'f [u8],
     /// Named in errors.
     what: &'static str,
 }
 
 impl<'f> Reader<'f> {
-    pub(super) fn new(frame: &'f [u8], what: &'static str) -> Self {
+    pub(crate) fn new(frame: &'f [u8], what: &'static str) -> Self {
         Reader { rest: frame, what }
     }
 
-    pub(super) fn malformed(&self) -> Malformed {
+    pub(crate) fn malformed(&self) -> Malformed {
         Malformed(self.what)
     }
 
     /// Names the part that is read from now on.
-    pub(super) fn rename(&mut self, what: &'static str) {
+    pub(crate) fn rename(&mut self, what: &'static str) {
         self.what = what;
     }
 
-    pub(super) fn rest(&self) -> &'f [u8] {
+    pub(crate) fn rest(&self) -> &'f [u8] {
         self.rest
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
@@ -46,20 +46,20 @@ impl<'f> Reader<'f> {
         Ok(array)
     }
 
-    pub(super) fn int(&mut self) -> Result<i32, Malformed> {
+    pub(crate) fn int(&mut self) -> Result<i32, Malformed> {
         self.array().map(i32::from_be_bytes)
     }
 
-    pub(super) fn long(&mut self) -> Result<i64, Malformed> {
+    pub(crate) fn long(&mut self) -> Result<i64, Malformed> {
         self.array().map(i64::from_be_bytes)
     }
 
-    pub(super) fn flag(&mut self) -> Result<bool, Malformed> {
+    pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
         Ok(self.array::<1>()? != [0])
     }
 
     /// A byte string; the null one (length −1) is empty.
-    pub(super) fn buffer(&mut self) -> Result<&'f [u8], Malformed> {
+    pub(crate) fn buffer(&mut self) -> Result<&'f [u8], Malformed> {
         match self.int()? {
             -1 => Ok(&[]),
             length => {
@@ -69,12 +69,12 @@ impl<'f> Reader<'f> {
         }
     }
 
-    pub(super) fn text(&mut self) -> Result<&'f str, Malformed> {
+    pub(crate) fn text(&mut self) -> Result<&'f str, Malformed> {
         std::str::from_utf8(self.buffer()?).map_err(|_| self.malformed())
     }
 
     /// A list of texts; the null one is empty.
-    pub(super) fn texts(&mut self) -> Result<Vec<&'f str>, Malformed> {
+    pub(crate) fn texts(&mut self) -> Result<Vec<&'f str>, Malformed> {
         let count = self.int()?;
         if count < -1 {
             return Err(self.malformed());

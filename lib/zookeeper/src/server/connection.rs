@@ -6,6 +6,7 @@
 use std::future::{Future, poll_fn};
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +44,7 @@ const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     stream: BoxStream,
+    peer: IpAddr,
     /// Received, not yet answered.
     input: BytesMut,
     /// To be sent.
@@ -70,10 +72,11 @@ impl From<io::Error> for End {
 }
 
 impl Connection {
-    pub(super) fn new(stream: BoxStream, shared: Arc<Shared>, serving: watch::Receiver<Serving>) -> Self {
+    pub(super) fn new(stream: BoxStream, peer: IpAddr, shared: Arc<Shared>, serving: watch::Receiver<Serving>) -> Self {
         shared.statistics.connections.fetch_add(1, Ordering::Relaxed);
         Connection {
             stream,
+            peer,
             input: BytesMut::new(),
             output: BytesMut::new(),
             shared,
@@ -197,6 +200,9 @@ impl Connection {
                 break;
             };
             let request = Request::decode(&frame).map_err(malformed)?;
+            if session.rejects(&request.operation) {
+                self.shared.log_rejected_write(self.peer);
+            }
             let answered = session.answer(&request, &mut self.output);
             self.shared.statistics.received.fetch_add(1, Ordering::Relaxed);
             self.shared.statistics.sent.fetch_add(1, Ordering::Relaxed);

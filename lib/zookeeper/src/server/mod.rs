@@ -9,12 +9,13 @@ mod statistics;
 mod tests;
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use seams::{Listener, Seams};
+use recurring::RecurringBy;
+use seams::{BoxStream, Listener, Seams};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::warn;
@@ -45,12 +46,34 @@ pub struct Serving {
     pub leads: bool,
 }
 
+/// Another server that shares the port.
+pub trait Delegate: std::fmt::Debug + Send + Sync {
+    /// Serves a new connection, or returns it to be served read-only.
+    fn take(&self, stream: BoxStream, peer: SocketAddr) -> Option<BoxStream>;
+
+    /// What to do about a write on a connection that it returned.
+    fn remedy(&self) -> &'static str;
+}
+
 /// What all connections share.
 #[derive(Debug)]
 struct Shared {
     seams: Seams,
     limits: Limits,
     statistics: Arc<Statistics>,
+    delegate: Option<Arc<dyn Delegate>>,
+    writers: Mutex<RecurringBy<IpAddr>>,
+}
+
+impl Shared {
+    fn log_rejected_write(&self, client: IpAddr) {
+        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        if writers.is_due_at_once(&client) {
+            let remedy = self.delegate.as_ref().map(|delegate| delegate.remedy());
+            let remedy = remedy.unwrap_or("start all masters with --zk_store to keep the frameworks' state here");
+            warn!(%client, "rejected a ZooKeeper write with NoAuth, as this port serves only leader detection: {remedy}");
+        }
+    }
 }
 
 /// A listening port. Dropping it closes the port; the sessions end when the sender of what is served is dropped.
@@ -71,6 +94,17 @@ impl Server {
         limits: Limits,
         serving: watch::Receiver<Serving>,
     ) -> io::Result<Server> {
+        Server::start_with_delegate(seams, listen, limits, serving, None).await
+    }
+
+    /// [`Server::start`] with a delegate, which is offered each connection first.
+    pub async fn start_with_delegate(
+        seams: Seams,
+        listen: SocketAddr,
+        limits: Limits,
+        serving: watch::Receiver<Serving>,
+        delegate: Option<Arc<dyn Delegate>>,
+    ) -> io::Result<Server> {
         // The ZooKeeper client in Mesos has no TLS, whatever its other connections use.
         let listener = seams.unencrypted().network.listen(listen).await?;
         let local_address = listener.local_addr()?;
@@ -79,6 +113,8 @@ impl Server {
             seams,
             limits,
             statistics: statistics.clone(),
+            delegate,
+            writers: Mutex::default(),
         });
         Ok(Server {
             local_address,
@@ -116,6 +152,11 @@ async fn accept(mut listener: Box<dyn Listener>, shared: Arc<Shared>, serving: w
                 continue;
             }
         };
+        let stream = match &shared.delegate {
+            Some(delegate) => delegate.take(stream, peer),
+            None => Some(stream),
+        };
+        let Some(stream) = stream else { continue };
         if shared.statistics.connections.load(Ordering::Relaxed) >= shared.limits.sessions_max {
             shared.statistics.refused(Refusal::TooManySessions);
             if !std::mem::replace(&mut is_full, true) {
@@ -125,6 +166,6 @@ async fn accept(mut listener: Box<dyn Listener>, shared: Arc<Shared>, serving: w
             continue;
         }
         is_full = false;
-        tokio::spawn(Connection::new(stream, shared.clone(), serving.clone()).run());
+        tokio::spawn(Connection::new(stream, peer.ip(), shared.clone(), serving.clone()).run());
     }
 }

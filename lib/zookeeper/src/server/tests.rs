@@ -199,8 +199,10 @@ async fn a_silent_client_is_given_up_after_its_session_timeout_and_a_pinging_one
             watches_per_session_max: 1,
         },
         statistics: Arc::default(),
+        delegate: None,
+        writers: Mutex::default(),
     });
-    let running = Connection::new(Box::new(near), shared, serving.subscribe()).run();
+    let running = Connection::new(Box::new(near), [127, 0, 0, 1].into(), shared, serving.subscribe()).run();
     let bytes = size_of_val(&running);
     assert!(bytes <= CONNECTION_BYTES_MAX, "{bytes} bytes for each idle client");
     let running = tokio::spawn(running);

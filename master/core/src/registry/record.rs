@@ -39,6 +39,7 @@ pub(crate) enum Record {
     Version(Arc<ClusterVersion>),
     Restoration(Arc<Restoration>),
     Leadership(Arc<LeadershipRecord>),
+    ZooKeeper(zookeeper_tree::Record),
     // New kinds go here; they are written once the cluster has their feature.
     #[cfg(debug_assertions)]
     Rehearsal(Arc<Rehearsal>),
@@ -56,6 +57,9 @@ impl Record {
     pub(crate) fn hash(&self) -> u128 {
         /// Room for nearly every task.
         const USUAL_BYTES: usize = 512;
+        if let Record::ZooKeeper(record) = self {
+            return record.hash();
+        }
         match postcard::to_slice(self, &mut [0; USUAL_BYTES]) {
             Ok(bytes) => xxh3_128(bytes),
             Err(_) => self.hash_in(&mut Vec::with_capacity(4 * USUAL_BYTES)),
@@ -64,6 +68,9 @@ impl Record {
 
     /// The same, in memory that is used again.
     pub(crate) fn hash_in(&self, buffer: &mut Vec<u8>) -> u128 {
+        if let Record::ZooKeeper(record) = self {
+            return record.hash();
+        }
         buffer.clear();
         self.encode_to(buffer);
         xxh3_128(buffer)
@@ -140,6 +147,7 @@ impl Registry {
             .chain(self.machines.values().cloned().map(Record::Machine))
             .chain(self.restoration.iter().cloned().map(Record::Restoration))
             .chain(self.leaderships.values().cloned().map(Record::Leadership))
+            .chain(self.zookeeper.records().map(Record::ZooKeeper))
             .chain(self.rehearsal_record())
     }
 
@@ -154,6 +162,7 @@ impl Registry {
     /// all records, kept up to date with each change. Costs a hash of the cluster record.
     pub fn state_hash(&self) -> u128 {
         self.records_hash
+            .wrapping_add(self.zookeeper.state_hash())
             .wrapping_add(Record::Cluster(self.cluster().into()).hash())
     }
 

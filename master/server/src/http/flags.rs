@@ -4,10 +4,24 @@ use std::collections::BTreeMap;
 
 use proto::duration::format as duration;
 
+use crate::actor::Context;
 use crate::config::Config;
 
 /// Every setting by flag name; optional ones only when they are set.
-pub(super) fn flags(config: &Config) -> BTreeMap<&'static str, String> {
+pub(super) fn flags(context: &Context) -> BTreeMap<&'static str, String> {
+    let mut flags = config_flags(&context.config);
+    // Without --zk_super_digest: the password could be guessed from it offline.
+    if let Some(store) = context.store.as_ref().map(|store| store.settings()) {
+        flags.insert("zk_store", true.to_string());
+        flags.insert("zk_tls_only", store.tls_only.to_string());
+        flags.extend(store.tls_port.map(|port| ("zk_tls_port", port.to_string())));
+        flags.extend(store.limit_flags().map(|(flag, limit)| (flag, limit.to_string())));
+        flags.extend(store.duration_flags().map(|(flag, value)| (flag, duration(value))));
+    }
+    flags
+}
+
+fn config_flags(config: &Config) -> BTreeMap<&'static str, String> {
     let mut flags = BTreeMap::from([
         ("agent_ping_timeout", duration(config.agent_ping_timeout)),
         ("agent_reregister_timeout", duration(config.agent_reregister_timeout)),
@@ -125,7 +139,7 @@ mod tests {
 
     #[test]
     fn unset_flags_are_left_out() {
-        let flags = flags(&Config::default());
+        let flags = config_flags(&Config::default());
         assert_eq!(flags.get("agent_ping_timeout").map(String::as_str), Some("15secs"));
         assert_eq!(flags.get("port").map(String::as_str), Some("5050"));
         assert_eq!(flags.get("hostname"), None);

@@ -83,6 +83,9 @@ pub(crate) fn counters(context: &Context) -> BTreeMap<String, u64> {
     for (name, count) in context.detection.iter().flat_map(|statistics| statistics.counters()) {
         counters.insert(format!("detection/{name}"), count);
     }
+    for (name, count) in context.store.iter().flat_map(|store| store.counters()) {
+        counters.insert(format!("zookeeper/{name}"), count);
+    }
     counters
 }
 
@@ -105,6 +108,8 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     all.push(gauge(("master/operator_event_stream_subscribers".to_owned(), streams)));
     let detection = context.detection.iter().flat_map(|statistics| statistics.gauges());
     all.extend(detection.map(|(name, count)| gauge((format!("detection/{name}"), count as f64))));
+    let store = context.store.iter().flat_map(|store| store.gauges());
+    all.extend(store.map(|(name, count)| gauge((format!("zookeeper/{name}"), count as f64))));
     // Before the actor is asked: by the time it answers, what waited is through.
     all.extend(context.mailbox.samples());
     all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));

@@ -223,6 +223,7 @@ pub(super) async fn status(context: &Context, client: &HttpClient, request: &Htt
     let applied = (published.applied.index, published.registry.state_hash());
     let began_with = published.registry.restoration();
     let mut warnings = exposure::warnings(&context.config);
+    warnings.extend(exposure::open_store(context));
     warnings.extend(context.weak_peers.load().warnings(&context.config));
     warnings.extend((context.config.encryption.certificate_warnings)());
     let answer = StatusJson {

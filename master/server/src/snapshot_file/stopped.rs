@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::SnapshotHead;
 use crate::master::LOG_DIRECTORY;
-use crate::state_machine::{self, ReplicatedRegistry};
+use crate::state_machine::{self, Logged, ReplicatedRegistry};
 
 /// Why there is no state of a stopped member.
 #[derive(Debug, Error)]
@@ -48,12 +48,15 @@ pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Re
             index: position.index,
             why,
         };
-        let (id, command) = state_machine::decode(entry).map_err(unreadable)?;
+        let logged = state_machine::decode(entry).map_err(unreadable)?;
         let position = Position {
             term: position.term,
             index: position.index,
         };
-        state_machine::apply(&mut registry, position, id, &command);
+        match logged {
+            Logged::Command(id, command) => drop(state_machine::apply(&mut registry, position, id, &command)),
+            Logged::Store(batch) => drop(registry.apply_zookeeper(position, &batch)),
+        }
     }
     if let Some(cluster) = registry.cluster_version().filter(|cluster| cluster.number > SUPPORTED) {
         return Err(ReadStoppedError::TooOld(TooOld {

@@ -34,6 +34,7 @@ async fn registry_of(work_dir: &Path) -> Registry {
         watch::Sender::new(0),
         feed,
         Arc::default(),
+        None,
     );
     let log = ReplicatedLog::start(config, Seams::real(), machine).await.unwrap();
     let mut status = log.status();

@@ -33,6 +33,9 @@ impl Registry {
         for record in records {
             self.put_back(record, changes);
         }
+        if command.is_last {
+            self.zookeeper.finish_restore((changes.now.0 / 1_000).cast_signed());
+        }
         let restoration = self.restoration().cloned().unwrap_or_default();
         self.put_restoration(Restoration {
             parts: command.part.saturating_add(1),
@@ -80,6 +83,7 @@ impl Registry {
             Record::Weight(weight) => self.put_weight(Weight::clone(&weight)),
             Record::Deactivation(deactivation) => self.put_deactivation(Deactivation::clone(&deactivation)),
             Record::Machine(machine) => self.put_machine(Machine::clone(&machine)),
+            Record::ZooKeeper(record) => self.zookeeper.put_record(record),
             // Left out of what is taken over.
             Record::Operation(_) | Record::Version(_) | Record::Leadership(_) => {}
             #[cfg(debug_assertions)]

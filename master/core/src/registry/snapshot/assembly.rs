@@ -230,6 +230,7 @@ impl Assembly {
                 self.put_agent(agent, total)?;
             }
             Record::Task(task) => self.put_task(task)?,
+            Record::ZooKeeper(record) => registry.zookeeper.put_record(record),
             // Looked at before it comes here.
             Record::Version(version) => registry.version = Some(version),
             #[cfg(debug_assertions)]

@@ -92,6 +92,7 @@ impl Contents {
             | Record::Operation(_)
             | Record::Deactivation(_)
             | Record::Restoration(_)
+            | Record::ZooKeeper(_)
             | Record::Leadership(_) => return,
             #[cfg(debug_assertions)]
             Record::Rehearsal(_) => return,

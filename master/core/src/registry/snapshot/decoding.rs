@@ -20,7 +20,7 @@ pub(super) struct Frame {
 #[derive(Default)]
 pub(super) struct DecodedFrame {
     pub(super) items: Vec<Item>,
-    /// Wrapping sum over the hashes of all records but the cluster's.
+    /// Wrapping sum over the hashes of all records but the cluster's and the store's.
     pub(super) hash: u128,
     /// Why there are no more records.
     pub(super) damage: Option<String>,
@@ -63,7 +63,7 @@ impl Frame {
                     return decoded;
                 }
             };
-            if !matches!(record, Record::Cluster(_)) {
+            if !matches!(record, Record::Cluster(_) | Record::ZooKeeper(_)) {
                 decoded.hash = decoded.hash.wrapping_add(record.hash_in(&mut canonical));
             }
             if let Record::Task(task) | Record::UnreachableTask(_, task) | Record::CompletedTask(_, task) = &mut record

@@ -39,7 +39,7 @@ impl<'a> RecordReader<'a> {
         self.records += records.len() as u64;
         for record in &records {
             match record {
-                Record::Cluster(_) => self.hash = self.hash.wrapping_add(record.hash()),
+                Record::Cluster(_) | Record::ZooKeeper(_) => self.hash = self.hash.wrapping_add(record.hash()),
                 Record::Version(version) if version.number > READABLE => {
                     return Err(SnapshotError::TooOld(TooOld {
                         cluster: ClusterVersion::clone(version),

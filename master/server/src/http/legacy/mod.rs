@@ -62,7 +62,7 @@ pub(super) fn flags(context: &Context, request: &HttpRequest) -> HttpResponse {
     json(
         &parameters(request),
         &Flags {
-            flags: flag_texts::flags(&context.config),
+            flags: flag_texts::flags(context),
         },
     )
 }
@@ -137,7 +137,7 @@ pub(super) async fn read(context: &Context, caller: &Caller, route: Route, reque
     };
     let process = state::Process {
         version: version_info::version_info(),
-        flags: flag_texts::flags(&context.config),
+        flags: flag_texts::flags(context),
         cluster: context.config.cluster.clone(),
         start_time: context.started_at as f64 / 1e6,
     };

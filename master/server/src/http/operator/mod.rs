@@ -160,7 +160,7 @@ fn small_answer(context: &Context, kind: call::Type) -> Option<Response> {
                 name: name.to_owned(),
                 value: Some(value),
             };
-            let flags = flags::flags(&context.config).into_iter().map(flag).collect();
+            let flags = flags::flags(context).into_iter().map(flag).collect();
             Response {
                 get_flags: Some(response::GetFlags { flags }),
                 ..typed(Type::GetFlags)

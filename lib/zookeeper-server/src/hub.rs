@@ -1,0 +1,323 @@
+//! The state of the server, and how applied batches reach its clients.
+//!
+//! The tree that reads see, the watches and every client's output change together under one lock. An event is therefore
+//! always queued before any response that shows its change, and after the response that set the watch.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use detection::codec::{ConnectReply, EventKind};
+use detection::protocol::{Response, encode_event};
+use planted::ZkBug;
+use recurring::RecurringBy;
+use seams::Seams;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use zookeeper_tree::{Acl, Announce, Change, ChangeKind, Code, Command, Effect, Limit, Outcome, Stat, Tree, Written};
+
+use crate::client::{Client, ClientId, PendingKind, Phase};
+use crate::expiry::Timers;
+use crate::monitoring::Counters;
+use crate::outbox::{Outbox, Waiter};
+use crate::pace::Pace;
+use crate::settings::Settings;
+use crate::store::{AppliedBatch, Delivery};
+use crate::watches::Watches;
+
+pub(crate) struct Hub {
+    pub(crate) clients: BTreeMap<ClientId, Box<Client>>,
+    pub(crate) server: Server,
+    last_client: ClientId,
+}
+
+/// Everything but the clients, so that it can be borrowed together with one of them.
+pub(crate) struct Server {
+    pub(crate) node_id: u64,
+    pub(crate) settings: Settings,
+    pub(crate) seams: Seams,
+    pub(crate) tree: Tree,
+    /// The leader's node. `None` while no quorum confirms a leader: new connections are then closed.
+    pub(crate) leader: Option<Announce>,
+    pub(crate) leads: bool,
+    /// The connection of each session that has one here.
+    pub(crate) connected: BTreeMap<i64, ClientId>,
+    pub(crate) watches: Watches,
+    pub(crate) outbox: Outbox,
+    pub(crate) timers: Timers,
+    pub(crate) pace: Pace,
+    pub(crate) counters: Counters,
+    /// The sum of [`Client::buffered`].
+    pub(crate) buffered: usize,
+    is_announcing: bool,
+    logged: RecurringBy<(IpAddr, &'static str)>,
+}
+
+impl Hub {
+    pub(crate) fn new(node_id: u64, settings: Settings, seams: Seams) -> Hub {
+        let now = Instant::now();
+        let server = Server {
+            node_id,
+            tree: Tree::default(),
+            leader: None,
+            leads: false,
+            connected: BTreeMap::new(),
+            watches: Watches::default(),
+            outbox: Outbox::new(node_id, settings.limits(), seams.random_u64()),
+            timers: Timers::new(now),
+            pace: Pace::new(&settings, now),
+            counters: Counters::default(),
+            buffered: 0,
+            is_announcing: false,
+            logged: RecurringBy::default(),
+            settings,
+            seams,
+        };
+        Hub {
+            clients: BTreeMap::new(),
+            server,
+            last_client: 0,
+        }
+    }
+
+    pub(crate) fn add(&mut self, peer: SocketAddr, wake: Arc<Notify>) -> ClientId {
+        self.last_client += 1;
+        self.clients
+            .insert(self.last_client, Box::new(Client::new(self.last_client, peer, wake)));
+        self.last_client
+    }
+
+    pub(crate) fn remove(&mut self, id: ClientId) {
+        if let Some(mut client) = self.clients.remove(&id) {
+            self.server.close(&mut client);
+            self.server.buffered -= client.buffered;
+            self.server.counters.received += client.received;
+            self.server.counters.sent += client.sent;
+        }
+    }
+
+    /// Closes all connections, because outcomes or events were lost. The clients resume their sessions.
+    pub(crate) fn reset(&mut self, reason: &str) {
+        if !self.server.connected.is_empty() {
+            tracing::info!(
+                sessions = self.server.connected.len(),
+                "disconnecting all ZooKeeper clients: {reason}"
+            );
+        }
+        self.clients.values_mut().for_each(|client| self.server.close(client));
+        self.server.outbox.clear();
+        self.server.timers.forget_commands();
+        self.server.is_announcing = false;
+    }
+
+    pub(crate) fn deliver(&mut self, delivery: Delivery, now: Instant) {
+        if delivery.has_gap {
+            self.reset("this master fell behind and skipped changes");
+        }
+        let mut readers = Vec::new();
+        for batch in delivery.batches {
+            self.deliver_batch(batch, &mut readers, now);
+        }
+        self.server.tree = delivery.tree;
+        self.server.timers.enter_term(delivery.term, now);
+        for id in readers {
+            if let Some(client) = self.clients.get_mut(&id) {
+                self.server.answer_due_reads(client, now);
+            }
+        }
+    }
+
+    /// Adds to `readers` the clients whose next request is a read.
+    fn deliver_batch(&mut self, batch: AppliedBatch, readers: &mut Vec<ClientId>, now: Instant) {
+        let mut waiters = self.confirm(&batch, now).into_iter();
+        let mut limit = None;
+        for effect in batch.effects {
+            match effect {
+                Effect::Changed(change) => self.notify(&change),
+                Effect::LimitReached(reached) => limit = Some(reached),
+                Effect::Detached(session) => {
+                    if let Some(client) = self
+                        .server
+                        .connected
+                        .get(&session)
+                        .and_then(|id| self.clients.get_mut(id))
+                    {
+                        self.server.close(client);
+                    }
+                }
+                Effect::Done(zxid, outcome) => match (waiters.next(), limit.take()) {
+                    (Some(Waiter::Client(id)), limit) => {
+                        let Some(client) = self.clients.get_mut(&id) else {
+                            continue;
+                        };
+                        if let Some(limit) = limit {
+                            self.server.log_rejection(client.peer, describe(limit));
+                        }
+                        self.server.complete(client, zxid, outcome, now);
+                        readers.extend(client.has_read_due().then_some(id));
+                    }
+                    // The caller may have timed out.
+                    (Some(Waiter::Import(caller)), _) => drop(caller.send(outcome)),
+                    (Some(Waiter::Expiry(session)), _) => self.server.expiry_applied(session, &outcome),
+                    (Some(Waiter::Announcement), _) => self.server.is_announcing = false,
+                    (Some(Waiter::Sweep), _) => self.server.timers.sweeps_pending -= 1,
+                    (None, _) => {}
+                },
+            }
+        }
+    }
+
+    /// Returns who waits here for the commands of a batch.
+    fn confirm(&mut self, batch: &AppliedBatch, now: Instant) -> Vec<Waiter> {
+        let server = &mut self.server;
+        if batch.master == server.node_id {
+            if let Some(sent) = server.outbox.confirm(batch.id) {
+                server.timers.confirm(sent.at, now);
+                server.counters.latency.record(now - sent.at);
+                return sent.waiters;
+            }
+            if !server.outbox.is_idle() {
+                self.reset("an abandoned batch was applied in place of their requests");
+            }
+        }
+        Vec::new()
+    }
+
+    fn notify(&mut self, change: &Change) {
+        let kind = match change.kind {
+            ChangeKind::Created => EventKind::Created,
+            ChangeKind::Deleted => EventKind::Deleted,
+            ChangeKind::Data => EventKind::DataChanged,
+            ChangeKind::Children => EventKind::ChildrenChanged,
+        };
+        for id in self.server.watches.trigger(change.kind, &change.path) {
+            if let Some(client) = self.clients.get_mut(&id)
+                && client.credentials.allows(change.acl.entries(), Acl::READ)
+            {
+                client.send(|out| encode_event(kind, &change.path, change.zxid, out));
+                client.wake.notify_one();
+                self.server.counters.events += 1;
+                if ZkBug::EventLost.is_injected() {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Sends the queued commands, as far as there is room in flight.
+    pub(crate) fn flush(&mut self, now: Instant) {
+        if let Some(leader) = &self.leader
+            && leader.rank > self.tree.leader_rank()
+            && !self.is_announcing
+        {
+            self.is_announcing = true;
+            self.outbox
+                .push(Command::Announce(leader.clone()), Waiter::Announcement);
+        }
+        while self.outbox.can_send() {
+            self.send_batch(now);
+        }
+    }
+
+    pub(crate) fn send_batch(&mut self, now: Instant) {
+        self.outbox
+            .send(self.tree.last_batch(self.node_id), self.time_ms(), now);
+    }
+
+    pub(crate) fn time_ms(&self) -> i64 {
+        (self.seams.clock.now_micros() / 1_000).cast_signed()
+    }
+
+    fn complete(&mut self, client: &mut Client, zxid: i64, outcome: Outcome, now: Instant) {
+        client.wake.notify_one();
+        if let Phase::Connecting(reply) = &client.phase {
+            return self.complete_handshake(client, reply.clone(), &outcome, now);
+        }
+        let response = match outcome {
+            Outcome::View(tree) => {
+                self.tree = *tree;
+                return self.answer_due_reads(client, now);
+            }
+            // Outside a multi, ZooKeeper's response has the form of that to setData.
+            Outcome::Written(Written::Checked) => Response::Stat(Stat::default()),
+            Outcome::Written(written) => Response::Written(written),
+            Outcome::Multi(results) => {
+                let results = results.into_iter();
+                Response::Multi(
+                    results
+                        .map(|result| result.map_or_else(Response::Error, Response::Written))
+                        .collect(),
+                )
+            }
+            Outcome::Rejected(code) | Outcome::ImportRejected(_, code) => Response::Error(code),
+            Outcome::Ok | Outcome::Connected(_) => Response::Empty,
+        };
+        let Some(pending) = client.pop() else { return };
+        match pending.kind {
+            PendingKind::Sync(path) => client.respond(pending.xid, zxid, &Response::Path(path)),
+            PendingKind::Write | PendingKind::Read(_) => client.respond(pending.xid, zxid, &response),
+            PendingKind::Close => {
+                client.respond(pending.xid, zxid, &response);
+                self.close(client);
+            }
+        }
+    }
+
+    fn complete_handshake(&mut self, client: &mut Client, mut reply: ConnectReply, outcome: &Outcome, now: Instant) {
+        match *outcome {
+            Outcome::Connected(attachment) => {
+                reply.session_id = attachment.session;
+                client.send(|out| reply.encode(out));
+                client.phase = Phase::Connected(attachment);
+                client.heard = self.timers.clock(now);
+                self.connected.insert(attachment.session, client.id);
+                self.counters.sessions_opened += u64::from(attachment.generation == 0);
+            }
+            Outcome::Rejected(Code::SESSION_EXPIRED) => {
+                reply.timeout_ms = 0;
+                reply.password = vec![0; crate::requests::PASSWORD_BYTES];
+                client.send(|out| reply.encode(out));
+                self.close(client);
+            }
+            _ => self.close(client),
+        }
+    }
+
+    /// Ends a connection once its output is sent. The session lives on.
+    pub(crate) fn close(&mut self, client: &mut Client) {
+        if let Some(attachment) = client.attachment() {
+            self.connected.remove(&attachment.session);
+            self.timers.disconnected(attachment, client.heard);
+        }
+        self.watches.remove_client(client.id);
+        while client.pop().is_some() {}
+        client.phase = Phase::Closed;
+        client.wake.notify_one();
+    }
+
+    /// Closes a connection, and logs why.
+    pub(crate) fn reject(&mut self, client: &mut Client, reason: &'static str) {
+        self.log_rejection(client.peer, reason);
+        self.close(client);
+    }
+
+    pub(crate) fn log_rejection(&mut self, client: SocketAddr, reason: &'static str) {
+        self.counters.rejections += 1;
+        if self.logged.is_due_at_once(&(client.ip(), reason)) {
+            tracing::warn!(%client, "rejected a ZooKeeper client's request: {reason}");
+        }
+    }
+}
+
+fn describe(limit: Limit) -> &'static str {
+    match limit {
+        Limit::NodeBytes => "the data exceeds --zk_max_node_bytes",
+        Limit::TotalBytes => "the store has reached --zk_max_total_bytes",
+        Limit::Nodes => "the store has reached --zk_max_nodes",
+        Limit::Sessions => "the store has reached --zk_max_sessions",
+        Limit::SessionsPerAddress => "its address has reached --zk_max_sessions_per_address",
+        Limit::Ephemerals => "its session has too many ephemeral nodes",
+    }
+}
