@@ -12,6 +12,7 @@
 mod node;
 mod singularity;
 mod toil;
+pub(crate) mod zookeeper;
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -53,6 +54,8 @@ pub(crate) struct Clients {
     pub(crate) singularity: PathBuf,
     /// The interpreter of the environment that has Toil.
     pub(crate) toil: PathBuf,
+    /// The folder that has ZooKeeper and the programs that test the store.
+    pub(crate) zookeeper: PathBuf,
 }
 
 /// Makes sure that the clients are installed. Idempotent; a second call does nothing and needs no network.
@@ -62,6 +65,7 @@ pub(crate) fn install() -> Result<Clients> {
         node_modules: node::install()?,
         singularity: singularity::install()?,
         toil: toil::install()?,
+        zookeeper: zookeeper::install()?,
     })
 }
 

@@ -46,6 +46,9 @@ usage: cargo xtask <command>
   conformance [--nodes=tasks] [--resume] [PATTERN...]
                   the Kubernetes conformance tests (about an hour), or some of them; --resume skips those that have passed
   hosts           an agent and a Kubernetes node in a virtual machine with cgroups v2, systemd, and containerd 1.7 and 2
+  zookeeper [FILTER...]
+                  test the ZooKeeper store with the suites of kazoo, ZooKeeper and Curator, with Kafka and Flink, and against
+                  a real ZooKeeper (about half an hour); FILTER selects tests by name, such as curator
   simulate        many seeds of the simulation: --seeds N [--seed S] [--minutes M]; one seed: simulate run --seed S;
                   search for injected bugs: simulate planted [BUG...] [--seeds-max N]
   planted         check that the unit tests find their injected bugs
@@ -90,6 +93,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "conformance",
         "hosts",
         "package",
+        "zookeeper",
     ]
     .contains(&verb);
     if builds_the_program {
@@ -103,10 +107,12 @@ fn run(arguments: &[String]) -> Result<bool> {
         "audit" => deny::advisories(),
         "test" => test::test(rest),
         "soak" => test::soak(rest),
+        "zookeeper" => test::zookeeper(rest),
         "clients" => {
             let clients = clients::install()?;
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
             println!("{}\n{}", clients.singularity.display(), clients.toil.display());
+            println!("{}", clients.zookeeper.display());
             println!("{}", mesos_go::build()?.display());
             println!("{}", kube::build()?.display());
             Ok(true)

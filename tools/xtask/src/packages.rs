@@ -59,12 +59,12 @@ pub(crate) const NODE: &[Need] = &[
     },
 ];
 
-/// What downloads and runs Singularity.
+/// The tools that download, compile and run Java programs.
 pub(crate) const JAVA: &[Need] = &[
     Need {
-        what: "Java",
-        packages: &["default-jre-headless"],
-        present: || shell::quietly(Command::new("java").arg("-version")),
+        what: "a JDK",
+        packages: &["default-jdk-headless"],
+        present: || shell::quietly(Command::new("javac").arg("-version")),
     },
     Need {
         what: "Maven",

@@ -25,6 +25,8 @@ const CHILD_PROCESS: &str = "serves_a_file_system";
 const CLUSTER_FOLDER: &str = "tests";
 /// Test programs at the same time: they mostly wait for clusters, whose timers bear a busy machine.
 const AT_ONCE: usize = 3;
+/// The test program whose long tests have a command of their own.
+const ZOOKEEPER: &str = "zookeeper_clients";
 /// The test program that takes longest.
 const LONGEST: &str = "kubernetes_nodes";
 /// The program whose tests wait for slow links and disks, and so run several at a time. Their masters keep two cores busy, so it runs alone.
@@ -131,6 +133,23 @@ pub(crate) fn soak(arguments: &[String]) -> Result<bool> {
     Ok(run(Suite::Soak, &names(arguments, &[])?, false))
 }
 
+/// `zookeeper [FILTER...]`. Returns whether everything passed.
+pub(crate) fn zookeeper(arguments: &[String]) -> Result<bool> {
+    let filters = names(arguments, &[])?;
+    packages::ensure(packages::NETWORK)?;
+    clients::zookeeper::install()?;
+    // With a test among the targets, dependencies have the features that `cargo test` compiles them with.
+    let program = format!("--test={ZOOKEEPER}");
+    shell::must(&mut shell::cargo(["build", "--workspace", "--bin=mesoraft", &program]))?;
+    let mut command = shell::cargo(["test", "--workspace", &program, "--"]);
+    command.args(["--ignored", "--nocapture", "--test-threads=1"]);
+    let mut tally = Tally::default();
+    let passed = shell::watched(command.args(filters), |line| tally.see(line))?;
+    ensure!(!passed || tally != Tally::default(), "no test matches the selection");
+    println!("{tally}");
+    Ok(passed)
+}
+
 /// The arguments that are not among the `options`.
 fn names<'a>(arguments: &'a [String], options: &[&str]) -> Result<Vec<&'a str>> {
     let names = arguments
@@ -191,6 +210,7 @@ fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
         ("MESORAFT_NODE_MODULES", clients.node_modules),
         ("MESORAFT_SINGULARITY", clients.singularity),
         ("MESORAFT_TOIL_PYTHON", clients.toil),
+        ("MESORAFT_ZOOKEEPER", clients.zookeeper),
         ("MESORAFT_MESOS_GO", mesos_go::build()?),
         ("MESORAFT_KUBE", kube::build_for_nodes()?),
     ])
@@ -234,7 +254,10 @@ fn run_tests(suite: Suite, names: &[&str], tally: &mut Tally) -> Result<bool> {
         return Ok(passed);
     }
     let (mut passed, checks) = match suite {
-        Suite::Soak => (run_programs(programs, conditions, tally)?, vec![fuzz::bounded()?]),
+        Suite::Soak => {
+            programs.retain(|program| !program.is_named(ZOOKEEPER));
+            (run_programs(programs, conditions, tally)?, vec![fuzz::bounded()?])
+        }
         Suite::All | Suite::System => (
             while_compiling(&[simulate::compilation()], || run_programs(programs, conditions, tally))?,
             vec![planted::by_unit_tests()?, simulate::bounded()?],
