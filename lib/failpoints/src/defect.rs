@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use crate::{Bug, UnknownBug};
+use crate::{Bug, UnknownBug, ZkBug};
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,12 +13,16 @@ pub enum Defect {
     Bug(Bug),
     /// The default Raft timers stay at 15, 50 and 100 ms, however slow the network and the disks are.
     FixedTimers,
+    /// One in the ZooKeeper store.
+    Zk(ZkBug),
 }
 
 impl Defect {
     /// All of them.
     pub fn all() -> impl Iterator<Item = Defect> {
-        Bug::ALL.iter().copied().map(Defect::Bug).chain([Defect::FixedTimers])
+        let bugs = Bug::ALL.iter().copied().map(Defect::Bug);
+        bugs.chain([Defect::FixedTimers])
+            .chain(ZkBug::ALL.iter().copied().map(Defect::Zk))
     }
 
     /// As it is typed and reported.
@@ -26,6 +30,7 @@ impl Defect {
         match self {
             Defect::Bug(bug) => bug.name(),
             Defect::FixedTimers => "fixed-timers",
+            Defect::Zk(bug) => bug.name(),
         }
     }
 
@@ -34,6 +39,7 @@ impl Defect {
         match self {
             Defect::Bug(bug) => bug as u32,
             Defect::FixedTimers => Bug::ALL.len() as u32,
+            Defect::Zk(bug) => Bug::ALL.len() as u32 + 1 + bug as u32,
         }
     }
 }

@@ -19,31 +19,33 @@ pub use release::{RELEASE_VARIABLE, Release, pretended_release};
 pub const VARIABLE: &str = "MESORAFT_PLANTED_BUG";
 
 macro_rules! bugs {
-    ($($bug:ident = $name:literal, $what:literal;)*) => {
-        /// A defect.
+    ($(#[$attribute:meta])* $set:ident: $($bug:ident = $name:literal, $what:literal;)*) => {
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Bug {
+        pub enum $set {
             $(#[doc = $what] $bug,)*
         }
 
-        impl Bug {
+        impl $set {
             /// All of them.
-            pub const ALL: &'static [Bug] = &[$(Bug::$bug,)*];
+            pub const ALL: &'static [$set] = &[$($set::$bug,)*];
 
             /// As it is typed and reported.
             pub const fn name(self) -> &'static str {
-                match self { $(Bug::$bug => $name,)* }
+                match self { $($set::$bug => $name,)* }
             }
 
             /// What is wrong.
             pub const fn what(self) -> &'static str {
-                match self { $(Bug::$bug => $what,)* }
+                match self { $($set::$bug => $what,)* }
             }
         }
     };
 }
 
 bugs! {
+    /// A defect.
+    Bug:
     // The log and its disk.
     AcknowledgeBeforeSync = "acknowledge-before-sync", "an append counts as durable before it is synced";
     LargeRecordsApart = "large-records-apart", "a large record goes into a file of its own, which is never synced";
@@ -82,6 +84,30 @@ bugs! {
     ReplyToWrongCaller = "reply-to-wrong-caller", "the response to a command goes to the caller of the next one";
     TaskUpdateDropped = "task-update-dropped", "an update for a disconnected framework is treated as acknowledged";
     DescriptorLeak = "descriptor-leak", "streams of disconnected frameworks are never closed";
+}
+
+bugs! {
+    /// A defect of the ZooKeeper store.
+    #[non_exhaustive]
+    ZkBug:
+    LocalSync = "zk-local-sync", "a sync is answered without the leader";
+    ReadOvertakesWrite = "zk-read-overtakes-write", "a read does not wait for the session's earlier writes";
+    ResendApplied = "zk-resend-applied", "writes that are resent after an election are applied twice";
+    VersionIgnored = "zk-version-ignored", "a conditional write succeeds with an old version";
+    SequenceReused = "zk-sequence-reused", "a sequential node is numbered by the current number of children";
+    EphemeralSurvives = "zk-ephemeral-survives", "an ephemeral node outlives its session";
+    OrphanNeverExpires = "zk-orphan-never-expires", "a session never expires once its connection is gone";
+    ReaderExpires = "zk-reader-expires", "pings and reads do not restart a session's timer";
+    EventLost = "zk-event-lost", "a change triggers only one of the watches on a node";
+    MissedChangeIgnored = "zk-missed-change-ignored", "a restored watch ignores a change that the client has missed";
+}
+
+impl ZkBug {
+    /// Whether this process is to behave as if it had this defect.
+    #[inline(always)]
+    pub fn is_injected(self) -> bool {
+        is_injected(Defect::Zk(self))
+    }
 }
 
 impl Display for Bug {

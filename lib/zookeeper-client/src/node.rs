@@ -1,0 +1,181 @@
+//! Nodes and their metadata, and their JSON form in the masters' `/zookeeper` endpoints.
+
+use std::fmt::{self, Display, Formatter};
+
+use serde::{Deserialize, Serialize};
+
+/// The metadata of a node. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "ZooKeeper's fields")]
+pub struct Stat {
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub ctime: i64,
+    pub mtime: i64,
+    pub version: i32,
+    pub cversion: i32,
+    pub aversion: i32,
+    pub ephemeral_owner: i64,
+    pub data_length: i32,
+    pub num_children: i32,
+    pub pzxid: i64,
+}
+
+impl Stat {
+    /// The suffix of the next sequential child, which is the number of children ever created. `cversion` also counts
+    /// deletions, so it overflows first.
+    pub fn sequence(&self) -> i32 {
+        (self.cversion.wrapping_add(self.num_children).cast_unsigned() / 2).cast_signed()
+    }
+
+    /// Changes `cversion` so that [`Stat::sequence`] returns `sequence`.
+    pub fn set_sequence(&mut self, sequence: i32) {
+        self.cversion = sequence.wrapping_mul(2).wrapping_sub(self.num_children);
+    }
+}
+
+/// An entry of an access control list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acl {
+    /// A sum of read (1), write (2), create (4), delete (8) and admin (16).
+    pub perms: i32,
+    /// Such as `world`, `digest` or `ip`.
+    pub scheme: String,
+    /// An identity of that scheme.
+    pub id: String,
+}
+
+impl Acl {
+    fn all(scheme: &str, id: &str) -> Vec<Acl> {
+        let (scheme, id) = (scheme.to_owned(), id.to_owned());
+        vec![Acl { perms: 31, scheme, id }]
+    }
+
+    /// All permissions for every client.
+    pub fn open() -> Vec<Acl> {
+        Acl::all("world", "anyone")
+    }
+
+    /// All permissions for the identities of the session that sets it.
+    pub fn creator() -> Vec<Acl> {
+        Acl::all("auth", "")
+    }
+}
+
+/// `digest:marathon:cdrwa`, without the password's hash.
+impl Display for Acl {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        let id = match self.id.split_once(':') {
+            Some((user, _)) if self.scheme == "digest" => user,
+            _ => &self.id,
+        };
+        let letters = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')].into_iter();
+        let granted = letters.filter_map(|(bit, letter)| (self.perms & bit != 0).then_some(letter));
+        write!(formatter, "{}:{id}:{}", self.scheme, String::from_iter(granted))
+    }
+}
+
+/// The lifetime of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Until it is deleted.
+    #[default]
+    Persistent,
+    /// Until its session ends.
+    Ephemeral,
+    /// Until its last child is deleted.
+    Container,
+    /// Until it is childless and unchanged for this many milliseconds.
+    Ttl(i64),
+}
+
+impl Display for Mode {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Mode::Persistent => formatter.write_str("persistent"),
+            Mode::Ephemeral => formatter.write_str("ephemeral"),
+            Mode::Container => formatter.write_str("container"),
+            Mode::Ttl(millis) => write!(formatter, "TTL {millis} ms"),
+        }
+    }
+}
+
+/// A node, without its children.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the types describe the fields")]
+pub struct Node {
+    pub path: String,
+    pub mode: Mode,
+    /// Null differs from empty. Base64 in JSON.
+    #[serde(with = "base64_or_null")]
+    pub data: Option<Vec<u8>>,
+    pub acl: Vec<Acl>,
+    pub stat: Stat,
+}
+
+impl Node {
+    /// The approximate size of the node in a batch, before any escaping.
+    pub fn batch_bytes(&self) -> usize {
+        let acl: usize = self.acl.iter().map(|acl| 32 + acl.scheme.len() + acl.id.len()).sum();
+        256 + self.path.len() + self.data.as_ref().map_or(0, Vec::len) + acl
+    }
+}
+
+/// A response of `GET /zookeeper/nodes`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeBatch {
+    /// In depth-first order, parents first.
+    pub nodes: Vec<Node>,
+    /// Whether more nodes follow the last one.
+    pub more: bool,
+    /// The parent of the leading master's node.
+    pub leader_directory: String,
+}
+
+/// The body of `POST /zookeeper/import`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ImportBatch {
+    /// Paths to delete, children first.
+    pub remove: Vec<String>,
+    /// Nodes to create or overwrite afterwards, parents first.
+    pub nodes: Vec<Node>,
+    /// The source's last zxid. Later changes get higher ones.
+    pub zxid: i64,
+}
+
+mod base64_or_null {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(data: &Option<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+        data.as_ref()
+            .map(|data| BASE64_STANDARD.encode(data))
+            .serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+        let decoded = Option::<String>::deserialize(deserializer)?.map(|text| BASE64_STANDARD.decode(text));
+        decoded.transpose().map_err(serde::de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sequence_counter_is_derived_for_a_new_root_and_after_cversion_overflows() {
+        for (cversion, num_children, sequence) in [(-1, 1, 0), (7, 3, 5), (i32::MIN, 2, (1 << 30) + 1)] {
+            let mut stat = Stat {
+                num_children,
+                ..Stat::default()
+            };
+            stat.set_sequence(sequence);
+            assert_eq!((stat.cversion, stat.sequence()), (cversion, sequence));
+        }
+    }
+}
