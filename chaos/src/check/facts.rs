@@ -2,6 +2,7 @@
 
 use crate::history::{
     Call, Coverage, FaultRecord, History, Micros, Operation, Outcome, Phase, Record, ReplicaSample, Run, Seen, Sight,
+    zookeeper,
 };
 
 /// Something of a history, and the number of its line, counted from 1.
@@ -101,9 +102,10 @@ impl<'a> Facts<'a> {
         made.saturating_sub(self.calls.len() as u64)
     }
 
-    /// Sights with their time, observer and line.
+    /// Sights with their time, observer and line, except those of ZooKeeper clients.
     pub(super) fn sights(&self) -> impl Iterator<Item = (usize, &'a Seen, &'a Sight)> {
-        self.seen.iter().map(|seen| (seen.line, seen.is, &seen.is.what))
+        let all = self.seen.iter().map(|seen| (seen.line, seen.is, &seen.is.what));
+        all.filter(|(.., sight)| !matches!(sight, Sight::StreamEvent { event, .. } if event == zookeeper::EVENT))
     }
 }
 

@@ -31,6 +31,7 @@ mod updates_after_commit;
 mod updates_delivered;
 mod updates_in_order;
 mod verdict;
+pub(crate) mod zookeeper;
 
 use std::path::Path;
 use std::time::Duration;
@@ -72,6 +73,11 @@ pub const RULES: &[Rule] = &[
     liveness::RULE,
     heals::RULE,
     resources_return::RULE,
+    zookeeper::order::RULE,
+    zookeeper::locks::RULE,
+    zookeeper::ephemerals::RULE,
+    zookeeper::sessions::RULE,
+    zookeeper::watches::RULE,
 ];
 
 /// Rules that missing calls cannot mislead: they rest on what was seen, or lose only evidence.

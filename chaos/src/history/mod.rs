@@ -10,6 +10,7 @@
 
 mod reader;
 mod recorder;
+pub(crate) mod zookeeper;
 
 use std::collections::BTreeMap;
 
@@ -371,7 +372,7 @@ pub enum Sight {
         /// For a fresh state: every task, `framework/task`, with its state `TASK_…`.
         tasks: BTreeMap<String, String>,
     },
-    /// An event of the operator event stream.
+    /// An event of the operator event stream or, with the event `ZOOKEEPER`, an observation of a ZooKeeper client.
     StreamEvent {
         /// Its position.
         position: u64,

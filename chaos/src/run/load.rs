@@ -11,12 +11,13 @@ use seams::{Network, Seams};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::arena::Arena;
 use super::config::Config;
 use super::dice::Dice;
 use super::network::{Host, HostNetwork, NetworkKind, Switchboard, WiredNetwork, wires};
-use crate::history::Recorder;
+use super::store;
 use crate::hollow::{Fleet, FleetConfig};
-use crate::workload::{FrameworkKills, HarnessError, Options, Summary, Workload, World};
+use crate::workload::{HarnessError, Options, Summary, Workload, WorkloadKind, World, ZkOptions};
 
 /// What each hollow agent offers.
 const RESOURCES: &str = "cpus:8;mem:8192;disk:10000;ports:[31000-32000]";
@@ -55,15 +56,25 @@ fn seams(config: &Config, switchboard: &Arc<Switchboard>, host: Host) -> (Seams,
     (seams, ip)
 }
 
+async fn zk_servers(arena: &Arena) -> Result<Vec<String>> {
+    if let Some(masters) = &arena.config.cluster {
+        return store::discover(masters).await;
+    }
+    let addresses = arena.cluster.masters.iter().filter_map(|master| master.address.zk);
+    Ok(addresses.map(|address| address.to_string()).collect())
+}
+
 impl Load {
     /// Starts hollow agents and every workload.
-    pub(crate) async fn start(
-        config: &Config,
-        masters: &MasterList,
-        switchboard: &Arc<Switchboard>,
-        recorder: &Recorder,
-        framework_kills: &FrameworkKills,
-    ) -> Result<Load> {
+    pub(crate) async fn start(arena: &Arena, kinds: &[WorkloadKind]) -> Result<Load> {
+        let Arena {
+            config,
+            masters,
+            switchboard,
+            recorder,
+            framework_kills,
+            ..
+        } = arena;
         let fleet = match config.hollow_agents {
             0 => None,
             agents => {
@@ -86,20 +97,28 @@ impl Load {
         let (clients, ip) = seams(config, switchboard, Host::Clients);
         let mut dice = Dice::new(config.seed);
         let mut workloads = JoinSet::new();
-        for workload in config.chosen_workloads() {
+        for kind in kinds {
             let world = World {
                 stop: stop.clone(),
                 framework_kills: framework_kills.clone(),
                 ..World::new(masters.clone(), clients.clone(), recorder.clone(), dice.next())
             };
-            let options = Options {
-                ip,
-                ports: test_ports::free_port,
-                ends_agents: true,
-                executors: true,
-                ..workload.options()
-            };
-            workloads.spawn(workload.run(world, options));
+            workloads.spawn(match kind {
+                WorkloadKind::Mesos(workload) => {
+                    let options = Options {
+                        ip,
+                        ports: test_ports::free_port,
+                        ends_agents: true,
+                        executors: true,
+                        ..workload.options()
+                    };
+                    workload.run(world, options)
+                }
+                WorkloadKind::ZooKeeper(workload) => {
+                    let seams = world.seams.unencrypted();
+                    workload.run(World { seams, ..world }, ZkOptions::new(zk_servers(arena).await?))
+                }
+            });
         }
         let mut probe = JoinSet::new();
         if config.cluster.is_none() {
@@ -139,20 +158,26 @@ impl Load {
 }
 
 impl Config {
-    /// What uses the cluster.
-    pub(crate) fn chosen_workloads(&self) -> Vec<Workload> {
-        chosen(&self.workloads, self.cluster.is_some())
+    /// The workloads of a run: those in `named` and in the configuration, or the default ones if there are none.
+    pub(crate) fn chosen_workloads(&self, named: &[WorkloadKind]) -> Vec<WorkloadKind> {
+        let configured = self.workloads.iter().copied().map(WorkloadKind::Mesos);
+        let named = Vec::from_iter(configured.chain(named.iter().copied()));
+        let has_own_port = self.master_flags.iter().any(|flag| flag.starts_with("--zk_port"));
+        let mut kinds = chosen(&named, self.cluster.is_some());
+        if named.is_empty() && (self.cluster.is_some() || has_own_port || !store::is_supported(self)) {
+            kinds.retain(|kind| !kind.needs_store());
+        }
+        kinds
     }
 }
 
 /// Those named, or all; a cluster that `is_given` has agents taken out of use only if that is asked for.
-fn chosen(named: &[Workload], is_given: bool) -> Vec<Workload> {
-    if !named.is_empty() {
-        return named.to_vec();
-    }
-    let all = Workload::ALL.iter().copied();
-    all.filter(|workload| !is_given || *workload != Workload::Upkeep)
-        .collect()
+fn chosen(named: &[WorkloadKind], is_given: bool) -> Vec<WorkloadKind> {
+    let is_chosen = |kind: &WorkloadKind| match named {
+        [] => !is_given || *kind != WorkloadKind::Mesos(Workload::Upkeep),
+        _ => named.contains(kind),
+    };
+    WorkloadKind::all().filter(is_chosen).collect()
 }
 
 #[cfg(test)]
@@ -161,9 +186,13 @@ mod tests {
 
     #[test]
     fn agents_of_a_given_cluster_are_taken_out_of_use_only_if_that_is_asked_for() {
-        assert_eq!(chosen(&[], false), Workload::ALL);
+        let (all, upkeep) = (
+            Vec::from_iter(WorkloadKind::all()),
+            WorkloadKind::Mesos(Workload::Upkeep),
+        );
+        assert_eq!(chosen(&[], false), all);
         let given = chosen(&[], true);
-        assert!(given.len() + 1 == Workload::ALL.len() && !given.contains(&Workload::Upkeep));
-        assert_eq!(chosen(&[Workload::Upkeep], true), [Workload::Upkeep]);
+        assert!(given.len() + 1 == all.len() && !given.contains(&upkeep));
+        assert_eq!(chosen(&[upkeep], true), [upkeep]);
     }
 }

@@ -24,6 +24,7 @@ mod network;
 mod preparation;
 mod reached;
 mod sampler;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -54,6 +55,7 @@ use crate::fault::FaultKind;
 use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
+use crate::workload::WorkloadKind;
 
 /// A cluster on one machine elects within a second; this bounds a start on a machine that is busy with other things.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -149,22 +151,38 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
 /// # Errors
 /// The harness failed: nothing is known about the cluster.
 pub async fn run(config: Config, stop: watch::Receiver<bool>, tell: impl Fn(Progress)) -> Result<Outcome> {
+    run_workloads(config, &[], stop, tell).await
+}
+
+/// Like [`run`], with `workloads` in addition to those that the configuration names.
+///
+/// # Errors
+/// The harness failed: nothing is known about the cluster.
+pub async fn run_workloads(
+    config: Config,
+    workloads: &[WorkloadKind],
+    stop: watch::Receiver<bool>,
+    tell: impl Fn(Progress),
+) -> Result<Outcome> {
+    let has_default_load = workloads.is_empty() && config.workloads.is_empty();
+    let workloads = config.chosen_workloads(workloads);
+    let has_store = workloads.iter().any(WorkloadKind::needs_store);
     let config = Arc::new(config);
     let kinds = faults_of(&config)?.kinds;
     fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
     let recorder = recorder(&config)?;
-    recorder.record(Record::Run(describe(&config, &kinds)));
+    recorder.record(Record::Run(describe(&config, &kinds, &workloads)));
     let switchboard = Switchboard::new();
     let around = look(config.network)?;
     let environment = preparation::clocks(&config, &kinds, &around)?;
     let wires = preparation::wires(&config).await?;
-    let cluster = Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment).await?;
+    let cluster = Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment, has_store).await?;
     let disks = preparation::disks(&config, &kinds, &around).await?;
     let arena = Arena::new(Arc::clone(&config), cluster, switchboard, wires, disks, recorder)?;
     let arena = Arc::new(arena);
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
-        phases = phases(&arena, kinds.clone(), stop) => phases,
+        phases = phases(&arena, kinds.clone(), &workloads, stop) => phases,
         () = sampler.run() => unreachable!("the sampler goes on for ever"),
         () = arena.cluster.keep() => unreachable!("the keeper goes on for ever"),
         error = arena.enforce() => Err(error),
@@ -184,7 +202,7 @@ pub async fn run(config: Config, stop: watch::Receiver<bool>, tell: impl Fn(Prog
     if config.cluster.is_none() {
         not_valid.extend(reached::missing(&kinds, config.duration, &tally, &counted));
         not_valid.extend(reached::missing_kills(config.leader_kills, &tally));
-        if config.workloads.is_empty() && config.faults.is_empty() {
+        if has_default_load && config.faults.is_empty() {
             not_valid.extend(reached::missing_commands(config.duration, &counted));
         }
     }
@@ -228,7 +246,7 @@ fn recorder(config: &Config) -> Result<Recorder> {
     Ok(Recorder::new(clock).with_file(BufWriter::new(file)))
 }
 
-fn describe(config: &Config, kinds: &[FaultKind]) -> Run {
+fn describe(config: &Config, kinds: &[FaultKind], workloads: &[WorkloadKind]) -> Run {
     // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown.
     let machine = match config.cluster {
         Some(_) => machine::describe(),
@@ -248,11 +266,7 @@ fn describe(config: &Config, kinds: &[FaultKind]) -> Run {
         version: config.version.clone(),
         machine,
         started_at: seams::Seams::real().clock.now_micros(),
-        workloads: config
-            .chosen_workloads()
-            .iter()
-            .map(|workload| workload.name().to_owned())
-            .collect(),
+        workloads: workloads.iter().map(|workload| workload.name().to_owned()).collect(),
         faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
         pace: 1,
     }
@@ -262,6 +276,7 @@ fn describe(config: &Config, kinds: &[FaultKind]) -> Run {
 async fn phases(
     arena: &Arc<Arena>,
     kinds: Vec<FaultKind>,
+    workloads: &[WorkloadKind],
     mut stop: watch::Receiver<bool>,
 ) -> Result<(Tally, Vec<String>)> {
     let mut not_valid = Vec::new();
@@ -271,8 +286,7 @@ async fn phases(
         started = await_start(arena) => started?,
         _ = stop.wait_for(|stop| *stop) => bail!("interrupted before the cluster had started"),
     }
-    let (switchboard, kills) = (&arena.switchboard, &arena.framework_kills);
-    let mut load = Load::start(&arena.config, &arena.masters, switchboard, &arena.recorder, kills).await?;
+    let mut load = Load::start(arena, workloads).await?;
     let tally = tokio::select! {
         tally = hurt_and_heal(arena, kinds, &mut stop) => tally,
         error = load.failed() => return Err(error),

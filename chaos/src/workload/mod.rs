@@ -14,6 +14,7 @@ mod agents;
 mod draw;
 mod events;
 mod frameworks;
+mod kind;
 mod reads;
 mod registers;
 mod reservations;
@@ -25,6 +26,7 @@ mod tasks;
 mod tests;
 mod upkeep;
 mod volumes;
+mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter};
@@ -43,9 +45,11 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::agents::fleet;
+pub use self::kind::WorkloadKind;
 pub(crate) use self::registers::write_weight;
 pub(crate) use self::scribe::{done, of_failed_write};
 pub(crate) use self::sights::hex;
+pub use self::zookeeper::{ZkOptions, ZkWorkload};
 
 use crate::history::Recorder;
 use crate::hollow::any_port;
@@ -282,7 +286,7 @@ pub struct UnknownWorkload {
 }
 
 fn names() -> String {
-    let names: Vec<_> = Workload::ALL.iter().map(|kind| kind.name()).collect();
+    let names: Vec<_> = WorkloadKind::all().map(WorkloadKind::name).collect();
     names.join(", ")
 }
 

@@ -24,6 +24,7 @@ const PINGS: [&str; 2] = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeou
 const OWN_PORTS: OwnPorts = OwnPorts {
     master: 5050,
     raft: 5150,
+    zk: 2181,
     agent: 5051,
 };
 /// What each agent offers; tasks of real agents only sleep.
@@ -32,6 +33,7 @@ const AGENT_RESOURCES: &str = "cpus:8;mem:8192;disk:10000";
 struct OwnPorts {
     master: u16,
     raft: u16,
+    zk: u16,
     agent: u16,
 }
 
@@ -41,6 +43,8 @@ pub(crate) struct MasterAddress {
     /// As the others know them: proxies, or the master itself.
     pub(crate) http: SocketAddr,
     pub(crate) raft: SocketAddr,
+    /// Only in a run that uses the store.
+    pub(crate) zk: Option<SocketAddr>,
     /// Where the process itself listens.
     pub(crate) ip: Ipv4Addr,
 }
@@ -50,18 +54,20 @@ impl MasterAddress {
     ///
     /// # Panics
     /// When there is none left; to be called where that is caught.
-    pub(super) fn reserve(place: usize, network: NetworkKind) -> Self {
+    pub(super) fn reserve(place: usize, network: NetworkKind, has_store: bool) -> Self {
         if network == NetworkKind::NameSpaces {
             let ip = wires::address(Host::Master(place));
             return MasterAddress {
                 http: (ip, OWN_PORTS.master).into(),
                 raft: (ip, OWN_PORTS.raft).into(),
+                zk: has_store.then(|| (ip, OWN_PORTS.zk).into()),
                 ip,
             };
         }
         MasterAddress {
             http: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
             raft: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
+            zk: has_store.then(|| (Ipv4Addr::LOCALHOST, test_ports::free_port()).into()),
             ip: inner(1, place),
         }
     }
@@ -119,6 +125,9 @@ pub(super) fn master_arguments(
             format!("--initial_cluster={}", members.collect::<Vec<_>>().join(","))
         }
     });
+    if let Some(zk) = address.zk {
+        arguments.extend([format!("--zk_port={}", zk.port()), "--zk_store".to_owned()]);
+    }
     let timers = RAFT_TIMERS.iter().filter(|_| config.has_explicit_timers());
     let defaults = timers.chain(&SNAPSHOTS).chain(&PINGS);
     let is_given = |flag: &str| {

@@ -29,7 +29,7 @@ pub(crate) struct Master {
     /// The disk; everything a power cut or a wipe is about is below it.
     pub(crate) disk: PathBuf,
     switchboard: Arc<Switchboard>,
-    /// In front of its two ports; none where it has an address of its own.
+    /// In front of its ports; none where it has an address of its own.
     proxies: Arc<[Proxy]>,
     node_id: AtomicU64,
     starts: AtomicU64,
@@ -47,7 +47,8 @@ impl Master {
             (address.http, address.inner_http()),
             (address.raft, address.inner_raft()),
         ];
-        let proxied = ports.into_iter().filter(|(outward, inner)| outward != inner);
+        let zk = address.zk.map(|zk| (zk, (address.ip, zk.port()).into()));
+        let proxied = ports.into_iter().chain(zk).filter(|(outward, inner)| outward != inner);
         let proxies = proxied.map(|(outward, inner)| proxy(outward, inner)).collect();
         Master {
             place,

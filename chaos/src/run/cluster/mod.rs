@@ -79,6 +79,7 @@ impl Cluster {
         switchboard: &Arc<Switchboard>,
         wires: Option<Arc<Wires>>,
         extra_environment: Vec<Vec<(String, String)>>,
+        has_store: bool,
     ) -> Result<Cluster> {
         let directory = config.directory.clone();
         let places = places(&config);
@@ -86,7 +87,7 @@ impl Cluster {
         // Where there is no port left the reservation panics; that is a failure of this harness like any other.
         let reserved = tokio::task::spawn_blocking(move || {
             let masters: Vec<_> = (0..places)
-                .map(|place| MasterAddress::reserve(place, network))
+                .map(|place| MasterAddress::reserve(place, network, has_store))
                 .collect();
             let agents: Vec<_> = (0..agent_count)
                 .map(|place| layout::AgentAddress::reserve(place, network, &below))

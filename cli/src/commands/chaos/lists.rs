@@ -2,7 +2,7 @@
 
 use chaos::fault::FaultKind;
 use chaos::run::{NetworkKind, UsageError};
-use chaos::workload::Workload;
+use chaos::workload::WorkloadKind;
 
 use crate::output::{say, table};
 
@@ -24,9 +24,7 @@ pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
 /// Prints every workload with what it does.
 pub(super) fn workloads() {
     let head = ["workload", "description"].map(str::to_owned).to_vec();
-    let rows = Workload::ALL
-        .iter()
-        .map(|workload| vec![workload.name().to_owned(), workload.what().to_owned()]);
+    let rows = WorkloadKind::all().map(|workload| vec![workload.name().to_owned(), workload.what().to_owned()]);
     print(std::iter::once(head).chain(rows).collect());
 }
 

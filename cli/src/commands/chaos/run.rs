@@ -9,7 +9,7 @@ use chaos::check::Conclusion;
 use chaos::fault::FaultKind;
 use chaos::history::Progress;
 use chaos::run::{Config, Deck, NetworkKind, UsageError};
-use chaos::workload::Workload;
+use chaos::workload::WorkloadKind;
 use client::{Encoding, MasterList, Operator};
 use seams::{Peek, Seams};
 use tokio::sync::watch;
@@ -67,7 +67,7 @@ pub(super) struct Args {
 
     /// Comma-separated workloads to run; see 'mesoraft chaos workloads' [default: all]
     #[arg(long = "workloads", value_name = "NAMES", value_delimiter = ',')]
-    workloads: Vec<Workload>,
+    workloads: Vec<WorkloadKind>,
 
     /// Average number of faults injected per minute
     #[arg(long = "faults_per_minute", value_name = "R", default_value_t = 20.0)]
@@ -127,6 +127,7 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let porcupine = args.porcupine.clone();
     let report = args.report.clone();
     let is_directory_named = args.work_dir.is_some();
+    let workloads = args.workloads.clone();
     let config = args.into_config()?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
     config.validate().map_err(bad)?;
@@ -138,7 +139,7 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     // Before there is any thread: what is mounted and connected from now on is gone with the last process of this run.
     let home = chaos::run::enter_name_spaces(config.network)?;
     let runtime = crate::commands::runtime()?;
-    let ended = runtime.block_on(run_until_stopped(config));
+    let ended = runtime.block_on(run_until_stopped(config, &workloads));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
     home.come_back()?;
@@ -222,7 +223,7 @@ fn tell(progress: Progress) {
     ));
 }
 
-async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failure> {
+async fn run_until_stopped(config: Config, workloads: &[WorkloadKind]) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
         crate::ports::check_masters(cluster)
@@ -237,7 +238,7 @@ async fn run_until_stopped(config: Config) -> Result<chaos::run::Outcome, Failur
         }
     }
     let (stop, stopped) = watch::channel(false);
-    let mut running = std::pin::pin!(chaos::run::run(config, stopped, tell));
+    let mut running = std::pin::pin!(chaos::run::run_workloads(config, workloads, stopped, tell));
     loop {
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
@@ -298,7 +299,7 @@ impl Args {
             leader_kills: self.leader_kills,
             seed: self.seed.unwrap_or_else(|| Seams::real().random_u64() >> 16),
             faults: self.faults,
-            workloads: self.workloads,
+            workloads: Vec::new(),
             faults_per_minute: self.faults_per_minute,
             history: self.history.unwrap_or_else(|| directory.join("history.jsonl")),
             directory,

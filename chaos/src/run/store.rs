@@ -1,0 +1,39 @@
+//! Finds out whether the cluster under test has a ZooKeeper store, and where.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use client::{Encoding, MasterList, Operator};
+use serde_json::Value;
+
+use super::config::Config;
+
+/// Whether the binaries under test have `--zk_store`. Earlier releases do not.
+pub(super) fn is_supported(config: &Config) -> bool {
+    let has_flag = |program: &Path| {
+        let help = Command::new(program).args(["master", "--help"]).output();
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--zk_store"))
+    };
+    has_flag(&config.program) && config.other_program.as_deref().is_none_or(has_flag)
+}
+
+/// The ZooKeeper addresses of an existing cluster.
+pub(super) async fn discover(masters: &MasterList) -> Result<Vec<String>> {
+    let operator = Operator::new(masters, Encoding::Json, masters.seams());
+    let mut servers = Vec::new();
+    for master in masters.addresses() {
+        let response: Value = serde_json::from_slice(&operator.get_from(master, "/flags").await?)?;
+        let flags = &response["flags"];
+        ensure!(
+            flags["zk_store"] == "true",
+            "the ZooKeeper workloads need --zk_store, which {master} does not have"
+        );
+        let port = flags["zk_port"]
+            .as_str()
+            .with_context(|| format!("{master} has no --zk_port"))?;
+        let host = master.rsplit_once(':').map_or(master.as_str(), |(host, _)| host);
+        servers.push(format!("{host}:{port}"));
+    }
+    Ok(servers)
+}

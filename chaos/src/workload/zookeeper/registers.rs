@@ -1,0 +1,84 @@
+//! Nodes as registers. A read after a sync is linearizable, so these are ordinary calls in the history. Other reads may be
+//! stale and are only observations.
+
+use zk_client::{ANY_VERSION, Code, Request};
+
+use super::client::{Client, Interrupted, touch};
+use crate::history::zookeeper::Observation;
+use crate::history::{Operation, Outcome};
+use crate::workload::scribe::{done, unknown};
+
+pub(super) const NODES: [&str; 2] = ["a", "b"];
+/// Pairs of a write and a read in one pipeline.
+const PIPELINE_PAIRS: usize = 3;
+
+pub(super) async fn step(client: &mut Client) -> Result<(), Interrupted> {
+    let node = NODES[client.draw.below(NODES.len())];
+    let version = client.read(&client.path(node), false).await?.stat.version;
+    match client.draw.weighted(&[2, 2, 4, 1]) {
+        0 => write(client, node, None).await,
+        1 => write(client, node, Some(version)).await,
+        2 => read(client, node).await,
+        _ => pipeline(client).await,
+    }
+}
+
+async fn write(client: &mut Client, node: &str, expected: Option<i32>) -> Result<(), Interrupted> {
+    let (path, value) = (client.path(node), format!("{:x}", client.draw.next_u64()));
+    client.send(&Request::SetData {
+        path: &path,
+        data: Some(value.as_bytes()),
+        version: expected.unwrap_or(ANY_VERSION),
+    })?;
+    let object = format!("znode/{node}");
+    let call = client.scribe.begin(&client.name, Operation::Write { object, value });
+    let reply = client.reply_or(expected.map(|_| Code::BAD_VERSION)).await;
+    let outcome = match &reply {
+        Ok(Some(response)) => {
+            let version = response.stat.version;
+            client.record(Observation::Wrote {
+                path,
+                version,
+                expected,
+            });
+            done()
+        }
+        Ok(None) => Outcome::Refused {
+            text: Code::BAD_VERSION.to_string(),
+        },
+        Err(Interrupted) => unknown("connection lost"),
+    };
+    client.scribe.end(call, outcome);
+    reply.map(drop)
+}
+
+async fn read(client: &mut Client, node: &str) -> Result<(), Interrupted> {
+    let (path, object, at) = (client.path(node), format!("znode/{node}"), client.server.clone());
+    let call = client.scribe.begin(&client.name, Operation::Read { object, at });
+    let reading = async {
+        client.call(&Request::Sync(&path)).await?;
+        client.read(&path, false).await
+    };
+    let reply = reading.await;
+    let outcome = match &reply {
+        Ok(response) => Outcome::Ok {
+            value: String::from_utf8_lossy(response.data.as_deref().unwrap_or_default()).into_owned(),
+        },
+        Err(Interrupted) => unknown("connection lost"),
+    };
+    client.scribe.end(call, outcome);
+    reply.map(drop)
+}
+
+async fn pipeline(client: &mut Client) -> Result<(), Interrupted> {
+    let path = &client.path(&client.name);
+    for _ in 0..PIPELINE_PAIRS {
+        client.send(&touch(path))?;
+        client.send(&Request::GetData { path, watch: false })?;
+    }
+    for _ in 0..PIPELINE_PAIRS {
+        let (written, read) = (client.reply().await?.stat.version, client.reply().await?.stat.version);
+        client.record(Observation::ReadBack { written, read });
+    }
+    Ok(())
+}
