@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE, binary};
+use cluster_tests::cluster::{PATIENCE, binary};
 use cluster_tests::http;
 
 /// Names the flags of Apache Mesos, also those that are not there.
@@ -212,7 +212,7 @@ fn expanded(name: &str) -> Vec<String> {
 
 #[test]
 fn every_metric_exists() -> Result<()> {
-    let mut cluster = Cluster::builder().masters(1).agents(1).detection().start()?;
+    let mut cluster = cluster_tests::zookeeper::store().masters(1).agents(1).start()?;
     cluster.wait_for_agents(1)?;
     let master = cluster.leader_port()?;
     let mut known = BTreeSet::new();
@@ -229,6 +229,7 @@ fn every_metric_exists() -> Result<()> {
         "raft/",
         "registrar/",
         "detection/",
+        "zookeeper/",
         "allocator/",
         "containerizer/",
         "gc/",
@@ -275,6 +276,7 @@ fn everything_that_the_threat_model_rules_out_has_a_test() -> Result<()> {
         "tests/tests",
         "agent/tests",
         "master/server/src",
+        "lib/zookeeper-tree/src",
     ]);
     let tests = String::from_utf8(sources.current_dir(root()).output()?.stdout)?;
     let claims: Vec<&str> = page

@@ -23,3 +23,5 @@ mod releases;
 mod reservations;
 mod scheduler_api;
 mod snapshot;
+mod zk_commands;
+mod zk_store;
