@@ -91,6 +91,8 @@ enum Command {
     Snapshot(commands::snapshot::Args),
     /// Import quotas, weights, maintenance schedules and agents from another cluster to bootstrap a new one
     Import(commands::import::Args),
+    /// Inspect the masters' ZooKeeper store, and copy trees to and from an ensemble
+    Zk(commands::zk::Args),
     /// Rehearse a failover and measure it
     Drill(commands::drill::Args),
     /// Collect diagnostics for a bug report
@@ -162,6 +164,7 @@ fn main() -> ExitCode {
         Command::Weights(args) => commands::weights::main(args),
         Command::Snapshot(args) => commands::snapshot::main(args),
         Command::Import(args) => commands::import::main(args),
+        Command::Zk(args) => commands::zk::main(args),
         Command::Chaos(args) => commands::chaos::main(args),
         Command::Completions(args) => commands::completions::main(&args),
         Command::Man(args) => commands::man::main(&args),

@@ -186,6 +186,16 @@ impl Operator {
         Ok(body)
     }
 
+    /// Posts `body`, which is in this client's encoding, to the leader. Retries even if the outcome is unknown.
+    pub async fn post_idempotent(&self, path: &str, body: Vec<u8>) -> Result<(), OperatorError> {
+        let question = Question {
+            path,
+            body: Some(body.into()),
+            repeatable: true,
+        };
+        self.put(None, &question).await.map(drop)
+    }
+
     /// Reads an endpoint of one certain master, which must not redirect (`/metrics/snapshot`, `/version`, `/flags`).
     pub async fn get_from(&self, master: &str, path: &str) -> Result<Bytes, OperatorError> {
         let question = Question {

@@ -26,6 +26,7 @@ pub(crate) mod status;
 pub(crate) mod tasks;
 pub(crate) mod top;
 pub(crate) mod weights;
+pub(crate) mod zk;
 
 use std::process::ExitCode;
 

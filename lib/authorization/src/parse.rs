@@ -11,8 +11,8 @@ use crate::{Acls, Action};
 /// Longest text, in bytes: about 10,000 rules. Rules are tried one by one.
 pub const ACLS_BYTES_MAX: usize = 1 << 20;
 
-/// What `get_endpoints` may name: the paths of Mesos, and the snapshot.
-const PATHS: [&str; 7] = [
+/// What `get_endpoints` may name: the paths of Mesos, the snapshot and the ZooKeeper store.
+const PATHS: [&str; 9] = [
     "/containerizer/debug",
     "/containers",
     "/files/debug",
@@ -20,6 +20,8 @@ const PATHS: [&str; 7] = [
     "/metrics/snapshot",
     "/monitor/statistics",
     "/raft/snapshot",
+    "/zookeeper/import",
+    "/zookeeper/nodes",
 ];
 
 /// Why a text holds no ACLs. Capitalised texts are those of Mesos.

@@ -31,6 +31,16 @@ impl Credential {
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
         file::read_one(path)
     }
+
+    /// `principal:secret`, as ZooKeeper's digest authentication takes it.
+    pub fn user_and_password(&self) -> SecretString {
+        format!(
+            "{}:{}",
+            self.principal,
+            secrecy::ExposeSecret::expose_secret(&self.secret)
+        )
+        .into()
+    }
 }
 
 /// The credentials a master knows.

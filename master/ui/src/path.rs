@@ -35,6 +35,10 @@ pub const ROLES: &str = "/ui/roles";
 pub const WHY_NOT: &str = "/ui/why-not";
 /// [`Events`](crate::view::Events); takes `q`, `kind`, `limit`.
 pub const EVENTS: &str = "/ui/events";
+/// [`ZkTree`](crate::view::ZkTree); takes `path`, `offset`, `limit`.
+pub const ZOOKEEPER: &str = "/ui/zookeeper";
+/// A [`List`](crate::view::List) of [`ZkSession`](crate::view::ZkSession); takes `q`, `offset`, `limit`.
+pub const ZOOKEEPER_SESSIONS: &str = "/ui/zookeeper-sessions";
 /// `GET`: the [`Preview`](crate::view::Preview) of `action`. `POST` of the same parameters as a form carries it out.
 pub const ACTION: &str = "/ui/action";
 /// The style sheet.

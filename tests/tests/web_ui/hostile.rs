@@ -13,10 +13,10 @@ use crate::browser::Browser;
 use crate::{Scheduler, pictures, task, view};
 
 /// For ids, roles, attributes and file names, which hold no blank or slash and are short.
-const SHORT: &str = "\"'><script>hacked=1<x-evil>&lt#?%41\u{202e}";
+pub(crate) const SHORT: &str = "\"'><script>hacked=1<x-evil>&lt#?%41\u{202e}";
 
 /// What is wrong with the open page.
-const FLAWS: &str = "[
+pub(crate) const FLAWS: &str = "[
     window.hacked && 'a script has run',
     document.querySelector('x-evil, body script, [onerror], a[href^=javascript]') && 'text has become markup',
     [...document.querySelectorAll('title, main :not(pre, pre > span):not(:has(pre))')].some(it => it.textContent.includes('\\u202e')) && 'text is reversed',
@@ -112,8 +112,8 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
         let Some(next) = waiting.pop() else { break };
         browser.open(port, &next)?;
     }
-    // Fifteen pages, an explanation, and the previews of all actions but "reactivate".
-    ensure!(seen.len() == 23, "{seen:#?}");
+    // Sixteen pages, an explanation, and the previews of all actions but "reactivate".
+    ensure!(seen.len() == 24, "{seen:#?}");
     register_with_version(port, &format!("1.12.0-{SHORT}"))?;
     let second = wait_for("the second agent", PATIENCE, || {
         Ok(view(port, "/slaves")?["slaves"][1]["id"].as_str().map(str::to_owned))

@@ -8,6 +8,7 @@ mod pictures;
 mod proxy;
 mod tour;
 mod workload;
+mod zookeeper;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::PATIENCE;

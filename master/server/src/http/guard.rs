@@ -47,8 +47,17 @@ pub(super) fn allows_route(rights: &Rights, route: Route) -> bool {
         Route::Files(files::Endpoint::Debug) => path("/files/debug"),
         Route::Registry => sees_all(&IN_REGISTRY),
         Route::Snapshot => path("/raft/snapshot") && sees_all(&IN_REGISTRY) && sees_all(&IN_SNAPSHOT),
+        Route::ZkNodes => sees_zookeeper(rights),
+        Route::ZkImport => path("/zookeeper/import") && sees_zookeeper(rights) && rights.allows_all(Action::RunTasks),
         _ => true,
     }
+}
+
+/// Frameworks keep their tasks' definitions and secrets in the store, and it cannot be filtered by user. For the same reason, a
+/// caller who can write it can run any task.
+pub(super) fn sees_zookeeper(rights: &Rights) -> bool {
+    rights.allows(Action::GetEndpoints, Some("/zookeeper/nodes"))
+        && IN_SNAPSHOT.iter().all(|action| rights.allows_all(*action))
 }
 
 /// Whether the caller may have this command proposed.

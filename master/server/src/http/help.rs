@@ -44,6 +44,8 @@ pub(super) fn describe(route: Route) -> &'static str {
         Route::Maintenance(Maintenance::Status) => "Draining and down machines.",
         Route::Maintenance(Maintenance::Down) => "POST starts maintenance for a JSON array of machines.",
         Route::Maintenance(Maintenance::Up) => "POST ends maintenance for a JSON array of machines.",
+        Route::ZkNodes => "Nodes of the ZooKeeper store. Query: path, depth, data=false, after.",
+        Route::ZkImport => "POST writes a batch of nodes to the ZooKeeper store.",
         Route::Page => "The web UI.",
         Route::PageAction => "GET previews a change from the web UI, POST applies it.",
     }

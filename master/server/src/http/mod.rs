@@ -37,5 +37,6 @@ mod view;
 pub(crate) mod visible;
 mod web;
 mod weights;
+mod zookeeper;
 
 pub(crate) use service::Edge;

@@ -18,7 +18,7 @@ use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
     files, help, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
-    system, weights,
+    system, weights, zookeeper,
 };
 use crate::actor::{self, Context, Input};
 use crate::authentication::Realm;
@@ -66,6 +66,8 @@ pub(super) enum Route {
     Operation(operations::Endpoint),
     Weights,
     Maintenance(maintenance::Endpoint),
+    ZkNodes,
+    ZkImport,
     /// The web UI.
     Page,
     /// Its changes, and their previews.
@@ -82,6 +84,8 @@ impl Route {
             Route::Operator
             // It holds what tasks were given, secrets included.
             | Route::Snapshot
+            | Route::ZkNodes
+            | Route::ZkImport
             | Route::Logging
             | Route::Teardown
             | Route::PageAction
@@ -159,9 +163,10 @@ impl Edge {
         if route == Route::Prometheus && !rest.is_empty() {
             return HttpResponse::status(404);
         }
-        if let Some(rejection) =
-            libprocess::reject_cross_origin(&request, matches!(route, Route::Logging | Route::Snapshot))
-            && !proxy::is_from_program(&request)
+        if let Some(rejection) = libprocess::reject_cross_origin(
+            &request,
+            matches!(route, Route::Logging | Route::Snapshot | Route::ZkNodes),
+        ) && !proxy::is_from_program(&request)
         {
             caller.audit.settle(Some(rejection.status));
             return rejection;
@@ -296,6 +301,8 @@ impl Edge {
                 quota::endpoint(&self.context, caller, &path, request).await
             }
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
+            Route::ZkNodes => zookeeper::nodes(&self.context, caller, &request).await,
+            Route::ZkImport => zookeeper::import(&self.context, caller, &request).await.into(),
             Route::Weights => weights::endpoint(&self.context, caller, request).await,
             Route::Page | Route::PageAction => self.web.answer(&request, caller).await,
             _ => legacy::read(&self.context, caller, route, request).await,
@@ -315,6 +322,8 @@ fn routes() -> Routes<Route> {
         .route("/metrics", Route::Prometheus)
         .route("/raft/status", Route::RaftStatus)
         .route("/raft/snapshot", Route::Snapshot)
+        .route("/zookeeper/nodes", Route::ZkNodes)
+        .route("/zookeeper/import", Route::ZkImport)
         .route("/logging/recent", Route::RecentLog)
         .route("/logging/toggle", Route::Logging)
         .route("/allocator/offer_constraints_debug", Route::OfferConstraintsDebug)
@@ -472,6 +481,8 @@ mod tests {
             ("/logging/toggle", Some(Realm::Readwrite)),
             ("/machine/down", Some(Realm::Readwrite)),
             ("/raft/snapshot", Some(Realm::Readwrite)),
+            ("/zookeeper/nodes", Some(Realm::Readwrite)),
+            ("/zookeeper/import", Some(Realm::Readwrite)),
             ("/maintenance/schedule", Some(Realm::Readwrite)),
             ("/maintenance/status", Some(Realm::Readonly)),
             ("/state", Some(Realm::Readonly)),

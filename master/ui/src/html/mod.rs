@@ -18,6 +18,7 @@ mod roles;
 mod tasks;
 mod usage;
 mod why_not;
+mod zookeeper;
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ pub const ASSETS: [(&str, &str, &str); 3] = [
     (path::ICON, "image/svg+xml", include_str!("../../assets/icon.svg")),
 ];
 
-const NAVIGATION: [(&str, &str); 9] = [
+const NAVIGATION: [(&str, &str); 10] = [
     (path::OVERVIEW, "Overview"),
     (path::MASTERS, "Masters"),
     (path::FAILOVERS, "Failovers"),
@@ -51,6 +52,7 @@ const NAVIGATION: [(&str, &str); 9] = [
     (path::ROLES, "Roles"),
     (path::WHY_NOT, "Why not?"),
     (path::EVENTS, "Events"),
+    (path::ZOOKEEPER, "ZooKeeper"),
 ];
 
 /// A view that can be shown.
@@ -94,6 +96,7 @@ impl Visit<'_> {
             path::AGENT => path::AGENTS,
             path::FRAMEWORK => path::FRAMEWORKS,
             path::TASK | path::TASKS_BY_NAME | path::FILES | path::FILE => path::TASKS,
+            path::ZOOKEEPER_SESSIONS => path::ZOOKEEPER,
             other => other,
         }
     }

@@ -46,6 +46,7 @@ mod frameworks;
 mod pods;
 mod tasks;
 mod workload;
+mod zookeeper;
 
 pub use action::*;
 pub use agents::*;
@@ -55,6 +56,7 @@ pub use frameworks::*;
 pub use pods::*;
 pub use tasks::*;
 pub use workload::*;
+pub use zookeeper::*;
 
 /// Microseconds since the Unix epoch.
 pub type Time = u64;

@@ -29,6 +29,7 @@ mod tasks;
 mod totals;
 mod usage;
 mod why_not;
+mod zookeeper;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -160,6 +161,8 @@ impl Web {
             path::FILE => Box::new(sandbox::file(self, query).await?),
             path::ROLES => Box::new(self.scene(query).await?.read(roles::roles).await?),
             path::EVENTS => Box::new(self.read(query, events::events).await?),
+            path::ZOOKEEPER => Box::new(self.read(query, zookeeper::tree).await?),
+            path::ZOOKEEPER_SESSIONS => Box::new(self.read(query, zookeeper::sessions).await?),
             path::ACTION => Box::new(self.scene(query).await?.read(preview::preview).await?),
             other => return Err(refusal(404, format!("There is no page at {other}."))),
         })

@@ -1,0 +1,240 @@
+//! `/zookeeper/nodes` and `/zookeeper/import`, for `mesoraft zk`. Like a backup and a restore, they ignore the nodes' ACLs.
+
+use std::str::FromStr;
+
+use libprocess::{HttpRequest, HttpResponse};
+use proto::limits::at_most;
+use serde_json::json;
+use zk_client::{ImportBatch, Mode, NodeBatch};
+use zookeeper_server::ImportError;
+use zookeeper_tree::{Acl, Import, ImportedNode, Node, NodeKind, Tree};
+
+use super::answer::{Parameters, encode, json, parameters};
+use super::caller::Caller;
+use super::limits;
+use super::service::confirm_lead;
+use crate::actor::Context;
+use crate::leadership::reply::Answer;
+
+/// A response ends with the node that exceeds this.
+const BATCH_BYTES: usize = 2 << 20;
+/// Holds the largest node in Base64.
+const IMPORT_BYTES_MAX: usize = 5 << 20;
+
+/// Converts between the `Stat` of the tree and that of the client.
+macro_rules! stat {
+    ($target:ident, $stat:expr) => {{
+        let stat = $stat;
+        $target::Stat {
+            czxid: stat.czxid,
+            mzxid: stat.mzxid,
+            ctime: stat.ctime,
+            mtime: stat.mtime,
+            version: stat.version,
+            cversion: stat.cversion,
+            aversion: stat.aversion,
+            ephemeral_owner: stat.ephemeral_owner,
+            data_length: stat.data_length,
+            num_children: stat.num_children,
+            pzxid: stat.pzxid,
+        }
+    }};
+}
+
+pub(super) fn store_is_off() -> HttpResponse {
+    HttpResponse::text(
+        409,
+        "The ZooKeeper store is off: start all masters with --zk_port and --zk_store",
+    )
+}
+
+pub(super) fn child_path(parent: &str, name: &str) -> String {
+    format!("{}/{name}", parent.trim_end_matches('/'))
+}
+
+pub(super) fn without_data(path: String, node: &Node) -> zk_client::Node {
+    let entry = |Acl {
+                     permissions: perms,
+                     scheme,
+                     id,
+                 }| zk_client::Acl { perms, scheme, id };
+    zk_client::Node {
+        path,
+        mode: match node.kind() {
+            NodeKind::Persistent => Mode::Persistent,
+            NodeKind::Ephemeral(_) => Mode::Ephemeral,
+            NodeKind::Container => Mode::Container,
+            NodeKind::Ttl(millis) => Mode::Ttl(millis),
+        },
+        data: None,
+        acl: node.acl().iter().cloned().map(entry).collect(),
+        stat: stat!(zk_client, node.stat()),
+    }
+}
+
+/// The query of `/zookeeper/nodes`.
+struct Walk {
+    path: String,
+    /// The last node of the previous response, relative to `path`. It need not exist any more.
+    after: Option<String>,
+    depth: usize,
+    with_data: bool,
+}
+
+fn parameter<T: FromStr>(query: &Parameters, name: &str, default: T) -> Result<T, String> {
+    let parse = |value: &String| {
+        value
+            .parse()
+            .map_err(|_| format!("Invalid value '{value}' for '{name}'"))
+    };
+    query.get(name).map_or(Ok(default), parse)
+}
+
+impl Walk {
+    fn parse(query: &Parameters) -> Result<Walk, String> {
+        let path = parameter(query, "path", "/".to_owned())?;
+        let relative = |after: &String| match after.strip_prefix(&child_path(&path, "")) {
+            Some(rest) => Ok(rest.to_owned()),
+            None if *after == path => Ok(String::new()),
+            None => Err("'after' must be within 'path'"),
+        };
+        Ok(Walk {
+            after: query.get("after").map(relative).transpose()?,
+            depth: parameter(query, "depth", usize::MAX)?,
+            with_data: parameter(query, "data", true)?,
+            path,
+        })
+    }
+
+    /// Depth first, without recursion: clients choose the depth of the tree.
+    fn nodes<'a>(&'a self, tree: &'a Tree) -> impl Iterator<Item = (String, &'a Node)> {
+        let level = move |parent: String, after: &str| (tree.children_after(&parent, after), parent);
+        let (mut levels, mut parent) = (Vec::new(), self.path.clone());
+        let names = self.after.as_deref().unwrap_or_default().split_terminator('/');
+        for name in names.chain([""]).take(self.depth) {
+            if tree.node(&parent).is_none() {
+                break;
+            }
+            let child = child_path(&parent, name);
+            levels.push(level(std::mem::replace(&mut parent, child), name));
+        }
+        let descendants = std::iter::from_fn(move || {
+            loop {
+                let (children, parent) = levels.last_mut()?;
+                let Some((name, node)) = children.next() else {
+                    levels.pop();
+                    continue;
+                };
+                let path = child_path(parent, name);
+                if levels.len() < self.depth {
+                    levels.push(level(path.clone(), ""));
+                }
+                return Some((path, node));
+            }
+        });
+        let top = tree.node(&self.path).filter(|_| self.after.is_none());
+        top.map(|node| (self.path.clone(), node)).into_iter().chain(descendants)
+    }
+
+    fn batch(&self, tree: &Tree) -> NodeBatch {
+        let (mut batch, mut bytes) = (NodeBatch::default(), 0);
+        for (path, node) in self.nodes(tree) {
+            if bytes > BATCH_BYTES {
+                batch.more = true;
+                break;
+            }
+            let mut described = without_data(path, node);
+            described.data = node.data().filter(|_| self.with_data).map(<[u8]>::to_vec);
+            bytes += described.batch_bytes();
+            batch.nodes.push(described);
+        }
+        batch
+    }
+}
+
+/// `GET /zookeeper/nodes`.
+pub(super) async fn nodes(context: &Context, caller: &Caller, request: &HttpRequest) -> Answer {
+    if request.method != "GET" {
+        return HttpResponse::method_not_allowed(&["GET"], request.method).into();
+    }
+    let (Some(_), Some(detection)) = (&context.store, &context.config.detection) else {
+        return store_is_off().into();
+    };
+    let walk = match Walk::parse(&parameters(request)) {
+        Ok(walk) => walk,
+        Err(problem) => return HttpResponse::text(400, problem).into(),
+    };
+    // Audited like a backup, because the data may be secret.
+    caller.audit.describe_change(
+        "GET /zookeeper/nodes",
+        || json!({"path": walk.path, "data": walk.with_data}),
+    );
+    if let Err(answer) = confirm_lead(context).await {
+        return answer;
+    }
+    let (published, leader_directory) = (context.published.load_full(), detection.path.to_string());
+    let respond = move || {
+        let mut batch = walk.batch(published.registry.zookeeper());
+        batch.leader_directory = leader_directory;
+        // Without the parameters: `jsonp` would hand the data to any site.
+        json(&Parameters::new(), &batch)
+    };
+    encode(&context.seams, respond).await.into()
+}
+
+fn imported(node: zk_client::Node) -> ImportedNode {
+    let entry = |zk_client::Acl {
+                     perms: permissions,
+                     scheme,
+                     id,
+                 }| Acl {
+        permissions,
+        scheme,
+        id,
+    };
+    ImportedNode {
+        path: node.path,
+        data: node.data.map(Into::into),
+        acl: node.acl.into_iter().map(entry).collect(),
+        stat: stat!(zookeeper_tree, node.stat),
+    }
+}
+
+/// `POST /zookeeper/import`.
+pub(super) async fn import(context: &Context, caller: &Caller, request: &HttpRequest) -> HttpResponse {
+    if request.method != "POST" {
+        return HttpResponse::method_not_allowed(&["POST"], request.method);
+    }
+    let Some(store) = &context.store else {
+        return store_is_off();
+    };
+    if let Err(rejection) = at_most("The body", request.body.len(), "bytes", IMPORT_BYTES_MAX) {
+        return limits::rejected(rejection);
+    }
+    let ImportBatch {
+        remove, nodes, zxid, ..
+    } = match serde_json::from_slice(&request.body) {
+        Ok(batch) => batch,
+        Err(error) => return HttpResponse::text(400, format!("Invalid batch: {error}")),
+    };
+    if let Some(node) = nodes.iter().find(|node| node.mode != Mode::Persistent) {
+        return HttpResponse::text(400, format!("{} is not persistent", node.path));
+    }
+    caller.audit.describe_change("POST /zookeeper/import", || {
+        let first = remove.first().or(nodes.first().map(|node| &node.path));
+        json!({"removed": remove.len(), "written": nodes.len(), "first_path": first})
+    });
+    let nodes = nodes.into_iter().map(imported).collect();
+    match store
+        .import(Import {
+            remove,
+            nodes,
+            source_zxid: zxid,
+        })
+        .await
+    {
+        Ok(()) => HttpResponse::new(200),
+        Err(error @ ImportError::Unavailable) => HttpResponse::text(503, error.to_string()),
+        Err(error) => HttpResponse::text(400, error.to_string()),
+    }
+}
