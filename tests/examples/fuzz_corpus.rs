@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use cluster_tests::replay::capture::{self, Body, Request, What, short};
 use cluster_tests::replay::names::Names;
 use cluster_tests::replay::schema;
+use cluster_tests::zookeeper;
 use serde_json::Value;
 
 const CAPTURES: [&str; 11] = ["01", "02", "04", "06", "07", "08", "12", "13", "15", "18", "21"];
@@ -55,6 +56,7 @@ fn main() -> Result<()> {
     }
     for (target, inputs) in [
         ("detection_sessions", detection_sessions()?),
+        ("zookeeper_requests", zookeeper_requests()),
         ("authentication_sessions", authentications()?),
     ] {
         let folder = corpus.join(target);
@@ -100,6 +102,67 @@ fn detection_sessions() -> Result<BTreeMap<String, Vec<u8>>> {
         .into_iter()
         .filter_map(|(from, bytes)| Some((kinds.remove(&from)?, bytes)));
     Ok(inputs.collect())
+}
+
+/// The captures have few ZooKeeper writes, so these requests come from the tests' client.
+fn zookeeper_requests() -> BTreeMap<String, Vec<u8>> {
+    use zookeeper::Request::*;
+    let path = || "/a".to_owned();
+    let create = |(opcode, mode)| Create {
+        opcode,
+        path: format!("/a/{mode}"),
+        data: None,
+        acl: zookeeper::Acl::open(),
+        mode,
+        ttl: 1,
+    };
+    let creates = [(1, 1), (15, 3), (19, 4), (21, 6)].map(create).to_vec();
+    let writes = vec![Check(path(), 0), SetData(path(), None, 0), Delete(path(), 1)];
+    let reads = vec![GetData(path(), true), GetChildren(path(), true)];
+    let acl = [("ip", "10.0.0.0/8"), ("digest", "a:b")].map(|(scheme, id)| zookeeper::Acl::new(31, scheme, id));
+    let inputs = [
+        (
+            "multi",
+            vec![
+                Multi(creates.clone()),
+                Multi(writes.clone()),
+                MultiRead(reads.clone()),
+                Close,
+            ],
+        ),
+        ("single", [creates, writes, reads].concat()),
+        (
+            "acl",
+            vec![
+                Auth {
+                    scheme: "digest".into(),
+                    credential: "a:b".into(),
+                },
+                SetAcl(path(), acl.into(), 0),
+                GetAcl(path()),
+            ],
+        ),
+        (
+            "watches",
+            vec![
+                SetWatches {
+                    zxid: 1,
+                    paths: vec![vec![path()]; 5],
+                },
+                AddWatch {
+                    path: path(),
+                    recursive: true,
+                },
+            ],
+        ),
+    ];
+    let frames = |requests: Vec<_>| {
+        let all = [zookeeper::Request::create("/a", b"x", 0)].into_iter().chain(requests);
+        all.flat_map(|request| request.frame(1)).collect()
+    };
+    inputs
+        .map(|(name, requests)| (name.to_owned(), frames(requests)))
+        .into()
 }
 
 /// The messages in which agents and drivers proved who they are, one input for each capture; the form is that of

@@ -15,9 +15,10 @@ use crate::{packages, shell};
 /// The workspace of the fuzzer.
 const FOLDER: &str = "tests/fuzz";
 /// Its programs.
-const TARGETS: [&str; 6] = [
+const TARGETS: [&str; 7] = [
     "libprocess_requests",
     "detection_sessions",
+    "zookeeper_requests",
     "authentication_sessions",
     "agent_messages",
     "scheduler_calls",

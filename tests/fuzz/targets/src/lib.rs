@@ -9,6 +9,7 @@
 //! | [`agent_messages`] | one byte for the kind, then the message | every invariant of the registry |
 //! | [`scheduler_calls`] | one byte for the encoding, then the call | every invariant of the registry |
 //! | [`detection_sessions`] | two numbers, then what a client sends to the detection port | the same answers, however the bytes are cut; none that aborts agents |
+//! | [`zookeeper_requests`] | frames of a client of the ZooKeeper store | a consistent tree that survives a snapshot |
 //! | [`authentication_sessions`] | messages of peers that prove who they are | only the right answer proves anything |
 //! | [`stored_bytes`] | a snapshot, or a command of the log | a registry or an error |
 //!
@@ -20,20 +21,23 @@ mod agent;
 mod authentication;
 mod scheduler;
 mod world;
+mod zookeeper;
 
 use master_core::{Command, Position, Registry};
 
 pub use agent::agent_messages;
 pub use authentication::authentication_sessions;
 pub use scheduler::scheduler_calls;
+pub use zookeeper::zookeeper_requests;
 
 /// A target by its name, which is also that of its folder in `corpus/`.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target.
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
     ("libprocess_requests", libprocess_requests),
     ("detection_sessions", detection_sessions),
+    ("zookeeper_requests", zookeeper_requests),
     ("authentication_sessions", authentication_sessions),
     ("agent_messages", agent_messages),
     ("scheduler_calls", scheduler_calls),
