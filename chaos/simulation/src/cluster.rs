@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use client::MasterList;
-use master_server::{Config, Master};
+use master_server::{Config, DetectionConfig, Master, StoreSettings};
 use replicated_log::MemoryStore;
 use seams::Seams;
 use tokio::sync::Notify;
@@ -23,6 +23,10 @@ use crate::random::Random;
 pub(crate) const HTTP_PORT: u16 = 5050;
 /// Peers and administration.
 pub(crate) const RAFT_PORT: u16 = 5150;
+/// ZooKeeper clients.
+pub(crate) const ZK_PORT: u16 = 2181;
+/// Short enough for sessions to expire within a short run.
+pub(crate) const ZK_SESSION_TIMEOUT: Duration = millis(1_500);
 
 /// How a master ended that nobody killed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +123,7 @@ fn config(plan: &Plan) -> Config {
 impl Cluster {
     /// Machines at the first addresses of the network; the first `plan.masters` are members.
     pub(crate) fn new(plan: &Plan, addresses: &[IpAddr], names: &[String], net: &Net) -> Result<Cluster> {
+        let detection = Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?)).filter(|_| !plan.zk_workloads.is_empty());
         let mut machines = Vec::new();
         for (host, (address, name)) in addresses.iter().zip(names).enumerate() {
             let IpAddr::V4(address) = *address else {
@@ -148,6 +153,7 @@ impl Cluster {
                     node_id: node,
                     ip: address,
                     memory_store: Some(store),
+                    detection: detection.clone(),
                     ..config(plan)
                 },
             }))));
@@ -186,7 +192,10 @@ impl Cluster {
         let Some((config, seams, stop)) = begun else {
             return std::future::pending().await;
         };
-        let ended = match Master::start(config, seams).await {
+        let mut settings = StoreSettings::default();
+        settings.session_timeout_min = ZK_SESSION_TIMEOUT;
+        let store = config.detection.is_some().then_some(settings);
+        let ended = match Master::start_with_store(config, seams, Arc::new(Vec::new), store).await {
             Err(error) => Ended::Refused(format!("{:#}", anyhow::Error::new(error))),
             Ok(master) => {
                 let master = Arc::new(master);

@@ -34,6 +34,9 @@ const EVENTS: &[&str] = &[
     "workload/volumes/SHRINK_VOLUME",
     "workload/upkeep/maintenance",
     "workload/upkeep/gone",
+    "workload/zk-locks/expired",
+    "workload/zk-ephemerals/expired",
+    "workload/zk-watches/watches-restored",
 ];
 
 /// Rules that only real processes can break.

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Result, bail};
 use chaos::history::Recorder;
 use chaos::hollow::Fleet;
-use chaos::workload::{Options, Workload, World, fleet};
+use chaos::workload::{Options, Running, Workload, World, ZkOptions, ZkWorkload, fleet};
 use client::{MasterList, Notice, Scheduler, SchedulerConfig};
 use proto::v1::FrameworkInfo;
 use seams::Seams;
 
-use crate::cluster::millis;
+use crate::cluster::{ZK_SESSION_TIMEOUT, millis};
 use crate::coverage::Counters;
 use crate::imported;
 use crate::jobs::Jobs;
@@ -41,6 +41,8 @@ pub(crate) struct Load {
     agents: usize,
     scale: f64,
     workloads: Vec<Workload>,
+    zk_workloads: Vec<ZkWorkload>,
+    zk_options: ZkOptions,
     imports: bool,
     checkpoint: bool,
     counters: Counters,
@@ -59,6 +61,8 @@ pub(crate) struct Places {
     pub(crate) agents_jobs: Jobs,
     /// Address of the host of the agents.
     pub(crate) agents_ip: Ipv4Addr,
+    /// The ZooKeeper address of each machine.
+    pub(crate) zk_servers: Vec<String>,
 }
 
 /// One write: a framework that was not there before subscribes. Returns when it is acknowledged.
@@ -91,7 +95,15 @@ impl Load {
             pace: PACE,
             ..World::new(masters.clone(), seams, recorder.clone(), plan.seed)
         };
+        let mut zk_options = ZkOptions::new(places.zk_servers);
+        // On the slow links and disks of a long run, a short session could not even connect.
+        if !plan.is_long() {
+            zk_options.session_timeout = ZK_SESSION_TIMEOUT;
+            zk_options.pause = zk_options.pause.div_f64(f64::from(PACE) * plan.load);
+        }
         Load {
+            zk_options,
+            zk_workloads: plan.zk_workloads.clone(),
             world: world(places.clients),
             agents_world: world(places.agents),
             jobs: places.client_jobs,
@@ -156,24 +168,30 @@ impl Load {
                 checkpoint: self.checkpoint,
                 ..usual
             };
-            let running = workload.run(self.world.clone(), options);
-            self.state().running += 1;
-            let (state, counters) = (self.state.clone(), self.counters.clone());
-            self.jobs.give(async move {
-                let ended = running.await;
-                let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                state.running -= 1;
-                match ended {
-                    Ok(summary) => {
-                        for (name, count) in &summary.counts {
-                            counters.add(&format!("workload/{}/{name}", summary.workload), *count);
-                        }
-                    }
-                    Err(error) => state.failed = Some(error.to_string()),
-                }
-            })?;
+            self.spawn(workload.run(self.world.clone(), options))?;
+        }
+        for workload in &self.zk_workloads {
+            self.spawn(workload.run(self.world.clone(), self.zk_options.clone()))?;
         }
         Ok(())
+    }
+
+    fn spawn(&self, running: Running) -> Result<()> {
+        self.state().running += 1;
+        let (state, counters) = (self.state.clone(), self.counters.clone());
+        self.jobs.give(async move {
+            let ended = running.await;
+            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            state.running -= 1;
+            match ended {
+                Ok(summary) => {
+                    for (name, count) in &summary.counts {
+                        counters.add(&format!("workload/{}/{name}", summary.workload), *count);
+                    }
+                }
+                Err(error) => state.failed = Some(error.to_string()),
+            }
+        })
     }
 
     /// A scheduler dies, and another takes its framework over.

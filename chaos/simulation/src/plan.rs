@@ -8,7 +8,7 @@
 //! that last.
 
 use chaos::fault::FaultKind;
-use chaos::workload::Workload;
+use chaos::workload::{Workload, ZkWorkload};
 use serde::{Deserialize, Serialize};
 
 use crate::random::Random;
@@ -33,6 +33,9 @@ const COMPANIONS: [(Workload, u64); 6] = [
     (Workload::Volumes, 25),
     (Workload::Upkeep, 25),
 ];
+/// Seeds of a hundred whose masters have the ZooKeeper store, and how many of those run each of its workloads.
+const STORE_PERCENT: u64 = 30;
+const ZK_WORKLOAD_PERCENT: u64 = 60;
 /// Seeds of a hundred whose cluster takes over the state of another one, and whose tasks die when their agent is away.
 const IMPORTS_PERCENT: u64 = 10;
 const WITHOUT_CHECKPOINT_PERCENT: u64 = 10;
@@ -146,6 +149,8 @@ pub(crate) struct Plan {
     pub(crate) load: f64,
     /// What uses the cluster.
     pub(crate) workloads: Vec<Workload>,
+    /// The workloads of the ZooKeeper store, which is off if there are none.
+    pub(crate) zk_workloads: Vec<ZkWorkload>,
     /// Whether the cluster begins with the state of another one.
     pub(crate) imports: bool,
     /// Whether tasks survive that their agent is away.
@@ -179,6 +184,7 @@ impl Plan {
             updates_ahead: *random.one_of(&[1, 4, 8_192]),
             load: *random.one_of(&[0.3, 0.6, 1.2]),
             workloads: vec![Workload::Tasks],
+            zk_workloads: zk_workloads(seed),
             imports: random.percent(IMPORTS_PERCENT),
             checkpoint: !random.percent(WITHOUT_CHECKPOINT_PERCENT),
             fault_phase: *random.one_of(&FAULT_PHASES),
@@ -239,6 +245,14 @@ impl Plan {
     pub(crate) fn keep_only(&mut self, numbers: &[u64]) {
         self.faults.retain(|fault| numbers.contains(&fault.number));
     }
+}
+
+fn zk_workloads(seed: u64) -> Vec<ZkWorkload> {
+    let mut random = Random::of(seed, "zookeeper");
+    let has_store = random.percent(STORE_PERCENT);
+    let all = ZkWorkload::ALL.iter().copied();
+    all.filter(|_| has_store && random.percent(ZK_WORKLOAD_PERCENT))
+        .collect()
 }
 
 /// All of them, or, of many, in half of all cases a few that come again and again.

@@ -16,7 +16,7 @@ use chaos::history::{FORMAT, History, Micros, Phase, PhaseBegun, Record, Recorde
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, Shared};
+use crate::cluster::{Cluster, Shared, ZK_PORT};
 use crate::coverage::Counters;
 use crate::faults::{Active, Loss, Replacement, SlowDisk};
 use crate::jobs::{Jobs, jobs};
@@ -199,7 +199,9 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
         workloads: plan
             .workloads
             .iter()
-            .map(|workload| workload.name().to_owned())
+            .map(|workload| workload.name())
+            .chain(plan.zk_workloads.iter().map(|workload| workload.name()))
+            .map(str::to_owned)
             .collect(),
         faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
         pace: PACE,
@@ -273,6 +275,10 @@ fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
         agents: host_seams(agents_host, "agents"),
         agents_jobs,
         agents_ip,
+        zk_servers: addresses[..machines]
+            .iter()
+            .map(|ip| format!("{ip}:{ZK_PORT}"))
+            .collect(),
     };
     let load = Load::new(&masters, places, &recorder, &plan, &counters);
     let next_node = machines as u64 + 1;

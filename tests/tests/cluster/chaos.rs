@@ -102,7 +102,7 @@ fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String
         "--agents=8",
         "--real_agents=1",
         &format!("--faults={faults}"),
-        "--workloads=tasks,frameworks,events,registers",
+        "--workloads=tasks,frameworks,events,registers,zk-registers,zk-locks,zk-ephemerals,zk-watches",
         "--faults_per_minute=50",
         "--logging_level=WARNING",
         &file_flag,
@@ -148,8 +148,11 @@ fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String
     expect(&["report", &path, &format!("--out={}", pages.display())], 0, &[])?;
     let report: Value = serde_json::from_slice(&std::fs::read(pages.join("report.json"))?)?;
     let checks = report["checks"].as_array().context("the report has no checks")?;
-    let held = |check: &Value| check["check"] == "liveness" && check["is"] == "held";
-    ensure!(checks.iter().any(held), "liveness was not checked: {said}");
+    // Not `zk-sessions`: on a loaded machine, no session may stay in close enough contact.
+    for name in ["liveness", "zk-order", "zk-locks", "zk-ephemerals", "zk-watches"] {
+        let held = |check: &Value| check["check"] == name && check["is"] == "held";
+        ensure!(checks.iter().any(held), "{name} was not checked: {said}");
+    }
     let share = report["availability"]["share"].as_f64();
     ensure!(share.is_some_and(|share| share > 0.0), "availability: {share:?}");
     Ok(said)

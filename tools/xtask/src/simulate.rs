@@ -34,6 +34,16 @@ const CHEAP_BUGS: &[&str] = &[
     "old-offer-honoured",
     "reply-to-wrong-caller",
     "fixed-timers",
+    "zk-local-sync",
+    "zk-read-overtakes-write",
+    "zk-resend-applied",
+    "zk-version-ignored",
+    "zk-sequence-reused",
+    "zk-ephemeral-survives",
+    "zk-orphan-never-expires",
+    "zk-reader-expires",
+    "zk-event-lost",
+    "zk-missed-change-ignored",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.

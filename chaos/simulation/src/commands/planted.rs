@@ -79,7 +79,14 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
     let kinds = kinds_or_all(&arguments.faults);
     // Long seeds take most of the time and have few faults. Only liveness needs them.
-    let is_useful = |seed: &u64| bug == Defect::FixedTimers || !Plan::of(*seed, None, &kinds).is_long();
+    let is_useful = |seed: &u64| {
+        let plan = Plan::of(*seed, None, &kinds);
+        match bug {
+            Defect::FixedTimers => true,
+            Defect::Zk(_) => !plan.is_long() && !plan.zk_workloads.is_empty(),
+            _ => !plan.is_long(),
+        }
+    };
     let mut left = (arguments.seed..)
         .filter(is_useful)
         .take(usize::try_from(arguments.seeds_max)?);
