@@ -1,54 +1,52 @@
-//! Singularity 1.5.0 through changes of the leader. It resubscribes only when its event stream breaks off.
+//! Singularity 1.5.0 through changes of the leader, with the masters as its only ZooKeeper. It resubscribes only when its
+//! event stream breaks off.
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE, binary};
+use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
+use cluster_tests::zookeeper::{self, Fault};
 use cluster_tests::{framework, http, master, network};
 use serde_json::{Value, json};
 use test_ports::free_port;
 
 const FRAMEWORK_ID: &str = "Singularity";
 
-/// Options of both Java processes: a quick start in little memory, and what libraries for Java 8 need on later versions.
-const JAVA_OPTIONS: [&str; 6] = [
+/// JVM options: a quick start in little memory, and what libraries for Java 8 need on later versions.
+const JAVA_OPTIONS: [&str; 5] = [
     "-Xmx400m",
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",
     "-XX:+IgnoreUnrecognizedVMOptions",
     "--add-opens=java.base/java.lang=ALL-UNNAMED",
-    "-Dzookeeper.jmx.log4j.disable=true",
 ];
 
-/// The scheduler, and the ZooKeeper server in which it keeps its state.
+/// The scheduler.
 struct Singularity {
     scheduler: Node,
-    _zookeeper: Node,
     port: u16,
     /// Ids of the tasks that have been seen running.
     tasks: Vec<String>,
 }
 
 impl Singularity {
-    /// Starts both processes.
     fn start(cluster: &Cluster) -> Result<Self> {
-        let (port, zookeeper_port) = (free_port(), free_port());
-        let state = cluster.folder().join("zookeeper").display().to_string();
-        let server = "org.apache.zookeeper.server.ZooKeeperServerMain";
-        let zookeeper = java(cluster, "zookeeper", &[server, &zookeeper_port.to_string(), &state])?;
+        let port = free_port();
         let settings = json!({
             "server": {
                 "type": "simple", "applicationContextPath": "/singularity",
                 "connector": {"type": "http", "port": port, "bindHost": "127.0.0.1"},
             },
             "hostname": "127.0.0.1",
+            // It aborts after 5 s by default, which includes loading classes on a busy machine.
+            "zookeeperAsyncTimeout": 60_000,
             "mesos": {
                 "master": cluster.addresses(), "frameworkName": FRAMEWORK_ID, "frameworkId": FRAMEWORK_ID,
                 "frameworkFailoverTimeout": 3600,
                 // It declines the offers of a busy machine.
                 "load1OverloadedThreshold": 1000, "load5OverloadedThreshold": 1000,
             },
-            "zookeeper": {"quorum": format!("127.0.0.1:{zookeeper_port}"), "zkNamespace": "singularity"},
+            "zookeeper": {"quorum": zookeeper::hosts(cluster), "zkNamespace": "singularity"},
             "ui": {"baseUrl": format!("http://127.0.0.1:{port}/singularity")},
         });
         // JSON is YAML.
@@ -56,14 +54,20 @@ impl Singularity {
         std::fs::write(&file, settings.to_string())?;
         let service = "com.hubspot.singularity.SingularityService";
         let scheduler = java(cluster, "singularity", &[service, "server", &file])?;
-        wait_for_slowly("Singularity answers", 5 * PATIENCE, || {
-            Ok((http::get(port, "/singularity/api/requests", PATIENCE)?.status == 200).then_some(()))
-        })?;
         Ok(Singularity {
             scheduler,
-            _zookeeper: zookeeper,
             port,
             tasks: Vec::new(),
+        })
+    }
+
+    /// Waits until Singularity lists as active exactly the tasks that have been seen running.
+    fn knows_its_tasks(&self) -> Result<()> {
+        wait_for_slowly("Singularity lists its tasks", 5 * PATIENCE, || {
+            let active = http::get(self.port, "/singularity/api/tasks/active", PATIENCE)?.json()?;
+            let active = active.as_array().context("no list of tasks")?;
+            let is_listed = |id: &String| active.iter().any(|task| task["taskId"]["id"] == **id);
+            Ok((active.len() == self.tasks.len() && self.tasks.iter().all(is_listed)).then_some(()))
         })
     }
 
@@ -85,6 +89,7 @@ impl Singularity {
 
     /// Waits for the subscription, deploys a worker called `name`, and waits until it runs beside all earlier ones.
     fn launches(&mut self, cluster: &mut Cluster, name: &str) -> Result<()> {
+        self.knows_its_tasks()?;
         wait_until(&format!("Singularity subscribes ({name})"), PATIENCE, || {
             let entry = master::framework(cluster.leader_port()?, "frameworks", FRAMEWORK_ID)?;
             Ok(entry.is_some_and(|entry| entry["connected"] == true))
@@ -131,38 +136,20 @@ fn java(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Node> {
 
 #[test]
 #[ignore = "needs Java and Maven"]
-fn singularity_launches_tasks_after_a_transfer_a_stop_and_a_kill_of_the_leader() -> Result<()> {
-    // Singularity connects to port 5051 of each agent's host, and ZooKeeper listens on every address.
+fn singularity_keeps_its_state_and_launches_tasks_after_every_fault() -> Result<()> {
+    // Singularity connects to port 5051 of each agent's host.
     network::enter_own("127.0.0.11/32")?;
-    let mut cluster = Cluster::builder().agents(1).start()?;
+    let mut cluster = zookeeper::store().agents(1).start()?;
     let mut singularity = Singularity::start(&cluster)?;
     singularity.launches(&mut cluster, "first")?;
-
-    let leader = cluster.wait_for_leader()?;
-    let transfer = std::process::Command::new(binary()?)
-        .args([
-            "members",
-            &format!("--raft=127.0.0.1:{}", cluster.raft_port(leader)),
-            "transfer-leader",
-        ])
-        .output()?;
-    ensure!(
-        transfer.status.success(),
-        "{}",
-        String::from_utf8_lossy(&transfer.stderr)
-    );
-    let leader = cluster.wait_for_other_leader(leader)?;
-    singularity.launches(&mut cluster, "transferred")?;
-
-    cluster.terminate_master(leader)?;
-    let next = cluster.wait_for_other_leader(leader)?;
-    singularity.launches(&mut cluster, "stopped")?;
-    cluster.masters[leader].start()?;
-    cluster.wait_until_follows(leader)?;
-
-    cluster.masters[next].kill9()?;
-    cluster.wait_for_other_leader(next)?;
-    singularity.launches(&mut cluster, "killed")?;
+    for fault in Fault::ALL {
+        fault.inject(&mut cluster)?;
+        singularity.launches(&mut cluster, fault.name())?;
+    }
+    // A new process knows only what the store has kept.
+    singularity.scheduler.terminate(2 * PATIENCE)?;
+    singularity.scheduler.start()?;
+    singularity.launches(&mut cluster, "last")?;
     drop(singularity);
     cluster.passed()
 }
