@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use self::goals::Goals;
-use crate::{kube, packages, shell};
+use crate::{clients, kube, packages, shell};
 
 /// Runs everything small and short: says whether the benchmarks work, not how fast the product is.
 const QUICK: &str = "--quick";
@@ -26,9 +26,9 @@ struct Bench {
     what: &'static str,
     /// What the machine must have besides.
     needs: &'static [packages::Need],
-    /// Whether it runs the Kubernetes control plane.
-    has_control_plane: bool,
-    /// The argument with which it does without that.
+    /// Builds or downloads the other programs that it runs.
+    prepare: fn() -> Result<()>,
+    /// The argument with which it does without its `needs`.
     without: Option<&'static str>,
     /// The arguments of a quick run.
     quick: &'static [&'static str],
@@ -42,7 +42,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-failover",
         what: "leader killed, paused or stopped in order, until writes and tasks are served again",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=3"],
     },
@@ -52,7 +52,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-conditions",
         what: "failover, hand-over and needless elections on slow links and disks, beside etcd",
         needs: packages::ETCD,
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: Some("--without_etcd"),
         quick: &["--trials=1", "--seconds=5", "--only=rtt-30,sync-80,leader-rtt-32"],
     },
@@ -62,7 +62,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-steady",
         what: "full load with snapshots on slow disks, during which nobody is to campaign",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--seconds=10", "--tasks=500", "--snapshot_every=100"],
     },
@@ -72,7 +72,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-writes",
         what: "durable writes of 256 bytes, 30 kB and 1 MiB beside the disk's own rate and beside etcd",
         needs: packages::ETCD,
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: Some("--without_etcd"),
         quick: &["--trials=1", "--seconds=0.5", "--clients=1,256", "--large=30000"],
     },
@@ -82,7 +82,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-launches",
         what: "launches per second from end to end, with hollow agents",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--seconds=5", "--agents=100"],
     },
@@ -92,7 +92,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-reregister",
         what: "reregistration of a fleet with tasks after the leader was killed",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=1", "--agents=500", "--tasks=5000"],
     },
@@ -102,7 +102,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-pages",
         what: "pages of a large cluster; launches and failovers beside 100 open pages",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &[
             "--trials=1",
@@ -118,7 +118,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-registry",
         what: "memory, replay and snapshot of a registry with 50,000 agents and 500,000 tasks",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=1", "--agents=5000"],
     },
@@ -128,7 +128,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-restart",
         what: "restart of real masters that hold 50,000 agents and 500,000 tasks; their whole state over HTTP",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=1", "--agents=5000", "--tail=1000"],
     },
@@ -138,7 +138,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-allocator",
         what: "one allocation cycle over 20,000 agents and 2,000 frameworks",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=2", "--agents=2000", "--frameworks=200", "--roles=20"],
     },
@@ -148,9 +148,19 @@ const BENCHES: &[Bench] = &[
         program: "bench-detection",
         what: "40,000 detection sessions on one master, told of a change of the leader; 40,000 agents on another",
         needs: &[],
-        has_control_plane: false,
+        prepare: || Ok(()),
         without: None,
         quick: &["--trials=1", "--sessions=1000", "--agents=500"],
+    },
+    Bench {
+        name: "zookeeper",
+        package: "bench",
+        program: "bench-zookeeper",
+        what: "writes, reads, failover and memory of the store beside ZooKeeper; launches while the store is flooded",
+        needs: packages::JAVA,
+        prepare: || clients::zookeeper::install_java("server"),
+        without: None,
+        quick: &["--trials=1", "--seconds=1", "--warm_up=1", "--kills=1", "--nodes=10000"],
     },
     Bench {
         name: "kubernetes",
@@ -158,7 +168,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-kubernetes",
         what: "1,000 pods on 50 hollow agents, from created to Running; a leader killed, until the next pod runs",
         needs: packages::NODES,
-        has_control_plane: true,
+        prepare: || kube::build().map(drop),
         without: None,
         quick: &["--trials=2", "--pods=50", "--agents=5"],
     },
@@ -237,9 +247,7 @@ fn run(bench: &Bench, quick: bool, arguments: &[&str], goals: &mut Goals) -> Res
         (Err(error), None) => return Err(error),
     }
     all.extend(arguments);
-    if bench.has_control_plane {
-        kube::build()?;
-    }
+    (bench.prepare)()?;
     // Together, or what they share is compiled twice, with different features.
     let mut build = shell::cargo(["build", "--release", "--package=mesoraft", "--bin=mesoraft"]);
     shell::must(build.args(["--package", bench.package, "--bin", bench.program]))?;
