@@ -252,10 +252,7 @@ fn directory(zk_ports: &[u16]) -> String {
 
 fn node(name: String, binary: &Path, arguments: Vec<String>, folder: &Path) -> Node {
     let log = folder.join(format!("{name}.log"));
-    Node::new(name, binary, arguments, log).env("RUST_BACKTRACE", "1").env(
-        "RUST_LOG",
-        std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned()),
-    )
+    Node::new(name, binary, arguments, log).env("RUST_BACKTRACE", "1")
 }
 
 /// The binary under test: `MESORAFT_BIN`, or what `cargo build -p mesoraft` puts beside the test program.

@@ -46,7 +46,7 @@ pub(crate) struct Failover {
 impl OnMesos {
     /// Returns when every agent is a ready Node.
     pub(crate) fn start(nodes: usize, scheduler_config: &str) -> Result<Self> {
-        let cluster = Cluster::builder().start()?;
+        let cluster = Cluster::builder().own_timers().start()?;
         println!("data and logs: {}", cluster.folder().display());
         let port = free_port();
         let config = scheduler_config.replace(":10261", &format!(":{port}"));
