@@ -8,6 +8,7 @@
 //!
 //! Must never bind a pod before its task runs, or release the task of a pod that may still run.
 
+mod batch;
 mod config;
 mod effects;
 mod extender;
@@ -36,6 +37,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use self::batch::Batch;
 pub use self::config::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 use self::effects::{Effects, node_facts};
 pub(crate) use self::extender::Extender;
@@ -142,6 +144,7 @@ impl Kubelets {
             metrics.clone(),
         );
         let (mut under_way, mut number, mut shown_at) = (JoinSet::new(), 0, None::<Instant>);
+        let mut batch = Batch::default();
         loop {
             let mut inputs = Vec::new();
             tokio::select! {
@@ -175,7 +178,8 @@ impl Kubelets {
                     .into_iter()
                     .for_each(|(name, count)| metrics.set_pods(name, count));
             }
-            for action in state.step(inputs, Instant::now(), SystemTime::now()) {
+            let now = Instant::now();
+            for action in batch.push(state.step(inputs, now, SystemTime::now()), now) {
                 number += 1;
                 under_way.spawn(Arc::clone(&effects).perform(number, action));
             }

@@ -23,7 +23,7 @@ mod preemption;
 mod tests;
 mod vacancies;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -243,7 +243,7 @@ pub(super) struct State {
     is_confirmed: bool,
     agents: Arc<Agents>,
     /// Ids of agents by the names of their nodes.
-    agent_ids: BTreeMap<String, String>,
+    agent_ids: HashMap<String, String>,
     stored_nodes: BTreeMap<String, NodeFacts>,
     namespace_roles: BTreeMap<String, Option<String>>,
     /// By uid.
@@ -294,7 +294,7 @@ impl State {
             knows_tasks: false,
             is_confirmed: false,
             agents: Arc::default(),
-            agent_ids: BTreeMap::new(),
+            agent_ids: HashMap::new(),
             stored_nodes: BTreeMap::new(),
             namespace_roles: BTreeMap::new(),
             pods: BTreeMap::new(),
@@ -424,6 +424,9 @@ impl State {
             // The first offers must not queue behind the status of every task.
             self.pauses.allow("reconcile all", "", self.now + RETRY);
         }
+        if self.is_reconciled {
+            self.reconcile_launches();
+        }
         self.inverse_offers.clear();
         // Nobody is evicted for time in which no offer could come.
         self.uncovered.clear();
@@ -432,6 +435,16 @@ impl State {
         let of_pods = self.tasks.values_mut().flat_map(BTreeMap::values_mut);
         for task in of_pods.chain(self.nodes.values_mut().map(|node| &mut node.task)) {
             task.is_confirmed = false;
+        }
+    }
+
+    /// Their ACCEPT may have been lost with the former master, and kube-scheduler is waiting for them.
+    fn reconcile_launches(&mut self) {
+        let tasks = self.tasks.values().flatten();
+        let staging = tasks.filter(|(_, task)| task.state == TaskState::TaskStaging);
+        let staging: Vec<_> = staging.map(|(id, task)| (id.clone(), task.agent.clone())).collect();
+        if !staging.is_empty() {
+            self.actions.push(Action::Reconcile(staging));
         }
     }
 
@@ -481,6 +494,7 @@ impl State {
                     is_inherited: true,
                     ..Task::new(agent, size, now)
                 });
+                let was_over = task.is_over();
                 let was_staging = task.state == TaskState::TaskStaging;
                 let is_taken = matches!(status.state(), TaskState::TaskKilling | TaskState::TaskGoneByOperator);
                 if is_taken && task.state != status.state() {
@@ -497,7 +511,7 @@ impl State {
                 }
                 if was_staging && task.is_over() {
                     self.launch_failed(&uid, status);
-                } else if task.is_over() && !task.is_released {
+                } else if task.is_over() && !was_over && !task.is_released {
                     // Its executor may have ended too.
                     self.pauses.allow("launch", &uid, now + SETTLE);
                 }

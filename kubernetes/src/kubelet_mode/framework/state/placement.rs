@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::v1::task_status::Reason;
 use proto::v1::{TaskState, TaskStatus};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -473,6 +474,10 @@ impl State {
     }
 
     pub(super) fn launch_failed(&mut self, uid: &str, status: &TaskStatus) {
+        // The launch never reached the agent, so it is retried with the next offer while the bind waits.
+        if status.state() == TaskState::TaskUnknown || status.reason() == Reason::InvalidOffers {
+            return;
+        }
         let reason = format!(
             "Mesos did not start the pod's task: {} {}",
             status.state().as_str_name(),

@@ -461,6 +461,25 @@ fn an_offer_that_always_comes_after_the_filter_is_held_until_the_scheduler_is_ba
     assert_eq!([(); 3].map(|()| is_held_after_back_off()), [false, false, true]);
 }
 
+#[test]
+fn a_launch_that_is_lost_in_a_failover_is_retried_without_delay() {
+    let mut world = World::new();
+    world.repeat(&[Step::Create, Step::Wait(4), Step::Wait(1), Step::Schedule], 1);
+    world.repeat(&[Step::Wait(0), Step::Offer], 1);
+    assert!(matches!(world.under_way[..], [Action::Launch(..)]));
+    world.repeat(
+        &[
+            Step::Lose(0),
+            Step::MasterDies,
+            Step::Wait(0),
+            Step::Offer,
+            Step::Wait(0),
+        ],
+        1,
+    );
+    assert!(world.pods.values().all(|pod| pod.node.is_some()));
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         2 => Just(Step::Create),
