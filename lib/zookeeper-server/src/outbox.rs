@@ -14,11 +14,11 @@ use crate::client::ClientId;
 use crate::store::ENTRY_HEADER;
 
 /// Batches in flight. With the next two, this bounds what a Mesos command can find ahead of it in the leader's queue.
-const IN_FLIGHT_MAX: usize = 2;
+const IN_FLIGHT_MAX: usize = 4;
 /// Commands of one batch: a few milliseconds of apply.
-const BATCH_COMMANDS_MAX: usize = 512;
+const BATCH_COMMANDS_MAX: usize = 256;
 /// Bytes of one batch, unless its only command has more.
-const BATCH_BYTES_MAX: usize = 256 << 10;
+const BATCH_BYTES_MAX: usize = 128 << 10;
 
 /// Who waits for the outcome of a command.
 pub(crate) enum Waiter {

@@ -131,6 +131,10 @@ impl Store {
                 _ = ticks.tick() => true,
                 () = self.0.work.notified() => false,
             };
+            if self.inbox().is_none() {
+                // The other connections that are ready add their writes to the same batch.
+                tokio::task::yield_now().await;
+            }
             let (mut hub, now) = (self.hub(), Instant::now());
             let delivery = self.inbox().take();
             if let Some(delivery) = delivery {
