@@ -171,11 +171,10 @@ impl Master {
         let detection_port = open_detection(&config, seams.clone(), store).await?;
         let store = detection_port.as_ref().and_then(Port::store);
 
-        let empty = Published {
+        let published = Arc::new(ArcSwap::from_pointee(Published {
             registry: Registry::default(),
             applied: LogPosition::default(),
-        };
-        let published = Arc::new(ArcSwap::from_pointee(empty));
+        }));
         #[expect(
             clippy::disallowed_methods,
             reason = "apply must not wait for the actor; only this leadership proposes, and proposals are limited"

@@ -178,7 +178,7 @@ const BENCHES: &[Bench] = &[
         program: "bench-extender",
         what: "kube-scheduler places 20,000 pods on 2,000 simulated nodes, with and without the Mesos extender",
         needs: packages::GO,
-        has_control_plane: true,
+        prepare: || kube::build().map(drop),
         without: None,
         quick: &["--trials=1", "--nodes=50", "--pods=500", "--limited_pods=200"],
     },
