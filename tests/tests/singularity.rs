@@ -2,10 +2,10 @@
 //! event stream breaks off.
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
-use cluster_tests::zookeeper::{self, Fault};
+use cluster_tests::zookeeper::{self, Ensemble, Fault};
 use cluster_tests::{framework, http, master, network};
 use serde_json::{Value, json};
 use test_ports::free_port;
@@ -30,7 +30,7 @@ struct Singularity {
 }
 
 impl Singularity {
-    fn start(cluster: &Cluster) -> Result<Self> {
+    fn start(cluster: &Cluster, quorum: &str) -> Result<Self> {
         let port = free_port();
         let settings = json!({
             "server": {
@@ -46,7 +46,7 @@ impl Singularity {
                 // It declines the offers of a busy machine.
                 "load1OverloadedThreshold": 1000, "load5OverloadedThreshold": 1000,
             },
-            "zookeeper": {"quorum": zookeeper::hosts(cluster), "zkNamespace": "singularity"},
+            "zookeeper": {"quorum": quorum, "zkNamespace": "singularity"},
             "ui": {"baseUrl": format!("http://127.0.0.1:{port}/singularity")},
         });
         // JSON is YAML.
@@ -140,7 +140,7 @@ fn singularity_keeps_its_state_and_launches_tasks_after_every_fault() -> Result<
     // Singularity connects to port 5051 of each agent's host.
     network::enter_own("127.0.0.11/32")?;
     let mut cluster = zookeeper::store().agents(1).start()?;
-    let mut singularity = Singularity::start(&cluster)?;
+    let mut singularity = Singularity::start(&cluster, &zookeeper::hosts(&cluster))?;
     singularity.launches(&mut cluster, "first")?;
     for fault in Fault::ALL {
         fault.inject(&mut cluster)?;
@@ -151,5 +151,30 @@ fn singularity_keeps_its_state_and_launches_tasks_after_every_fault() -> Result<
     singularity.scheduler.start()?;
     singularity.launches(&mut cluster, "last")?;
     drop(singularity);
+    cluster.passed()
+}
+
+/// The steps of docs/operating/zookeeper-store.md.
+#[test]
+#[ignore = "long: cargo xtask soak"]
+fn soak_singularity_migrates_from_an_ensemble_with_its_running_tasks() -> Result<()> {
+    network::enter_own("127.0.0.11/32")?;
+    let mut cluster = zookeeper::store().agents(1).start()?;
+    let ensemble = Ensemble::start(cluster.folder(), 1)?;
+    let mut before = Singularity::start(&cluster, &ensemble.hosts())?;
+    before.launches(&mut cluster, "before")?;
+    before.scheduler.terminate(2 * PATIENCE)?;
+
+    let import = std::process::Command::new(binary()?)
+        .args(["zk", "import", &format!("zk://{}/singularity", ensemble.hosts())])
+        .env("MESOS_MASTER", cluster.addresses())
+        .output()?;
+    ensure!(import.status.success(), "{import:?}");
+    drop(ensemble);
+
+    let mut after = Singularity::start(&cluster, &zookeeper::hosts(&cluster))?;
+    after.tasks = before.tasks;
+    after.launches(&mut cluster, "after")?;
+    drop(after);
     cluster.passed()
 }

@@ -213,7 +213,8 @@ async fn a_server_that_is_cut_off_disconnects_its_client_long_before_the_other_e
     let ensemble = Ensemble::start(Settings::default());
     let mut client = ensemble.connect(0).await;
     ensemble.cut_off(0);
-    assert_eq!(client.ping_for(TIMEOUT).await, None);
+    client.ping_for(TIMEOUT * 2 / 3).await.unwrap();
+    assert_eq!(client.frame().await, None);
     assert_eq!(ensemble.sessions_after(TIMEOUT * 2 / 3).await, 1);
     assert_eq!(ensemble.sessions_after(SECOND).await, 0);
 }

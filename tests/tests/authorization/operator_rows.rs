@@ -36,6 +36,7 @@ pub(crate) fn settings(_: &Stage) -> Result<Vec<Row>> {
         ("set_log_level", Master.call("SET_LOGGING_LEVEL", level)),
         ("get_endpoints", Master.read("/logging/toggle?level=0&duration=1ns")),
         ("get_endpoints", Master.read("/raft/snapshot")),
+        ("get_endpoints", Master.read("/zookeeper/nodes")),
     ];
     Ok(table.map(|(entry, request)| request.changes(entry, 200)).into())
 }

@@ -46,6 +46,7 @@ pub(crate) fn reads(stage: &Stage) -> Result<Vec<Row>> {
         ("view_tasks", 404, &task_pages),
         ("access_sandboxes", 403, &files),
         ("view_roles", 403, &[preview("weight"), preview("quota"), why_not.clone()]),
+        ("get_endpoints", 403, &["/ui/zookeeper", "/ui/zookeeper-sessions"].map(str::to_owned)),
         ("get_quotas", 403, &[preview("quota")]),
     ];
     let get = |path: &str, format| Master.read(path).header("Accept", format);

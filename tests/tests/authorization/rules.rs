@@ -34,6 +34,7 @@ const ENTRIES: &[(&str, &[&str], &[&str])] = &[
     ("creator_principals", &[CREATOR], &["destroy_volumes"]),
     ("paths", &[
         "/metrics/snapshot", "/logging/toggle", "/files/debug", "/containers", "/monitor/statistics", "/raft/snapshot",
+        "/zookeeper/nodes",
     ], &["get_endpoints"]),
     ("agents", &[], &["register_agents", "drain_agents", "deactivate_agents", "reactivate_agents", "mark_agents_gone"]),
     ("machines", &[], &[

@@ -88,6 +88,8 @@ fn start_cluster() -> Result<Cluster> {
     let mut cluster = Cluster::builder()
         .masters(1)
         .agents(2)
+        .master_flag(&format!("--zk_port={}", test_ports::free_port()))
+        .master_flag("--zk_store")
         .master_flag("--authenticate_agents")
         .master_flag("--authenticate_http_frameworks")
         .master_flag("--allocation_interval=50ms")

@@ -92,9 +92,15 @@ fn a_master_that_installs_a_snapshot_gets_nodes_and_sessions() -> Result<()> {
     let mut client = open(&cluster, leader)?;
     cluster.masters[late].kill9()?;
     client.create("/lock", b"", EPHEMERAL)?;
-    for number in 0..60 {
-        client.set("/lock", &[number])?;
-    }
+    let index = |name: &str| {
+        let status = http::get(cluster.port(leader), "/raft/status", PATIENCE)?.json()?;
+        anyhow::Ok(status[name]["index"].as_u64())
+    };
+    let missed = index("applied")?;
+    wait_until("the leader purges the missed entries", PATIENCE, || {
+        client.set("/lock", b"changed")?;
+        Ok(index("purged")? > missed)
+    })?;
     let stat = client.stat("/lock")?;
     cluster.masters[late].start()?;
     logs(&cluster.masters[late], "installed a snapshot")?;

@@ -156,8 +156,8 @@ fn compare(mut seeds: Range<u64>) -> Result<()> {
 }
 
 #[test]
-#[ignore = "long: cargo xtask zookeeper"]
-fn soak_random_requests_get_zookeepers_replies() -> Result<()> {
+#[ignore = "needs Java and Maven"]
+fn random_requests_get_zookeepers_replies() -> Result<()> {
     compare(0..5)
 }
 
