@@ -98,3 +98,10 @@ groups:
         expr: sum(increase(mesoraft_master_tasks_lost_total[10m])) > 0
         labels: { severity: ticket }
         annotations: { summary: "{{ $value }} tasks were lost." }
+
+      - alert: MesoraftStoreNearlyFull
+        expr: >-
+          max(mesoraft_zookeeper_nodes / mesoraft_zookeeper_nodes_limit) > 0.8
+          or max(mesoraft_zookeeper_bytes / mesoraft_zookeeper_bytes_limit) > 0.8
+        labels: { severity: ticket }
+        annotations: { summary: "The ZooKeeper store is near --zk_max_nodes or --zk_max_total_bytes, where it rejects writes." }
