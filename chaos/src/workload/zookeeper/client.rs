@@ -32,6 +32,8 @@ pub(super) struct Client {
     pub(super) child_watches: BTreeSet<String>,
     /// Whether this connection has its persistent watch.
     pub(super) is_subscribed: bool,
+    /// The version of the node named after this client, if all writes with an unknown outcome were applied once.
+    pub(super) own_version_max: i32,
     directory: String,
     options: ZkOptions,
     connection: Option<Connection>,
@@ -58,6 +60,7 @@ impl Client {
             data_watches: BTreeSet::new(),
             child_watches: BTreeSet::new(),
             is_subscribed: false,
+            own_version_max: 0,
             directory: directory.to_owned(),
             options: options.clone(),
             connection: None,
@@ -211,6 +214,13 @@ impl Client {
             Some(Err(code)) if Some(code) == tolerated => return Ok(None),
             Some(Err(Code::SESSION_EXPIRED)) => Error::Expired,
             Some(Err(Code::CONNECTION_LOSS | Code::OPERATION_TIMEOUT | Code::SESSION_MOVED)) | None => Error::Timeout,
+            // A new cluster is read-only, with zxids in epoch 0, until every master has reported its version.
+            Some(Err(Code::NO_AUTH)) if self.session.last_zxid >> 32 == 0 => {
+                self.scribe.count("read-only");
+                self.forget_session();
+                sleep(self.world.paced(RECONNECT_BACKOFF)).await;
+                Error::Closed
+            }
             Some(Err(code)) => {
                 self.record(Observation::Unexpected(code.to_string()));
                 Error::Closed

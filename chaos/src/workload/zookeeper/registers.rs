@@ -10,12 +10,12 @@ use crate::workload::scribe::{done, unknown};
 
 pub(super) const NODES: [&str; 2] = ["a", "b"];
 /// Pairs of a write and a read in one pipeline.
-const PIPELINE_PAIRS: usize = 3;
+const PIPELINE_PAIRS: i32 = 3;
 
 pub(super) async fn step(client: &mut Client) -> Result<(), Interrupted> {
     let node = NODES[client.draw.below(NODES.len())];
     let version = client.read(&client.path(node), false).await?.stat.version;
-    match client.draw.weighted(&[2, 2, 4, 1]) {
+    match client.draw.weighted(&[2, 2, 4, 4]) {
         0 => write(client, node, None).await,
         1 => write(client, node, Some(version)).await,
         2 => read(client, node).await,
@@ -72,13 +72,19 @@ async fn read(client: &mut Client, node: &str) -> Result<(), Interrupted> {
 
 async fn pipeline(client: &mut Client) -> Result<(), Interrupted> {
     let path = &client.path(&client.name);
+    client.own_version_max += PIPELINE_PAIRS;
     for _ in 0..PIPELINE_PAIRS {
         client.send(&touch(path))?;
         client.send(&Request::GetData { path, watch: false })?;
     }
-    for _ in 0..PIPELINE_PAIRS {
+    for unanswered in (0..PIPELINE_PAIRS).rev() {
         let (written, read) = (client.reply().await?.stat.version, client.reply().await?.stat.version);
         client.record(Observation::ReadBack { written, read });
+        if written + unanswered > client.own_version_max {
+            let problem = format!("version {written} of {path}, so a write was applied twice");
+            client.record(Observation::Unexpected(problem));
+        }
+        client.own_version_max = written + unanswered;
     }
     Ok(())
 }
