@@ -307,7 +307,7 @@ fn soak_curators_tests_pass() -> Result<()> {
         name: "curator",
         runner: Runner::JUnit,
         shards: 4,
-        passed_min: 130,
+        passed_min: 265,
     }
     .judge(&classes("curator.txt")?)
 }
