@@ -46,6 +46,8 @@ pub(crate) struct Agent {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Agents {
     by_id: BTreeMap<String, Agent>,
+    /// Ids of agents that have not reregistered since a failover. The master lists no details for them.
+    recovered: Vec<String>,
     /// What roles may use in all, and what they do.
     quotas: BTreeMap<String, Quota>,
 }
@@ -73,8 +75,25 @@ impl Agents {
         };
         Agents {
             by_id: agents.map(|agent| (agent.id.clone(), agent)).collect(),
+            recovered: listed
+                .recovered_agents
+                .iter()
+                .filter_map(|info| Some(info.id.clone()?.value))
+                .collect(),
             quotas: quotas.iter().map(quota).collect(),
         }
+    }
+
+    /// Adds the recovered agents from an earlier list, as disconnected ones. A failover must not make their nodes unready.
+    pub(crate) fn with_recovered(mut self, earlier: &Agents) -> Self {
+        for agent in self.recovered.iter().filter_map(|id| earlier.get(id)) {
+            let disconnected = || Agent {
+                is_active: false,
+                ..agent.clone()
+            };
+            self.by_id.entry(agent.id.clone()).or_insert_with(disconnected);
+        }
+        self
     }
 
     /// Why the quota of a role leaves no room for this, if it does not.

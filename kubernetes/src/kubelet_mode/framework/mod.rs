@@ -43,6 +43,7 @@ use self::effects::{Effects, node_facts};
 pub(crate) use self::extender::Extender;
 use self::pod::Facts;
 use self::state::{Budget, Input, State};
+use crate::agents::Agents;
 use crate::cluster::Cluster;
 use crate::copies::watched;
 use crate::identity::Identity;
@@ -272,9 +273,11 @@ async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::S
 async fn follow_agents(config: Config, seams: Seams, stored: Store<Node>, inputs: mpsc::Sender<Input>) {
     let operator = nodes::operator(&config, seams);
     let (mut given_up, mut trouble) = (BTreeSet::new(), Recurring::default());
+    let mut agents = Arc::<Agents>::default();
     loop {
-        match nodes::list_agents(&operator).await.map(Arc::new) {
-            Ok(agents) => {
+        match nodes::list_agents(&operator).await {
+            Ok(listed) => {
+                agents = Arc::new(listed.with_recovered(&agents));
                 if inputs.send(Input::Agents(Arc::clone(&agents))).await.is_err() {
                     return;
                 }

@@ -475,7 +475,10 @@ impl State {
 
     pub(super) fn launch_failed(&mut self, uid: &str, status: &TaskStatus) {
         // The launch never reached the agent, so it is retried with the next offer while the bind waits.
-        if status.state() == TaskState::TaskUnknown || status.reason() == Reason::InvalidOffers {
+        if let (TaskState::TaskUnknown, _)
+        | (TaskState::TaskGone | TaskState::TaskDropped, Reason::Reconciliation | Reason::InvalidOffers) =
+            (status.state(), status.reason())
+        {
             return;
         }
         let reason = format!(

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proto::ext::resource::{allocated, scalar};
 use proto::v1::master::response::{GetAgents, get_agents};
 use proto::v1::scheduler::event;
-use proto::v1::{AgentInfo, Attribute, Offer, agent_info, value};
+use proto::v1::{AgentInfo, Attribute, Offer, agent_info, task_status, value};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -467,17 +467,39 @@ fn a_launch_that_is_lost_in_a_failover_is_retried_without_delay() {
     world.repeat(&[Step::Create, Step::Wait(4), Step::Wait(1), Step::Schedule], 1);
     world.repeat(&[Step::Wait(0), Step::Offer], 1);
     assert!(matches!(world.under_way[..], [Action::Launch(..)]));
-    world.repeat(
-        &[
-            Step::Lose(0),
-            Step::MasterDies,
-            Step::Wait(0),
-            Step::Offer,
-            Step::Wait(0),
-        ],
-        1,
-    );
+    world.repeat(&[Step::Lose(0), Step::MasterDies], 1);
+    let Action::Reconcile(tasks) = world.under_way.remove(0) else {
+        panic!("the launch is not reconciled")
+    };
+    // As a master answers for an agent that it knows.
+    let status = TaskStatus {
+        task_id: tasks[0].0.as_str().into(),
+        state: TaskState::TaskGone.into(),
+        reason: Some(task_status::Reason::Reconciliation.into()),
+        ..TaskStatus::default()
+    };
+    world.event(|event| event.update = Some(event::Update { status }));
+    world.repeat(&[Step::Wait(0), Step::Offer, Step::Wait(0)], 1);
     assert!(world.pods.values().all(|pod| pod.node.is_some()));
+}
+
+#[test]
+fn a_node_stays_ready_until_its_agent_reregisters_or_is_removed() {
+    let mut world = World::new();
+    world.repeat(&[Step::Wait(4), Step::Wait(1)], 1);
+    let info = AgentInfo {
+        id: Some(AGENT.into()),
+        ..AgentInfo::default()
+    };
+    for (recovered_agents, is_ready) in [(vec![info.clone()], true), (vec![info], true), (Vec::new(), false)] {
+        let listed = GetAgents {
+            recovered_agents,
+            agents: Vec::new(),
+        };
+        let agents = Agents::of(&listed, &[]).with_recovered(&world.state.agents);
+        world.feed(vec![Input::Agents(Arc::new(agents))]);
+        assert_eq!(world.state.standing(NODE).is_ready(), is_ready);
+    }
 }
 
 fn step() -> impl Strategy<Value = Step> {
