@@ -114,11 +114,16 @@ impl Builder {
 
     /// Starts every process and waits until a leader is elected and every agent is registered.
     pub fn start(self) -> Result<Cluster> {
+        let has = |flag| self.master_flags.iter().any(|it| it == flag);
+        let serves_store = self.detection && has("--zk_store") && !has("--zk_tls_only");
         let mut cluster = self.lay_out()?;
         for index in 0..cluster.masters.len() {
             cluster.masters[index].start()?;
         }
         cluster.wait_for_leader()?;
+        if serves_store {
+            crate::zookeeper::wait_for_store(&cluster)?;
+        }
         for index in 0..cluster.agents.len() {
             cluster.agents[index].start()?;
         }

@@ -12,6 +12,7 @@ use anyhow::Result;
 
 pub use self::ensemble::Ensemble;
 pub use self::fault::Fault;
+pub(crate) use self::servers::wait_for_store;
 pub use self::servers::{Servers, System, hosts, store};
 pub use self::session::{Session, word};
 pub use self::wire::{Acl, Body, Event, Reply, Request, Stat};

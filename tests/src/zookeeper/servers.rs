@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::{Ensemble, Request, SMALL_JVM, SUPERUSER_DIGEST, Session};
+use super::{Ensemble, Request, SMALL_JVM, SUPERUSER_DIGEST, Session, word};
 use crate::cluster::{Builder, Cluster, PATIENCE};
 use crate::node::Node;
-use crate::wait::wait_for;
+use crate::wait::{wait_for, wait_until};
 
 /// Masters with the store and [`super::SUPERUSER`].
 pub fn store() -> Builder {
@@ -15,6 +15,15 @@ pub fn store() -> Builder {
         .detection()
         .master_flag("--zk_store")
         .master_flag(&format!("--zk_super_digest={SUPERUSER_DIGEST}"))
+}
+
+/// A new cluster serves the store only after it has raised its version. Until then, no port answers `wchs`.
+pub(crate) fn wait_for_store(cluster: &Cluster) -> Result<()> {
+    (0..cluster.masters.len()).try_for_each(|index| {
+        wait_until("the store serves", PATIENCE, || {
+            Ok(word(cluster.zk_port(index), "wchs")?.contains("Total watches"))
+        })
+    })
 }
 
 /// The connect string of the masters.

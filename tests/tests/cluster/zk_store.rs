@@ -256,11 +256,15 @@ fn with_tls_only_the_plain_port_serves_just_the_leader() -> Result<()> {
     let mut plain = open(&cluster, 0)?;
     let mut connector = SslConnector::builder(SslMethod::tls())?;
     connector.set_ca_file(cluster.pki().context("no TLS")?.path("ca.pem"))?;
-    let stream = TcpStream::connect(http::address(port))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let mut stream = connector.build().connect("127.0.0.1", stream)?;
+    let connector = connector.build();
+    let mut stream = wait_for("a session with TLS", PATIENCE, || {
+        let stream = TcpStream::connect(http::address(port))?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = connector.connect("127.0.0.1", stream)?;
+        stream.write_all(&Handshake::new(40_000).frame(0))?;
+        Ok((stream.read(&mut [0])? > 0).then_some(stream))
+    })?;
     let data = vec![b'x'; 500_000];
-    stream.write_all(&Handshake::new(40_000).frame(0))?;
     stream.write_all(&Request::create("/secret", &data, PERSISTENT).frame(1))?;
     stream.write_all(&Request::GetData("/secret".to_owned(), false).frame(2))?;
     stream.write_all(&Request::Close.frame(3))?;

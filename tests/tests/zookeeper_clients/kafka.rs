@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::node::Node;
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::zookeeper::{self, Fault, SMALL_JVM, Session, Stat};
 use test_ports::free_port;
 
@@ -39,9 +39,11 @@ fn verify(client: &mut Node, topic: &str) -> Result<()> {
 /// The ephemeral node of the controller, which a lost session would replace.
 fn controller(cluster: &mut Cluster) -> Result<Stat> {
     let leader = cluster.wait_for_leader()?;
-    Session::open(cluster.zk_port(leader))?
-        .stat("/kafka/controller")?
-        .context("Kafka has no controller")
+    wait_for("a session", PATIENCE, || {
+        Session::open(cluster.zk_port(leader)).map(Some)
+    })?
+    .stat("/kafka/controller")?
+    .context("Kafka has no controller")
 }
 
 #[test]
