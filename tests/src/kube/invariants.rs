@@ -32,8 +32,14 @@ impl Sampler {
         let (stop, stopped) = sync_channel(0);
         let thread = std::thread::spawn(move || {
             let (mut before, mut compared) = (Value::Null, 0);
+            let mut containers = BTreeSet::new();
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let (bound, running) = (bound_tasks(api_port).unwrap_or_default(), running_pods(&parent, local));
+                let bound = bound_tasks(api_port).unwrap_or_default();
+                // A kubelet tries to restart a stopped pod until it is deleted. The executor kills each attempt in less than an
+                // interval, so only containers that are in two samples count.
+                let earlier = std::mem::replace(&mut containers, running_containers(&parent, local));
+                let mut running: Vec<String> = containers.intersection(&earlier).map(|(uid, _)| uid.clone()).collect();
+                running.dedup();
                 // Tests kill masters and API servers.
                 let Ok((_, mut after)) = ask_leader(&json!({"type": "GET_TASKS"})) else {
                     continue;
@@ -82,21 +88,25 @@ fn below(parent: &Path, prefix: &str) -> Vec<(PathBuf, String)> {
         .collect()
 }
 
-/// The uids of the pods that have a process.
-fn running_pods(parent: &Path, local: u32) -> Vec<String> {
+/// The cgroups of the containers that have a process, each after the uid of its pod.
+fn running_containers(parent: &Path, local: u32) -> BTreeSet<(String, PathBuf)> {
     let machines = below(parent, &format!("mesoraft-local-{local}-")).into_iter();
     let containers = machines
         .flat_map(|(it, _)| below(&it, "mesoraft-agent-"))
         .flat_map(|(it, _)| below(&it, ""));
-    let has_process = |(container, _): &(PathBuf, String)| {
+    let has_process = |(_, container): &(String, PathBuf)| {
         fs::read(container.join("cgroup.procs")).is_ok_and(|pids| !pids.is_empty())
     };
     let classes = containers
         .flat_map(|(it, _)| ["", "burstable", "besteffort"].map(|class| it.join("pods/kubepods").join(class)));
     classes
         .flat_map(|class| below(&class, "pod"))
-        .filter(|(pod, _)| below(pod, "").iter().any(has_process))
-        .map(|(_, uid)| uid)
+        .flat_map(|(pod, uid)| {
+            below(&pod, "")
+                .into_iter()
+                .map(move |(container, _)| (uid.clone(), container))
+        })
+        .filter(has_process)
         .collect()
 }
 
