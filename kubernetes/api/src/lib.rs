@@ -1,0 +1,21 @@
+//! The JSON types that the Kubernetes manager shares with the commands and the masters. No I/O.
+//!
+//! They are stored, and cross releases: a new field needs a default.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod spec;
+mod status;
+mod version;
+
+pub use spec::{Network, Spec};
+pub use status::{ComponentStatus, Manager, MemberStatus, NodeCounts, Phase, Status, Wait};
+pub use version::Version;
+
+/// The managers' subtree of the ZooKeeper store.
+pub const ROOT: &str = "/mesoraft-kubernetes";
+/// An ephemeral node with the active [`Manager`].
+pub const LEADER: &str = "/mesoraft-kubernetes/leader";
+/// Has an ephemeral child for each running [`Manager`].
+pub const MANAGERS: &str = "/mesoraft-kubernetes/managers";
+/// Has a child with the [`Status`] of each cluster, which is stale while there is no [`LEADER`].
+pub const STATUSES: &str = "/mesoraft-kubernetes/status";

@@ -1,0 +1,2 @@
+//! Runs Kubernetes control planes as Mesos tasks.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
