@@ -3,10 +3,16 @@
 //! They are stored, and cross releases: a new field needs a default.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod access;
+mod overview;
+mod nodes;
 mod spec;
 mod status;
 mod version;
 
+pub use access::{AUTHORIZE_PATH, Access, Grant, Verb};
+pub use overview::{OVERVIEW_PATH, Overview};
+pub use nodes::{NodeRelease, NodesConfig};
 pub use spec::{Network, Spec};
 pub use status::{ComponentStatus, Manager, MemberStatus, NodeCounts, Phase, Status, Wait};
 pub use version::Version;

@@ -11,11 +11,17 @@ use crate::{Acls, Action};
 /// Longest text, in bytes: about 10,000 rules. Rules are tried one by one.
 pub const ACLS_BYTES_MAX: usize = 1 << 20;
 
-/// What `get_endpoints` may name: the paths of Mesos, the snapshot and the ZooKeeper store.
-const PATHS: [&str; 9] = [
+/// What `get_endpoints` may name: the paths of Mesos, the snapshot, the ZooKeeper store and the Kubernetes manager.
+const PATHS: [&str; 15] = [
     "/containerizer/debug",
     "/containers",
     "/files/debug",
+    "/kubernetes/backup",
+    "/kubernetes/create",
+    "/kubernetes/delete",
+    "/kubernetes/kubeconfig",
+    "/kubernetes/restore",
+    "/kubernetes/upgrade",
     "/logging/toggle",
     "/metrics/snapshot",
     "/monitor/statistics",

@@ -35,6 +35,8 @@ pub const ROLES: &str = "/ui/roles";
 pub const WHY_NOT: &str = "/ui/why-not";
 /// [`Events`](crate::view::Events); takes `q`, `kind`, `limit`.
 pub const EVENTS: &str = "/ui/events";
+/// [`kubernetes_api::Overview`].
+pub const KUBERNETES: &str = kubernetes_api::OVERVIEW_PATH;
 /// [`ZkTree`](crate::view::ZkTree); takes `path`, `offset`, `limit`.
 pub const ZOOKEEPER: &str = "/ui/zookeeper";
 /// A [`List`](crate::view::List) of [`ZkSession`](crate::view::ZkSession); takes `q`, `offset`, `limit`.

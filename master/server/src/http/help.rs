@@ -46,6 +46,7 @@ pub(super) fn describe(route: Route) -> &'static str {
         Route::Maintenance(Maintenance::Up) => "POST ends maintenance for a JSON array of machines.",
         Route::ZkNodes => "Nodes of the ZooKeeper store. Query: path, depth, data=false, after.",
         Route::ZkImport => "POST writes a batch of nodes to the ZooKeeper store.",
+        Route::KubernetesAuthorize => "POST authorizes and audits a request to a Kubernetes manager.",
         Route::Page => "The web UI.",
         Route::PageAction => "GET previews a change from the web UI, POST applies it.",
     }

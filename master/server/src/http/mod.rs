@@ -11,6 +11,7 @@ mod flags;
 mod gauges;
 mod guard;
 mod help;
+mod kubernetes;
 mod legacy;
 mod limits;
 mod logging;

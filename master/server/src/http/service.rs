@@ -17,8 +17,8 @@ use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
-    files, help, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect, scheduler,
-    system, weights, zookeeper,
+    files, help, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect,
+    scheduler, system, weights, zookeeper,
 };
 use crate::actor::{self, Context, Input};
 use crate::authentication::Realm;
@@ -68,6 +68,7 @@ pub(super) enum Route {
     Maintenance(maintenance::Endpoint),
     ZkNodes,
     ZkImport,
+    KubernetesAuthorize,
     /// The web UI.
     Page,
     /// Its changes, and their previews.
@@ -86,6 +87,7 @@ impl Route {
             | Route::Snapshot
             | Route::ZkNodes
             | Route::ZkImport
+            | Route::KubernetesAuthorize
             | Route::Logging
             | Route::Teardown
             | Route::PageAction
@@ -142,6 +144,15 @@ impl Edge {
         }
     }
 
+    fn authenticate(&self, route: Route, request: &HttpRequest) -> Result<Option<Arc<str>>, HttpResponse> {
+        let authentication = &self.context.authentication;
+        match authentication.principal_of(route.realm(), request)? {
+            // A Kubernetes cluster runs its administrator's tasks, as a framework would.
+            None if route == Route::KubernetesAuthorize => authentication.principal_of(Some(Realm::Scheduler), request),
+            principal => Ok(principal),
+        }
+    }
+
     async fn route(&self, mut request: HttpRequest) -> HttpResponse {
         if let Some(path) = names::without_term(&request.path) {
             request.path = path;
@@ -153,7 +164,7 @@ impl Edge {
         };
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
         let config = &self.context.config;
-        let caller = match self.context.authentication.principal_of(route.realm(), &request) {
+        let caller = match self.authenticate(route, &request) {
             Ok(principal) => Caller::new(config, &request, principal),
             Err(refusal) => {
                 config.audit_log.begin(&request, None).settle(Some(refusal.status));
@@ -303,6 +314,7 @@ impl Edge {
             Route::Operation(endpoint) => operations::endpoint(&self.context, endpoint, request, caller).await,
             Route::ZkNodes => zookeeper::nodes(&self.context, caller, &request).await,
             Route::ZkImport => zookeeper::import(&self.context, caller, &request).await.into(),
+            Route::KubernetesAuthorize => kubernetes::authorize(&self.context, caller, &request).await,
             Route::Weights => weights::endpoint(&self.context, caller, request).await,
             Route::Page | Route::PageAction => self.web.answer(&request, caller).await,
             _ => legacy::read(&self.context, caller, route, request).await,
@@ -324,6 +336,7 @@ fn routes() -> Routes<Route> {
         .route("/raft/snapshot", Route::Snapshot)
         .route("/zookeeper/nodes", Route::ZkNodes)
         .route("/zookeeper/import", Route::ZkImport)
+        .route(kubernetes_api::AUTHORIZE_PATH, Route::KubernetesAuthorize)
         .route("/logging/recent", Route::RecentLog)
         .route("/logging/toggle", Route::Logging)
         .route("/allocator/offer_constraints_debug", Route::OfferConstraintsDebug)

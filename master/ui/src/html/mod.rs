@@ -10,6 +10,7 @@ mod events;
 mod failovers;
 mod files;
 mod frameworks;
+mod kubernetes;
 mod masters;
 mod overview;
 mod parts;
@@ -42,7 +43,7 @@ pub const ASSETS: [(&str, &str, &str); 3] = [
     (path::ICON, "image/svg+xml", include_str!("../../assets/icon.svg")),
 ];
 
-const NAVIGATION: [(&str, &str); 10] = [
+const NAVIGATION: [(&str, &str); 11] = [
     (path::OVERVIEW, "Overview"),
     (path::MASTERS, "Masters"),
     (path::FAILOVERS, "Failovers"),
@@ -52,6 +53,7 @@ const NAVIGATION: [(&str, &str); 10] = [
     (path::ROLES, "Roles"),
     (path::WHY_NOT, "Why not?"),
     (path::EVENTS, "Events"),
+    (path::KUBERNETES, "Kubernetes"),
     (path::ZOOKEEPER, "ZooKeeper"),
 ];
 

@@ -41,6 +41,7 @@ use self::derived::Derived;
 use self::query::{Format, Query};
 use self::respond::View;
 use super::caller::Caller;
+use super::kubernetes;
 use super::proxy::Forwarder;
 use super::service::confirm_lead;
 use crate::actor::Context;
@@ -161,6 +162,10 @@ impl Web {
             path::FILE => Box::new(sandbox::file(self, query).await?),
             path::ROLES => Box::new(self.scene(query).await?.read(roles::roles).await?),
             path::EVENTS => Box::new(self.read(query, events::events).await?),
+            path::KUBERNETES => Box::new(
+                self.read(query, |web, query| kubernetes::overview(&web.context, &query.rights))
+                    .await?,
+            ),
             path::ZOOKEEPER => Box::new(self.read(query, zookeeper::tree).await?),
             path::ZOOKEEPER_SESSIONS => Box::new(self.read(query, zookeeper::sessions).await?),
             path::ACTION => Box::new(self.scene(query).await?.read(preview::preview).await?),
