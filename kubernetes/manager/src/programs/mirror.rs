@@ -1,0 +1,65 @@
+//! Fills a folder that serves as `--mirror`.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use kubernetes_api::Version;
+
+use super::Progress;
+use super::cache::{persist, sha256};
+use super::layout::{Artifact, Layout, SERVERS};
+use super::source::Source;
+
+/// The verified files of one version.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Mirrored {
+    /// The folder of the Kubernetes programs, including kubectl.
+    pub programs: PathBuf,
+    /// etcd's release archive.
+    pub etcd_archive: PathBuf,
+}
+
+/// Adds a version's downloads and checksum files to `root`, from the official hosts or another `mirror`. Intact files
+/// are kept, so a complete folder needs no network. The `architecture`, such as `arm64`, defaults to this machine's.
+pub async fn fill_mirror(
+    root: &Path,
+    mirror: Option<&str>,
+    version: Version,
+    architecture: Option<&str>,
+    progress: Progress<'_>,
+) -> Result<Mirrored> {
+    version.check_supported().map_err(anyhow::Error::msg)?;
+    let (source, mut layout) = (Source::new(mirror)?, Layout::for_this_machine(version)?);
+    layout.architecture = architecture.unwrap_or(layout.architecture);
+    fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
+    for name in SERVERS.into_iter().chain(["kubectl"]) {
+        add(root, &source, &layout.program(name), 0o755, progress).await?;
+    }
+    add(root, &source, &layout.cni_archive(), 0o644, progress).await?;
+    Ok(Mirrored {
+        programs: root.join(layout.program("kubectl").folder),
+        etcd_archive: add(root, &source, &layout.etcd_archive(), 0o644, progress).await?,
+    })
+}
+
+async fn add(root: &Path, source: &Source, artifact: &Artifact, mode: u32, progress: Progress<'_>) -> Result<PathBuf> {
+    let folder = root.join(&artifact.folder);
+    let (path, checksums_path) = (folder.join(&artifact.name), folder.join(&artifact.checksums));
+    if let Ok(checksums) = fs::read(&checksums_path)
+        && path.is_file()
+        && artifact.find_checksum(&checksums) == Some(sha256(&path).await?)
+    {
+        return Ok(path);
+    }
+    let (hash, checksums) = source.checksum(artifact, root).await?;
+    let file = source.fetch(artifact, &hash, root, progress).await?;
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    for (file, path, mode) in [(file, &path, mode), (checksums, &checksums_path, 0o644)] {
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        persist(file, path).await?;
+    }
+    Ok(path)
+}
