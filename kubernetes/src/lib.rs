@@ -14,6 +14,7 @@
 //! | `placement/` | which offer a pod goes to; pure |
 //! | `nodes.rs`, `agents.rs` | one Node for each agent |
 //! | `task_mode/kubelet_api/` | logs, exec, attach and what pods use, for all agents |
+//! | `api_proxy/` | one address for several API servers |
 //! | `election/` | one of several processes is the framework |
 //! | `cluster.rs`, `copies.rs` | everything that is written to the API server, and what is watched there |
 //! | `status_port.rs`, `metrics.rs` | health and metrics of the process itself |
@@ -23,6 +24,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod agents;
+pub mod api_proxy;
 mod cluster;
 mod conditions;
 mod config;

@@ -2,3 +2,4 @@
 
 pub(crate) mod framework;
 pub(crate) mod node;
+mod nodes_config;

@@ -50,6 +50,8 @@ pub struct KubeletsOptions {
     pub config: KubeletsConfig,
     /// Also applies to running nodes.
     pub memory_accounting: MemoryAccounting,
+    /// The cluster has a manager, which names the nodes' programs and the API servers in a ConfigMap.
+    pub is_managed: bool,
 }
 
 impl From<KubeletsConfig> for KubeletsOptions {
@@ -57,6 +59,7 @@ impl From<KubeletsConfig> for KubeletsOptions {
         KubeletsOptions {
             config,
             memory_accounting: MemoryAccounting::default(),
+            is_managed: false,
         }
     }
 }

@@ -65,8 +65,10 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
     else {
         return NodeFacts::Foreign;
     };
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let standing = conditions
+    let conditions = || node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    // The node controller also adds `Ready` to a Node that never had a kubelet.
+    let ready = conditions().find(|it| it.type_ == "Ready" && it.reason.as_deref() != Some("NodeStatusNeverUpdated"));
+    let standing = conditions()
         .find(|condition| condition.type_ == CONDITION)
         .map(|condition| Standing {
             reason: condition.reason.clone().unwrap_or_default(),
@@ -81,6 +83,7 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
         agent: agent.cloned().unwrap_or_default(),
         labels,
         standing: standing.unwrap_or_default(),
+        is_kubelet_ready: ready.map(|it| it.status == "True"),
     }
 }
 

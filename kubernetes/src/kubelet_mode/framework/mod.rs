@@ -47,6 +47,7 @@ use crate::agents::Agents;
 use crate::cluster::Cluster;
 use crate::copies::watched;
 use crate::identity::Identity;
+use crate::kubelet_mode::nodes_config;
 use crate::metrics::Metrics;
 use crate::names::ROLE;
 use crate::{Config, RunError, framework_info, nodes};
@@ -56,6 +57,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// How often it is shown Nodes and namespaces.
 const CLUSTER_INTERVAL: Duration = Duration::from_millis(250);
 const CLUSTER_INTERVAL_PER_NODE: Duration = Duration::from_micros(500);
+const WATCH_RETRY: Duration = Duration::from_secs(1);
 const INPUTS_MAX: usize = 1024;
 /// Asks a mesoraft master to offer the resources of lost and exchanged tasks to this framework first.
 const REOFFER: &str = "mesoraft/reoffer";
@@ -64,6 +66,7 @@ const REOFFER: &str = "mesoraft/reoffer";
 pub(crate) struct Kubelets {
     config: KubeletsConfig,
     accounting: MemoryAccounting,
+    is_managed: bool,
     extender: Arc<Extender>,
     cluster: Cluster,
     budgets: Store<PodDisruptionBudget>,
@@ -85,6 +88,7 @@ impl Kubelets {
         Ok(Kubelets {
             config: options.config,
             accounting: options.memory_accounting,
+            is_managed: options.is_managed,
             // Not awaited: the ClusterRole of 0.2.0 does not allow it, and budgets only rank victims.
             budgets: watched(&cluster, watcher::Config::default(), beside),
             extender,
@@ -115,10 +119,14 @@ impl Kubelets {
             self.nodes.clone(),
             sender.clone(),
         ));
+        if self.is_managed {
+            beside.spawn(follow_manager(self.cluster.clone(), sender.clone()));
+        }
         self.extender.lead(sender);
         let mut state = State::new(
             self.config.clone(),
             self.accounting,
+            self.is_managed,
             config.roles.clone(),
             seams.random_u64(),
             Instant::now(),
@@ -190,6 +198,7 @@ impl Kubelets {
     fn budgets(&self) -> Input {
         let budget = |it: Arc<PodDisruptionBudget>| {
             Some(Budget {
+                name: it.name_any(),
                 namespace: it.namespace()?,
                 selector: it.spec.as_ref()?.selector.clone()?.try_into().ok()?,
                 allowed: it
@@ -266,6 +275,25 @@ async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::S
             && inputs.send(input).await.is_err()
         {
             return;
+        }
+    }
+}
+
+async fn follow_manager(cluster: Cluster, inputs: mpsc::Sender<Input>) {
+    let (mut versions, mut trouble) = (nodes_config::watch(&cluster), Recurring::default());
+    while let Some(version) = versions.next().await {
+        match version {
+            Ok(config) => {
+                if inputs.send(Input::Managed(config)).await.is_err() {
+                    return;
+                }
+            }
+            Err(error) => {
+                if trouble.is_due(Instant::now()) {
+                    tracing::warn!(error, "cannot read the manager's ConfigMap; retrying");
+                }
+                sleep(WATCH_RETRY).await;
+            }
         }
     }
 }

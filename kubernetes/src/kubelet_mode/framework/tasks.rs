@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use kubernetes_api::{NodeRelease, NodesConfig};
+use proto::v1::command_info::Uri;
 use proto::v1::{CommandInfo, DurationInfo, ExecutorInfo, KillPolicy, Resource, TaskInfo, executor_info, value};
 
 use crate::kubelet_mode::node::protocol::{Assignment, encode};
@@ -98,11 +100,23 @@ pub(super) fn memory_limit(megabytes: f64) -> (String, value::Scalar) {
     ("mem".to_owned(), value::Scalar { value: megabytes })
 }
 
+/// The executor unpacks the archive itself, once it has verified the checksum.
+fn downloads(release: &NodeRelease) -> impl Iterator<Item = Uri> {
+    release.files.iter().map(|(name, checksum)| Uri {
+        value: format!("{}/{checksum}/{name}", release.base_url),
+        executable: Some(name != NodeRelease::CNI_PLUGINS),
+        extract: Some(false),
+        cache: Some(true),
+        output_file: None,
+    })
+}
+
 /// Where tasks go.
 pub(super) struct Destination<'a> {
     pub(super) agent: &'a str,
     pub(super) executor: &'a str,
     pub(super) command: &'a str,
+    pub(super) managed: Option<&'a NodesConfig>,
     pub(super) drain_timeout: Duration,
 }
 
@@ -119,6 +133,7 @@ impl Destination<'_> {
             name: Some("Kubernetes node".to_owned()),
             command: Some(CommandInfo {
                 value: Some(self.command.to_owned()),
+                uris: self.managed.iter().flat_map(|it| downloads(&it.release)).collect(),
                 ..CommandInfo::default()
             }),
             shutdown_grace_period: Some(duration(SHUTDOWN_GRACE)),

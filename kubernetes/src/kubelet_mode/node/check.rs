@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::groups::{Driver, MOUNT};
 use super::protocol::NodePrograms;
-use super::runtime::{Health, Runtime, Version};
+use super::runtime::{CniDirectories, Health, Runtime, Version};
 use super::services::{Bootstrap, has_certificate};
 use crate::cluster::with_causes;
 
@@ -34,6 +34,7 @@ pub(super) struct Findings {
     pub(super) network_problem: Option<String>,
     /// `None` if the runtime has not responded.
     pub(super) driver: Option<Driver>,
+    pub(super) cni: CniDirectories,
 }
 
 /// Says what keeps this machine from becoming a node; empty if nothing does. With the text of a bootstrap kubeconfig it also checks
@@ -158,6 +159,7 @@ fn judge_runtime(socket: &str, answer: Result<(Version, Driver, Health), tonic::
         }
     }
     findings.driver = Some(driver);
+    findings.cni = health.cni().unwrap_or_default();
     findings
 }
 

@@ -1,7 +1,7 @@
 //! The loop of the node executor. What it knows is in a file of its sandbox before it acts on it, so its process may die at any time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::check::{Findings, examine};
 use super::groups::{self, Groups};
+use super::managed::{self, ApiAccess, Installer};
 use super::memory::Memory;
 use super::pod_tasks::{Ending, PodTasks};
 use super::pod_watch::PodWatch;
@@ -58,6 +59,9 @@ struct Node {
     agent: Executor,
     known: Checkpoint,
     stored: Checkpoint,
+    sandbox: PathBuf,
+    installer: Installer,
+    api: ApiAccess,
     services: Services,
     ports: PortGuard,
     bootstrap: Option<String>,
@@ -94,6 +98,9 @@ pub fn run_node_executor(config: ExecutorConfig, seams: Seams) -> LocalBoxFuture
             agent,
             stored: known.clone(),
             known,
+            sandbox: std::env::current_dir()?,
+            installer: Installer::default(),
+            api: ApiAccess::default(),
             services: Services::adopt(),
             ports: PortGuard::default(),
             bootstrap: None,
@@ -132,10 +139,11 @@ impl Node {
                 () = &mut upgrade, if !is_upgraded => is_upgraded = true,
                 _ = ticks.tick() => {}
             }
+            let api = self.keep_api();
             self.examine();
             self.enforce_kills();
             // A full disk or a refused write keeps new pods away, but is no reason to end those that run.
-            let results = [self.keep_services(), self.settle_tasks(), self.save()];
+            let results = [api, self.keep_services(), self.settle_tasks(), self.save()];
             if self.known == self.stored {
                 self.send_updates().await;
             }
@@ -203,7 +211,10 @@ impl Node {
     fn launch(&mut self, task: TaskInfo) {
         let id = task.task_id.value;
         match serde_json::from_slice(&task.data.unwrap_or_default()) {
-            Ok(Assignment::Node(settings)) => self.known.node = Some((id.clone(), *settings)),
+            Ok(Assignment::Node(mut settings)) => {
+                managed::use_fetched(&mut settings, &self.sandbox);
+                self.known.node = Some((id.clone(), *settings));
+            }
             Ok(Assignment::Pod(share)) if self.known.node.is_some() => {
                 self.known.pods.launch(&id, share, SystemTime::now());
             }
@@ -251,6 +262,17 @@ impl Node {
                 self.bootstrap = Some(bootstrap);
                 (self.checks, self.checked_at, self.findings) = (JoinSet::new(), None, None);
             }
+            Order::ApiServers(servers) => {
+                if let Some((
+                    _,
+                    NodeSettings {
+                        managed: Some(managed), ..
+                    },
+                )) = &mut self.known.node
+                {
+                    managed.api_servers = servers;
+                }
+            }
             Order::Burst(bursts) => self.known.bursts = bursts,
             Order::Ports(ports) => {
                 if let Some((_, settings)) = &mut self.known.node {
@@ -281,8 +303,25 @@ impl Node {
         self.checked_at = Some(Instant::now());
         let (programs, is_started) = (settings.programs.clone(), self.known.is_started);
         let bootstrap = self.bootstrap.clone().filter(|_| !self.services.has_joined());
-        self.checks
-            .spawn(async move { examine(&programs, bootstrap.as_deref(), is_started).await });
+        let (installer, managed) = (self.installer.clone(), settings.managed.clone());
+        self.checks.spawn(async move {
+            match managed.filter(|_| !is_started) {
+                Some(managed) => installer.run(managed.release, &programs, bootstrap.as_deref()).await,
+                None => examine(&programs, bootstrap.as_deref(), is_started).await,
+            }
+        });
+    }
+
+    fn keep_api(&mut self) -> io::Result<()> {
+        match self
+            .known
+            .node
+            .as_mut()
+            .and_then(|(_, settings)| settings.managed.as_mut())
+        {
+            Some(managed) => self.api.keep(&mut managed.api_servers, self.services.has_joined()),
+            None => Ok(()),
+        }
     }
 
     fn keep_services(&mut self) -> io::Result<()> {
@@ -418,6 +457,7 @@ impl Node {
             is_started: self.known.is_started,
             bursts: Some(self.known.bursts),
             ports: settings.agent_ports.clone(),
+            managed: settings.managed.clone(),
             has_joined: self.services.has_joined(),
             problems: problems.chain(errors.map(|error| error.to_string())).collect(),
             network_problem: self

@@ -11,6 +11,7 @@
 //! | `upgrade.rs` | switching to a newly installed binary |
 //! | `services.rs`, `daemon.rs` | kubelet and kube-proxy: their settings, and keeping them running |
 //! | `evictions.rs` | a last chance for budgets when Mesos shuts the executor down |
+//! | `managed/` | in a managed cluster: fetched programs, CNI plugins, and the local address of the API |
 //! | `check.rs` | what the machine lacks |
 //! | `groups.rs` | the pods' cgroups, with either cgroup driver |
 //! | `memory/` | bursting, and evictions under memory pressure |
@@ -26,6 +27,7 @@ mod evictions;
 mod executor;
 mod groups;
 mod isolation;
+mod managed;
 mod memory;
 mod pod_state;
 mod pod_tasks;

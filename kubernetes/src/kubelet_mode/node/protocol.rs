@@ -2,10 +2,11 @@
 //!
 //! Mesos may lose messages, so each one states a fact that can be repeated.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use kubernetes_api::NodesConfig;
 use serde::{Deserialize, Serialize};
 
 /// Megabytes of the node's task that pods cannot use: they are for executor, kubelet and kube-proxy. Without this gap one greedy
@@ -53,6 +54,9 @@ pub(crate) struct NodeSettings {
     #[serde(default)]
     pub(crate) agent_ports: Vec<(u64, u64)>,
     pub(crate) drain_seconds: u64,
+    /// Every further task has to repeat its downloads, like the command.
+    #[serde(default)]
+    pub(crate) managed: Option<NodesConfig>,
 }
 
 /// What a task adds to the node for one pod.
@@ -83,6 +87,8 @@ pub(crate) enum Order {
     Burst(bool),
     /// [`NodeSettings::agent_ports`].
     Ports(Vec<(u64, u64)>),
+    /// Replaces the list in [`NodeSettings::managed`].
+    ApiServers(Vec<SocketAddr>),
     /// End the node.
     Stop,
 }
@@ -106,6 +112,9 @@ pub(crate) struct Report {
     /// [`NodeSettings::agent_ports`].
     #[serde(default)]
     pub(crate) ports: Vec<(u64, u64)>,
+    /// [`NodeSettings::managed`].
+    #[serde(default)]
+    pub(crate) managed: Option<NodesConfig>,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

@@ -3,7 +3,7 @@
 //! Source of names and field numbers: `k8s.io/cri-api`, `pkg/apis/runtime/v1/api.proto`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::uri::PathAndQuery;
@@ -38,7 +38,30 @@ pub(super) struct Health {
     pub(super) info: BTreeMap<String, String>,
 }
 
+/// The places where a runtime looks for its pod network.
+#[derive(Clone, Debug, serde::Deserialize)]
+pub(super) struct CniDirectories {
+    #[serde(rename = "PluginDirs")]
+    pub(super) plugins: Vec<PathBuf>,
+    #[serde(rename = "PluginConfDir")]
+    pub(super) configurations: PathBuf,
+}
+
+impl Default for CniDirectories {
+    fn default() -> Self {
+        CniDirectories {
+            plugins: vec!["/opt/cni/bin".into()],
+            configurations: "/etc/cni/net.d".into(),
+        }
+    }
+}
+
 impl Health {
+    /// Only containerd reports them.
+    pub(super) fn cni(&self) -> Option<CniDirectories> {
+        serde_json::from_str(self.info.get("cniconfig")?).ok()
+    }
+
     /// The driver of containerd's default runtime.
     fn configured_driver(&self) -> Option<Driver> {
         let config: serde_json::Value = serde_json::from_str(self.info.get("config")?).ok()?;

@@ -27,7 +27,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 const ISOLATION_INTERVAL: Duration = Duration::from_secs(2);
 
-fn home(file: &str) -> PathBuf {
+pub(super) fn home(file: &str) -> PathBuf {
     Path::new(HOME).join(file)
 }
 
@@ -39,7 +39,7 @@ pub(super) fn has_certificate() -> bool {
 /// A kubeconfig that works on another machine.
 pub(crate) struct Bootstrap {
     /// PEM.
-    authority: Vec<u8>,
+    pub(super) authority: Vec<u8>,
 }
 
 impl Bootstrap {

@@ -178,10 +178,16 @@ impl State {
             .report
             .as_ref()
             .map_or_else(|| tasks::command(&self.config.executor), |it| it.command.clone());
+        let managed = node
+            .report
+            .as_ref()
+            .map_or(self.managed(), |it| it.managed.as_ref())
+            .cloned();
         let destination = Destination {
             agent,
             executor: &node.id,
             command: &command,
+            managed: managed.as_ref(),
             drain_timeout: self.config.drain_timeout,
         };
         let task = destination.task(&id, name, self.offers.take(place, wish)?, &Assignment::Pod(share));

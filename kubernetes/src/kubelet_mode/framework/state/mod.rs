@@ -12,13 +12,16 @@
 //! | `vacancies.rs` | how resources pass from one task to the next |
 //! | `pods.rs` | what follows when pods and tasks differ |
 //! | `nodes.rs` | joining and leaving, and what a Node says |
+//! | `rollout.rs` | which node of a managed cluster is replaced next |
 
 mod launches;
+mod messages;
 mod nodes;
 mod offers;
 mod placement;
 mod pods;
 mod preemption;
+mod rollout;
 #[cfg(test)]
 mod tests;
 mod vacancies;
@@ -29,17 +32,19 @@ use std::time::{Duration, SystemTime};
 
 use proto::v1::scheduler::Event;
 use proto::v1::task_status::Source;
-use proto::v1::{InverseOffer, OfferId, TaskInfo, TaskState, TaskStatus};
+use proto::v1::{InverseOffer, TaskState, TaskStatus};
 use tokio::time::Instant;
 
+pub(super) use self::messages::{Action, Input, Removal};
 pub(super) use self::nodes::{NodeFacts, Standing};
 pub(super) use self::placement::{Bind, BindReply, Filter};
 pub(super) use self::preemption::{Budget, Preempt};
-use super::pod::{Facts, PodName};
+use self::rollout::{Programs, Replacement};
+use super::pod::Facts;
 use super::tasks::{Purpose, Size};
 use super::{KubeletsConfig, MemoryAccounting};
 use crate::agents::Agents;
-use crate::kubelet_mode::node::protocol::{Order, Report};
+use crate::kubelet_mode::node::protocol::Report;
 
 /// How often all pods, tasks and nodes are compared.
 const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
@@ -51,99 +56,6 @@ const SETTLE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(3);
 /// A task that never existed, on an agent that never did. It is asked for behind all others, so its answer says that they are known.
 pub(super) const LAST_QUESTION: &str = "end-of-reconciliation";
-
-pub(super) enum Input {
-    Subscribed,
-    Disconnected,
-    Mesos(Box<Event>),
-    Agents(Arc<Agents>),
-    /// All pods, by uid.
-    Pods(BTreeMap<String, Facts>),
-    Pod(Box<Facts>),
-    PodGone(String),
-    /// All Nodes by name, and all namespaces with the roles they name.
-    Cluster(BTreeMap<String, NodeFacts>, BTreeMap<String, Option<String>>),
-    Budgets(Vec<Budget>),
-    Filter(Box<Filter>),
-    Preempt(Box<Preempt>),
-    Bind(Bind),
-    /// The answer to [`Action::Verify`]: the pod of this task has no node.
-    Unbound(String),
-    /// The master may not have heard which offers are wanted, or that some were given back.
-    CallFailed(Vec<OfferId>),
-}
-
-pub(super) enum Action {
-    Launch(Vec<OfferId>, Vec<TaskInfo>),
-    Decline(Vec<OfferId>),
-    /// Revives these roles and suppresses the others.
-    Want(BTreeSet<String>),
-    Acknowledge(Box<TaskStatus>),
-    /// Ids of tasks and their agents.
-    Reconcile(Vec<(String, String)>),
-    /// All tasks, then [`LAST_QUESTION`].
-    ReconcileAll,
-    AcceptInverseOffer(OfferId),
-    Tell {
-        agent: String,
-        executor: String,
-        order: Order,
-    },
-    /// Asks the master to offer to this role what the order frees, then sends it.
-    Exchange {
-        agent: String,
-        role: String,
-        executor: String,
-        order: Order,
-    },
-    /// Reports that a running pod waits for resources.
-    Defer {
-        pod: PodName,
-        why: String,
-    },
-    /// Sends [`Order::Join`] with the newest token.
-    Join {
-        agent: String,
-        executor: String,
-    },
-    /// `with` are task and agent; a node that is not on Mesos has neither.
-    Bind {
-        pod: PodName,
-        node: String,
-        with: Option<(String, String)>,
-        reply: BindReply,
-    },
-    /// Reads the pod from the API server itself, since the watch may be behind.
-    Verify {
-        pod: PodName,
-        task: String,
-    },
-    Remove {
-        pod: PodName,
-        how: Removal,
-        why: String,
-    },
-    Publish {
-        node: String,
-        agent: String,
-        labels: BTreeMap<String, String>,
-        standing: Standing,
-    },
-    /// Changes this Node, which makes kube-scheduler try waiting pods again.
-    Nudge(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Removal {
-    /// As its PodDisruptionBudget allows.
-    Evict,
-    /// With its grace period; the kubelet confirms.
-    Delete,
-    /// The same, marked as a victim.
-    Preempt,
-    /// At once: nothing of it runs.
-    Purge,
-}
 
 struct Task {
     agent: String,
@@ -230,6 +142,8 @@ impl Pauses {
 pub(super) struct State {
     config: KubeletsConfig,
     accounting: MemoryAccounting,
+    programs: Programs,
+    replacement: Option<Replacement>,
     /// The first is that of nodes, and of namespaces that name none.
     roles: Vec<String>,
     now: Instant,
@@ -278,6 +192,7 @@ impl State {
     pub(super) fn new(
         config: KubeletsConfig,
         accounting: MemoryAccounting,
+        is_managed: bool,
         roles: Vec<String>,
         nonce: u64,
         now: Instant,
@@ -285,6 +200,12 @@ impl State {
         State {
             config,
             accounting,
+            programs: if is_managed {
+                Programs::Unknown
+            } else {
+                Programs::Installed
+            },
+            replacement: None,
             roles,
             now,
             wall: SystemTime::UNIX_EPOCH,
@@ -329,6 +250,7 @@ impl State {
             self.pauses.0.retain(|_, until| *until > now);
             self.ask();
             if self.is_reconciled {
+                self.audit_rollout();
                 let occupancy = self.audit_pods();
                 self.audit_vacancies();
                 self.audit_tasks();
@@ -405,6 +327,7 @@ impl State {
                 self.placements.waiting.remove(&uid);
             }
             Input::Cluster(nodes, roles) => (self.stored_nodes, self.namespace_roles) = (nodes, roles),
+            Input::Managed(config) => self.programs = Programs::Managed(config),
             Input::Filter(filter) => self.filter(*filter),
             Input::Budgets(budgets) => self.preemptions.budgets = budgets,
             Input::Preempt(question) => self.propose_victims(*question),
@@ -573,7 +496,7 @@ impl State {
         self.nodes.get(agent)?.report.as_ref()
     }
 
-    /// Whether the executor knows [`Order::Shrink`].
+    /// Whether the executor knows `Order::Shrink`.
     fn can_shrink(&self, agent: &str) -> bool {
         self.report(agent).is_some_and(|report| report.bursts.is_some())
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use proto::v1::{TaskState, TaskStatus, Unavailability};
 
 use super::pods::Occupancy;
+use super::rollout::{Programs, UPGRADING};
 use super::{Action, Node, RETRY, SETTLE, State, Task};
 use crate::agents::Agent;
 use crate::kubelet_mode::framework::pod::Facts;
@@ -36,6 +37,8 @@ pub(crate) enum NodeFacts {
         agent: String,
         labels: BTreeMap<String, String>,
         standing: Standing,
+        /// `None` if it has never had a kubelet.
+        is_kubelet_ready: Option<bool>,
     },
 }
 
@@ -88,7 +91,8 @@ impl State {
                     task.state.as_str_name(),
                     status.message()
                 );
-                if node.task.state == TaskState::TaskStaging && task.state == TaskState::TaskFailed {
+                let never_ran = node.task.state == TaskState::TaskStaging && task.state == TaskState::TaskFailed;
+                if never_ran && !status.message().contains("fetch") {
                     why = format!(
                         "{why}: is '{}' installed on the machine? See --executor",
                         self.config.executor
@@ -166,7 +170,9 @@ impl State {
 
     pub(super) fn is_leaving(&self, agent: &str) -> bool {
         let is_ending = |node: &Node| node.task.state == TaskState::TaskKilling || node.task.is_released;
-        self.nodes.get(agent).is_some_and(is_ending) || self.is_due_for_maintenance(agent)
+        self.nodes.get(agent).is_some_and(is_ending)
+            || self.is_due_for_maintenance(agent)
+            || self.replacement_of(agent).is_some()
     }
 
     /// Whether an agent without an executor gets a new one.
@@ -195,6 +201,9 @@ impl State {
         let Some(agent) = self.agent_ids.get(name).and_then(|id| self.agents.get(id)) else {
             return Standing::new("AgentGone", "the Mesos agent is unreachable or gone");
         };
+        if let Some(replacement) = self.replacement_of(&agent.id) {
+            return Standing::new(UPGRADING, &replacement.progress);
+        }
         if agent.is_draining || self.is_leaving(&agent.id) {
             return Standing::new("Draining", "the Mesos agent is drained, or due for maintenance");
         }
@@ -203,6 +212,9 @@ impl State {
                 _ if !self.is_chosen(agent) => "the Mesos agent lacks the framework's --attributes".to_owned(),
                 Some(why) => why.clone(),
                 None if self.nodes.contains_key(&agent.id) => "the node's executor has not reported yet".to_owned(),
+                None if matches!(self.programs, Programs::Unknown) => {
+                    "the manager has not named the node's programs".to_owned()
+                }
                 None => format!(
                     "waiting for Mesos to offer {} cpus and {NODE_MEGABYTES} mem for the kubelet to the role '{}'",
                     NODE_SIZE.demand().cpus,
@@ -252,7 +264,8 @@ impl State {
                         .remove(id)
                         .map(|offer| Action::AcceptInverseOffer(offer.id)),
                 );
-            } else if agent.is_active && !self.pauses.has("executor", id) {
+            } else if agent.is_active && !self.pauses.has("executor", id) && !matches!(self.programs, Programs::Unknown)
+            {
                 self.vacant.insert(id.clone());
             }
             names.insert(name.clone());
@@ -318,10 +331,11 @@ impl State {
     fn guide(&mut self, agent: &Agent, occupancy: &Occupancy) {
         let (id, next) = (&agent.id, self.now + RETRY);
         let is_emptied = self.is_leaving(id) && !occupancy.inhabited.contains(id);
+        let is_orphaned = self.report(id).is_some() && self.may_be_orphaned(agent);
         let is_published = matches!(self.stored_nodes.get(&agent.host.node), Some(NodeFacts::Ours { .. }));
         let Some(node) = self.nodes.get_mut(id) else { return };
         match &node.report {
-            _ if is_emptied => {
+            _ if is_emptied || is_orphaned => {
                 node.task.is_released = true;
                 if self.pauses.allow("stop", &node.id, next) {
                     self.tell(id, Order::Stop);
@@ -356,6 +370,7 @@ impl State {
                     agent,
                     labels,
                     standing: stored,
+                    ..
                 }),
                 listed,
             ) => {
@@ -368,6 +383,7 @@ impl State {
                     (listed.id.clone(), listed.labels.clone())
                 })
             }
+            (_, Some(listed)) if self.may_be_orphaned(listed) => return,
             (_, Some(listed)) => (listed.id.clone(), listed.labels.clone()),
             (_, None) => return,
         };
@@ -423,6 +439,7 @@ impl State {
                     agent: &agent.id,
                     executor: &id,
                     command: &settings.command.clone(),
+                    managed: self.managed(),
                     drain_timeout: self.config.drain_timeout,
                 };
                 let mut own = destination.task(
@@ -457,6 +474,7 @@ impl State {
             agent_megabytes: size.megabytes,
             agent_ports: agent.ports.clone(),
             drain_seconds: config.drain_timeout.as_secs(),
+            managed: self.managed().cloned(),
         }
     }
 }

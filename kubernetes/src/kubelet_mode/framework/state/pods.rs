@@ -177,7 +177,11 @@ impl State {
         let (how, why) = if self.is_stranded(pod, agent) && (pod.is_deleted || !self.will_return(agent)) {
             (Removal::Purge, "it ended with an earlier executor of its node")
         } else if self.is_leaving(agent) {
-            return (!pod.is_daemon).then(|| (Removal::Evict, "Mesos is reclaiming the machine".to_owned()));
+            let why = match self.replacement_of(agent) {
+                Some(_) => "its node is being upgraded",
+                None => "Mesos is reclaiming the machine",
+            };
+            return (!pod.is_daemon).then(|| (Removal::Evict, why.to_owned()));
         } else if is_killed_for(DRAIN_NOTICE.max(self.config.drain_timeout - margin)) {
             (
                 Removal::Delete,

@@ -36,6 +36,7 @@ pub(crate) struct Preempt {
 
 /// A PodDisruptionBudget.
 pub(crate) struct Budget {
+    pub(crate) name: String,
     pub(crate) namespace: String,
     pub(crate) selector: Selector,
     pub(crate) allowed: i32,

@@ -1,18 +1,20 @@
 //! The state against a small model of master, executor and API server, which checks the invariants at every action.
 
+mod rollout;
 mod sharing;
 
 use proptest::prelude::*;
 use proto::ext::resource::{allocated, scalar};
 use proto::v1::master::response::{GetAgents, get_agents};
 use proto::v1::scheduler::event;
-use proto::v1::{AgentInfo, Attribute, Offer, agent_info, task_status, value};
+use proto::v1::{AgentInfo, Attribute, Offer, OfferId, agent_info, task_status, value};
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::kubelet_mode::framework::pod::PodName;
 use crate::kubelet_mode::framework::resources::PodResources;
 use crate::kubelet_mode::node::NodePrograms;
-use crate::kubelet_mode::node::protocol::encode;
+use crate::kubelet_mode::node::protocol::{Order, encode};
 
 const AGENT: &str = "S1";
 const NODE: &str = "n1";
@@ -96,6 +98,7 @@ fn state(nonce: u64, now: Instant) -> State {
     State::new(
         config,
         MemoryAccounting::Requests,
+        false,
         vec!["*".to_owned()],
         nonce << 32,
         now,
@@ -229,6 +232,7 @@ impl World {
             agent: AGENT.to_owned(),
             labels: BTreeMap::new(),
             standing: Standing::default(),
+            is_kubelet_ready: Some(true),
         };
         self.feed(vec![
             Input::Agents(Arc::new(Agents::of(

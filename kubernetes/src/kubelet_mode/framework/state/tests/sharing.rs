@@ -108,6 +108,7 @@ fn only_the_necessary_victims_of_the_lowest_priority_are_evicted() {
     let mut world = world();
     let selector = Selector::from_iter([("app", "a")]);
     world.feed(vec![Input::Budgets(vec![Budget {
+        name: "budget".to_owned(),
         namespace: String::new(),
         selector,
         allowed: 0,

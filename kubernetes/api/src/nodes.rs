@@ -1,0 +1,44 @@
+//! The settings that the manager passes to a cluster's framework and nodes, through a ConfigMap.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Version;
+
+/// The content of the ConfigMap. It contains no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodesConfig {
+    /// Nodes of another version are replaced.
+    pub release: NodeRelease,
+    /// Includes servers that are down or still joining.
+    pub api_servers: Vec<SocketAddr>,
+}
+
+impl NodesConfig {
+    /// The ConfigMap's namespace.
+    pub const NAMESPACE: &str = "kube-system";
+    /// The ConfigMap's name.
+    pub const NAME: &str = "mesoraft-nodes";
+    /// The key of this value's JSON.
+    pub const KEY: &str = "nodes.json";
+}
+
+/// The programs of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRelease {
+    /// The version of kubelet and kube-proxy.
+    pub version: Version,
+    /// A file is served at `BASE_URL/SHA256/NAME`.
+    pub base_url: String,
+    /// The SHA-256 of each file in hex, by name.
+    pub files: BTreeMap<String, String>,
+}
+
+impl NodeRelease {
+    /// The names of the files.
+    pub const FILES: [&str; 3] = ["kubelet", "kube-proxy", Self::CNI_PLUGINS];
+    /// The only file that is not an executable.
+    pub const CNI_PLUGINS: &str = "cni-plugins.tgz";
+}

@@ -1,0 +1,140 @@
+//! The additional duties of a node in a managed cluster, whose machine provides only a container runtime.
+
+mod api_access;
+mod network;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use kubernetes_api::NodeRelease;
+use sha2::{Digest, Sha256};
+use tokio::task::spawn_blocking;
+
+pub(super) use self::api_access::ApiAccess;
+use super::at;
+use super::check::{Findings, examine};
+use super::protocol::{NodePrograms, NodeSettings};
+use super::services::{Bootstrap, home};
+
+/// Points the settings to the programs that the fetcher has put into the sandbox.
+pub(super) fn use_fetched(settings: &mut NodeSettings, sandbox: &Path) {
+    let path = |name: &str| sandbox.join(name).display().to_string();
+    if settings.managed.is_some() {
+        settings.programs.kubelet = path("kubelet");
+        settings.programs.kube_proxy = settings.programs.kube_proxy.as_ref().map(|_| path("kube-proxy"));
+    }
+}
+
+/// Prepares the machine before the kubelet first starts. Clones share their progress.
+#[derive(Clone, Default)]
+pub(super) struct Installer {
+    /// The executor cancels checks, but a blocking step runs on. These make each step run once, and alone.
+    verified: Arc<OnceLock<Result<(), String>>>,
+    is_installed: Arc<Mutex<bool>>,
+}
+
+impl Installer {
+    /// Like [`examine`]. Findings without problems for a `bootstrap` mean that the machine is prepared.
+    pub(super) async fn run(self, release: NodeRelease, programs: &NodePrograms, bootstrap: Option<&str>) -> Findings {
+        let (Installer { verified, is_installed }, copy) = (self, release.clone());
+        // First, because the checks run the programs.
+        let check = move || verify(&copy, Path::new("")).map_err(|error| error.to_string());
+        if let Err(problem) = blocking(move || verified.get_or_init(check).clone().map_err(io::Error::other)).await {
+            return Findings {
+                problems: vec![problem],
+                ..Findings::default()
+            };
+        }
+        let mut findings = examine(programs, bootstrap, false).await;
+        // The checks have found the kubelet's ports free, so no other node uses the machine.
+        let Some(bootstrap) = bootstrap.filter(|_| findings.problems.is_empty()).map(str::to_owned) else {
+            return findings;
+        };
+        let directories = findings.cni.clone();
+        let install = move || {
+            let mut is_installed = is_installed.lock().unwrap_or_else(PoisonError::into_inner);
+            if *is_installed {
+                return Ok(());
+            }
+            let authority = Bootstrap::parse(&bootstrap).map_err(io::Error::other)?.authority;
+            if fs::read(home("ca.crt")).is_ok_and(|former| former != authority) {
+                network::remove_overlay();
+            }
+            forget_identity()?;
+            network::prepare(&directories, &release)?;
+            *is_installed = true;
+            Ok(())
+        };
+        findings.problems.extend(blocking(install).await.err());
+        // The runtime's last response may describe the network of the previous node.
+        findings.network_problem = Some("the pod network is starting".to_owned());
+        findings
+    }
+}
+
+async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), String> {
+    let outcome = spawn_blocking(work).await.unwrap_or_else(|panic| Err(panic.into()));
+    outcome.map_err(|error| error.to_string())
+}
+
+fn verify(release: &NodeRelease, sandbox: &Path) -> io::Result<()> {
+    for (name, expected) in &release.files {
+        let (path, mut hasher) = (sandbox.join(name), Sha256::new());
+        File::open(&path)
+            .and_then(|mut file| io::copy(&mut file, &mut hasher))
+            .map_err(at(&path))?;
+        let found = format!("{:x}", hasher.finalize());
+        if found != *expected {
+            return Err(io::Error::other(format!(
+                "the fetched {name} has the SHA-256 checksum {found} instead of {expected}: kill the node's task to \
+                 fetch it again"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Every executor requests a new certificate. A stored one may be another cluster's, or truncated by a power loss, and the
+/// manager keeps the token valid.
+fn forget_identity() -> io::Result<()> {
+    ["kubeconfig", "bootstrap.kubeconfig", "pki"]
+        .into_iter()
+        .try_for_each(|name| remove(&home(name)))
+}
+
+/// Removes a file, a link or a directory, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path).map_err(at(path)),
+        _ => fs::remove_file(path).map_err(at(path)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_was_altered_in_transit_is_rejected() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let checksum = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        let release = NodeRelease {
+            version: kubernetes_api::Version::DEFAULT,
+            base_url: String::new(),
+            files: [("kubelet".to_owned(), checksum.to_owned())].into(),
+        };
+        let with = |content| {
+            fs::write(sandbox.path().join("kubelet"), content).and_then(|()| verify(&release, sandbox.path()))
+        };
+        with("abc").unwrap();
+        assert!(
+            with("abd")
+                .unwrap_err()
+                .to_string()
+                .contains("kubelet has the SHA-256 checksum")
+        );
+    }
+}

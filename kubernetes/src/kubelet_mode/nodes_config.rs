@@ -1,0 +1,30 @@
+//! Follows the ConfigMap in which the manager names the nodes' programs and the API servers.
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::runtime::{WatchStreamExt, watcher};
+use kubernetes_api::{NodeRelease, NodesConfig};
+
+use crate::cluster::{Cluster, with_causes};
+
+/// Yields each version of the settings, and continues after an error.
+pub(super) fn watch(cluster: &Cluster) -> BoxStream<'static, Result<NodesConfig, String>> {
+    let named = watcher::Config::default().fields(&format!("metadata.name={}", NodesConfig::NAME));
+    let versions = watcher(cluster.in_namespace(NodesConfig::NAMESPACE), named).applied_objects();
+    let parsed = versions.map(|object| parse(&object.map_err(|error| with_causes(&error))?));
+    parsed.boxed()
+}
+
+fn parse(object: &ConfigMap) -> Result<NodesConfig, String> {
+    let text = object.data.as_ref().and_then(|data| data.get(NodesConfig::KEY));
+    let config: NodesConfig = serde_json::from_str(text.map_or("", String::as_str))
+        .map_err(|error| format!("{} is invalid: {error}", NodesConfig::KEY))?;
+    match NodeRelease::FILES
+        .iter()
+        .find(|name| !config.release.files.contains_key(**name))
+    {
+        Some(name) => Err(format!("{} has no checksum for {name}", NodesConfig::KEY)),
+        None => Ok(config),
+    }
+}
