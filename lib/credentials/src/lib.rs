@@ -16,9 +16,11 @@ mod basic;
 pub mod cram_md5;
 mod credential;
 mod file;
+mod keys;
 pub mod sessions;
 
 pub use basic::{BasicVerifier, basic_authorization};
 pub use credential::{Credential, Credentials};
 pub use file::CredentialsError;
+pub use keys::parse_keys;
 pub use secrecy::{ExposeSecret, SecretString};

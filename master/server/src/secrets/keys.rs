@@ -53,20 +53,9 @@ impl SecretsKeys {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        const ADVICE: &str = "generate one with `openssl rand -base64 32`";
-        let lines = text
-            .lines()
-            .map(|line| line.split('#').next().unwrap_or_default().trim());
-        let keys = (1..)
-            .zip(lines)
-            .filter(|(_, line)| !line.is_empty())
-            .map(|(number, line)| {
-                Key::parse(line).ok_or_else(|| format!("line {number} is not a key of 32 bytes in base64; {ADVICE}"))
-            });
-        match keys.collect::<Result<Vec<_>, _>>()? {
-            keys if keys.is_empty() => Err(format!("it contains no key; {ADVICE}")),
-            keys => Ok(SecretsKeys(keys)),
-        }
+        Ok(SecretsKeys(
+            credentials::parse_keys(text)?.iter().map(Key::new).collect(),
+        ))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -112,12 +101,11 @@ impl SecretsKeys {
 }
 
 impl Key {
-    fn parse(line: &str) -> Option<Key> {
-        let bytes = STANDARD.decode(line).ok()?;
-        Some(Key {
-            cipher: XChaCha20Poly1305::new_from_slice(&bytes).ok()?,
-            id: format!("{:.8x}", Sha256::digest(&bytes)),
-        })
+    fn new(bytes: &[u8; 32]) -> Key {
+        Key {
+            cipher: XChaCha20Poly1305::new(bytes.into()),
+            id: format!("{:.8x}", Sha256::digest(bytes)),
+        }
     }
 
     pub(super) fn setting(&self) -> String {

@@ -1,0 +1,210 @@
+//! etcd's membership and snapshot calls, through its JSON gateway.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use axum::http::Request;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::future::{join_all, select_ok};
+use futures_util::{AsyncBufReadExt, FutureExt, StreamExt};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio::time::timeout;
+
+use super::clients::Clients;
+use crate::pki::Secrets;
+use crate::plan::observed::{Membership, Peer};
+use crate::state::{Member, State};
+
+pub(super) const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const NAME_PREFIX: &str = "member-";
+
+pub(super) fn member_name(id: u64) -> String {
+    format!("{NAME_PREFIX}{id}")
+}
+
+pub(super) fn peer_url(ip: Ipv4Addr) -> String {
+    format!("https://{ip}:{PEER_PORT}")
+}
+
+/// The gateway writes 64-bit numbers as strings, and omits zeros.
+fn number(value: &Value) -> Option<u64> {
+    value.as_str()?.parse().ok()
+}
+
+fn peer(listed: &Value) -> Option<Peer> {
+    let address: SocketAddrV4 = listed["peerURLs"][0].as_str()?.strip_prefix("https://")?.parse().ok()?;
+    Some(Peer {
+        id: number(&listed["ID"])?,
+        member: listed["name"]
+            .as_str()
+            .and_then(|name| name.strip_prefix(NAME_PREFIX)?.parse().ok()),
+        ip: *address.ip(),
+        is_learner: listed["isLearner"] == true,
+        is_healthy: false,
+    })
+}
+
+fn request(method: &str, body: &Value) -> Result<Request<Vec<u8>>> {
+    Ok(Request::post(format!("/v3/{method}")).body(serde_json::to_vec(body)?)?)
+}
+
+pub(crate) struct Etcd(Clients);
+
+impl Etcd {
+    pub(crate) fn new(secrets: &Secrets) -> Etcd {
+        Etcd(Clients::new(&secrets.etcd, CLIENT_PORT))
+    }
+
+    async fn call(&self, ip: Ipv4Addr, method: &str, body: Value, limit: Duration) -> Result<Value> {
+        let call = async {
+            let response = self.0.get(ip)?.send(request(method, &body)?.map(Into::into)).await?;
+            let status = response.status();
+            let reply: Value = serde_json::from_slice(&response.into_body().collect_bytes().await?)?;
+            ensure!(
+                status.is_success(),
+                "{}",
+                reply["message"].as_str().unwrap_or(status.as_str())
+            );
+            Ok(reply)
+        };
+        timeout(limit, call)
+            .await
+            .ok()
+            .with_context(|| format!("etcd at {ip} did not respond within {limit:?}"))?
+    }
+
+    async fn list(&self, ip: Ipv4Addr) -> Result<Membership> {
+        let reply = self
+            .call(ip, "cluster/member/list", json!({"linearizable": true}), PROBE_TIMEOUT)
+            .await?;
+        let peers = reply["members"]
+            .as_array()
+            .and_then(|members| members.iter().map(peer).collect());
+        Ok(Membership(peers.context("invalid member list")?))
+    }
+
+    async fn leader(&self, ip: Ipv4Addr) -> Result<u64> {
+        number(&self.call(ip, "maintenance/status", json!({}), PROBE_TIMEOUT).await?["leader"]).context("no leader")
+    }
+
+    /// After a restore, an etcd of the abandoned cluster may still listen at a member's address.
+    async fn list_as(&self, member: &Member) -> Result<Membership> {
+        let membership = self.list(member.ip).await?;
+        ensure!(
+            membership
+                .at(member.ip)
+                .is_some_and(|own| own.member == Some(member.id)),
+            "another member responded"
+        );
+        Ok(membership)
+    }
+
+    /// Fails without a quorum.
+    pub(crate) async fn membership(&self, state: &State) -> Result<Membership> {
+        let attempts: Vec<_> = state.active().map(|member| self.list_as(member).boxed()).collect();
+        ensure!(!attempts.is_empty(), "there are no members");
+        let (mut membership, _) = select_ok(attempts).await?;
+        join_all(membership.0.iter_mut().map(|peer| self.probe(peer))).await;
+        Ok(membership)
+    }
+
+    async fn probe(&self, peer: &mut Peer) {
+        peer.is_healthy = match peer.is_learner {
+            true => peer.member.is_some() && self.leader(peer.ip).await.is_ok(),
+            false => self
+                .list(peer.ip)
+                .await
+                .is_ok_and(|list| list.at(peer.ip).is_some_and(|own| own.id == peer.id)),
+        };
+    }
+
+    fn healthy_voter(membership: &Membership, except: Option<u64>) -> Result<&Peer> {
+        membership
+            .voters()
+            .find(|peer| peer.is_healthy && Some(peer.id) != except)
+            .context("no member is healthy")
+    }
+
+    pub(super) async fn add_learner(&self, membership: &Membership, ip: Ipv4Addr) -> Result<()> {
+        let body = json!({"peerURLs": [peer_url(ip)], "isLearner": true});
+        let added = self
+            .call(
+                Self::healthy_voter(membership, None)?.ip,
+                "cluster/member/add",
+                body,
+                CALL_TIMEOUT,
+            )
+            .await;
+        match added {
+            Err(error) if error.to_string().contains("unhealthy cluster") => {
+                bail!("etcd accepts one once its members have been connected for 5 s")
+            }
+            added => added.map(drop),
+        }
+    }
+
+    pub(super) async fn promote(&self, membership: &Membership, id: u64) -> Result<()> {
+        let ip = Self::healthy_voter(membership, None)?.ip;
+        self.call(
+            ip,
+            "cluster/member/promote",
+            json!({"ID": id.to_string()}),
+            CALL_TIMEOUT,
+        )
+        .await
+        .map(drop)
+    }
+
+    pub(super) async fn remove(&self, membership: &Membership, id: u64) -> Result<()> {
+        let other = Self::healthy_voter(membership, Some(id))?;
+        // Removing the leader would stall all writes for an election timeout.
+        if let Some(leaving) = membership.voters().find(|peer| peer.id == id)
+            && self.leader(other.ip).await? == id
+        {
+            let body = json!({"targetID": other.id.to_string()});
+            self.call(leaving.ip, "maintenance/transfer-leadership", body, CALL_TIMEOUT)
+                .await?;
+        }
+        self.call(
+            other.ip,
+            "cluster/member/remove",
+            json!({"ID": id.to_string()}),
+            CALL_TIMEOUT,
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Streams a snapshot of a member that has just served a linearizable read, so it includes every acknowledged write.
+    pub(crate) async fn snapshot(
+        &self,
+        membership: &Membership,
+        mut append: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let client = self.0.get(Self::healthy_voter(membership, None)?.ip)?;
+        let stream = timeout(
+            CALL_TIMEOUT,
+            client.request_stream(request("maintenance/snapshot", &json!({}))?),
+        )
+        .await??;
+        let (mut lines, mut hash, mut last) = (pin!(stream.lines()), Sha256::new(), Vec::new());
+        while let Some(line) = timeout(CALL_TIMEOUT, lines.next()).await? {
+            let message: Value = serde_json::from_str(&line?)?;
+            ensure!(message["error"].is_null(), "{}", message["error"]["message"]);
+            hash.update(&last);
+            last = BASE64_STANDARD.decode(message["result"]["blob"].as_str().unwrap_or_default())?;
+            append(&last)?;
+        }
+        ensure!(
+            hash.finalize()[..] == last,
+            "the snapshot does not end with its checksum"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! The active manager's loop for one cluster: observe, plan, store, act.
+
+mod actions;
+mod clients;
+pub(crate) mod etcd;
+mod observe;
+mod settings;
+mod subscription;
+mod task;
+mod workloads;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use client::CallOutcome;
+use kubernetes_api::{Phase, Wait};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::actions::Performer;
+use self::etcd::Etcd;
+use self::subscription::Subscription;
+use self::workloads::Workloads;
+use crate::component::REPORT_INTERVAL;
+use crate::fleet::Fleet;
+use crate::leadership::Leadership;
+use crate::plan::observed::{Observed, Task};
+use crate::plan::{Action, plan};
+use crate::record::Record;
+use crate::service::Shared;
+use crate::state::{Component, Operation};
+
+/// The time between two plans: at least, while something is unfinished, and otherwise.
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+const INTERVAL_BUSY: Duration = Duration::from_millis(500);
+const INTERVAL_IDLE: Duration = Duration::from_secs(3);
+
+fn accepted(outcome: CallOutcome) -> Result<()> {
+    ensure!(outcome.is_accepted(), "{outcome}");
+    Ok(())
+}
+
+struct Driver {
+    shared: Arc<Shared>,
+    leadership: Arc<Leadership>,
+    wake: Arc<Notify>,
+    subscription: Subscription,
+    etcd: Etcd,
+    workloads: Workloads,
+    started_at: Instant,
+    /// Since when each agent is expected to reregister.
+    recovering: BTreeMap<String, Instant>,
+    /// Those of the previous plan.
+    actions: Vec<Action>,
+    failures: Vec<Wait>,
+}
+
+/// Returns once the cluster is deleted, or the store fails.
+pub(crate) async fn drive(shared: Arc<Shared>, leadership: Arc<Leadership>, first: Record) -> Result<()> {
+    let wake = Arc::new(Notify::new());
+    let mut driver = Driver {
+        subscription: Subscription::start(&shared.config.masters, &first, Arc::clone(&wake))?,
+        etcd: Etcd::new(&first.secrets),
+        workloads: Workloads::new(&first, shared.config.base_url()),
+        started_at: Instant::now(),
+        recovering: BTreeMap::new(),
+        actions: Vec::new(),
+        failures: Vec::new(),
+        shared,
+        leadership,
+        wake,
+    };
+    while let Some(record) = driver
+        .leadership
+        .record(&first.spec.name)
+        .await
+        .filter(|it| it.uid == first.uid)
+    {
+        let pause = match driver.step(&record).await {
+            Ok(pause) => pause,
+            Err(error) => {
+                driver
+                    .leadership
+                    .report(&record, Wait::new("the masters", format!("{error:#}")))
+                    .await?;
+                sleep(INTERVAL_BUSY * 2).await;
+                continue;
+            }
+        };
+        sleep(INTERVAL_MIN).await;
+        timeout(pause, driver.wake.notified()).await.unwrap_or(());
+    }
+    tracing::info!("the cluster is deleted");
+    Ok(())
+}
+
+impl Driver {
+    /// Returns the pause before the next step.
+    async fn step(&mut self, record: &Record) -> Result<Duration> {
+        let is_subscribed = timeout(INTERVAL_IDLE, self.subscription.scheduler.subscribed()).await;
+        if !is_subscribed.ok().context("the manager cannot subscribe to them")? {
+            return self.resubscribe(record).await.map(|()| Duration::ZERO);
+        }
+        let shared = Arc::clone(&self.shared);
+        let fleet = Fleet::read(&shared.operator, &record.spec, &record.uid).await?;
+        let mut observed = self.observe(record, &fleet).await?;
+        // After a takeover, a healthy cluster would look unavailable until its executors have reported.
+        let is_new = self.actions.is_empty() && self.started_at.elapsed() < 2 * REPORT_INTERVAL;
+        if is_new && observed.tasks.iter().any(|task| task.report.is_none()) {
+            return Ok(INTERVAL_BUSY);
+        }
+        let findings = self.workloads.poll(record, &observed)?;
+        (observed.is_provisioned, observed.nodes) = (findings.is_provisioned, findings.nodes);
+
+        let mut plan = plan(&record.spec, &record.state, &observed);
+        plan.waits.splice(..0, self.failures.clone());
+        plan.waits.extend(findings.waits);
+        let mut next = Record {
+            state: plan.state.clone(),
+            ..record.clone()
+        };
+        next.releases
+            .retain(|release| [next.state.version, next.state.node_version].contains(&release.version));
+        next.snapshot.take_if(|_| next.state.seed.is_some());
+        next.nodes_teardowns += u32::from(self.are_nodes_torn_down(record, &observed).await?);
+        if !self
+            .leadership
+            .replace(record, &next, Some(observe::status(&next, &observed, &plan)))
+            .await?
+        {
+            return Ok(Duration::ZERO);
+        }
+
+        ensure!(
+            plan.actions.is_empty() || self.leadership.store.is_leader().await?,
+            "another manager has taken over"
+        );
+        let performer = Performer {
+            driver: self,
+            record: &next,
+            fleet: &fleet,
+            observed: &observed,
+        };
+        self.failures = performer.perform_all(&plan.actions, &self.actions).await;
+        self.actions = plan.actions;
+        let is_idle = plan.phase == Phase::Ready && self.actions.is_empty();
+        Ok(if is_idle { INTERVAL_IDLE } else { INTERVAL_BUSY })
+    }
+
+    /// The volumes survive a teardown, so the cluster continues with a new framework id.
+    async fn resubscribe(&mut self, record: &Record) -> Result<()> {
+        // A deposed manager must not take the subscription back from its successor.
+        ensure!(
+            self.leadership.store.is_leader().await?,
+            "another manager has taken over"
+        );
+        let mut next = record.clone();
+        next.control_plane_teardowns += u32::from(self.is_torn_down(&record.control_plane_framework()).await?);
+        let reason = self.subscription.inbox.lock().await.ended.clone().unwrap_or_default();
+        if next == *record && record.state.operation == Some(Operation::Delete) && record.state.last_member_id == 0 {
+            // The masters have never accepted the framework, so there is nothing to release.
+            return self.leadership.forget(&record.spec.name).await;
+        }
+        if self.leadership.replace(record, &next, None).await? {
+            self.subscription = Subscription::start(&self.shared.config.masters, &next, Arc::clone(&self.wake))?;
+        }
+        bail!("they rejected the control plane's framework: {reason}")
+    }
+
+    async fn are_nodes_torn_down(&self, record: &Record, observed: &Observed) -> Result<bool> {
+        // The listing includes every pod, so it is read only when there is a symptom.
+        let is_crashing = |task: &Task| {
+            task.component == Component::Framework
+                && task.report.as_ref().is_some_and(|it| it.crashes > 0 && !it.is_healthy)
+        };
+        Ok(observed.tasks.iter().any(is_crashing) && self.is_torn_down(&record.nodes_framework()).await?)
+    }
+}

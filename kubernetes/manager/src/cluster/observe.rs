@@ -1,0 +1,150 @@
+//! Collects the planner's input, and turns it into a status.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use kubernetes_api::{ComponentStatus, MemberStatus, Status};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tokio::time::Instant;
+
+use super::Driver;
+use super::subscription::AGENT_PROBE;
+use super::task::{parse_id, revision};
+use crate::fleet::Fleet;
+use crate::plan::Plan;
+use crate::plan::observed::{Observed, Task};
+use crate::record::Record;
+use crate::state::{Component, Member, Role};
+
+/// If a machine fails together with the leading master, the masters wait ten minutes for its agent. The manager waits only as
+/// long as their pings would take.
+const REREGISTRATION_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The masters' `/frameworks`. Unlike reconciliation it has an end, and it includes every accepted launch.
+#[derive(Deserialize)]
+struct Frameworks {
+    frameworks: Vec<Framework>,
+    completed_frameworks: Vec<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Framework {
+    tasks: Vec<ListedTask>,
+}
+
+#[derive(Deserialize)]
+struct ListedTask {
+    id: String,
+    slave_id: String,
+    state: String,
+}
+
+impl Driver {
+    async fn framework(&self, id: &str) -> Result<Frameworks> {
+        let body = self
+            .shared
+            .operator
+            .get(&format!("/frameworks?framework_id={id}"))
+            .await?;
+        Ok(serde_json::from_slice(&body)?)
+    }
+
+    pub(super) async fn is_torn_down(&self, framework: &str) -> Result<bool> {
+        Ok(!self.framework(framework).await?.completed_frameworks.is_empty())
+    }
+
+    pub(super) async fn observe(&mut self, record: &Record, fleet: &Fleet<'_>) -> Result<Observed> {
+        let since = |id: String| {
+            (
+                id.clone(),
+                self.recovering.get(&id).copied().unwrap_or_else(Instant::now),
+            )
+        };
+        self.recovering = fleet.recovering().into_iter().map(since).collect();
+        let expected = self
+            .recovering
+            .iter()
+            .filter(|(_, since)| since.elapsed() < REREGISTRATION_TIMEOUT);
+        let mut observed = Observed {
+            now: crate::now(),
+            agents: fleet.agents(),
+            recovering: expected.map(|(id, _)| id.clone()).collect(),
+            ..Observed::default()
+        };
+        let is_missing = |id: &String| !observed.agents.contains_key(id) && !self.recovering.contains_key(id);
+        let members = record.state.members.iter();
+        let missing = members.filter(|member| is_missing(&member.agent));
+        let probes: Vec<_> = missing
+            .map(|member| (AGENT_PROBE.into(), Some(member.agent.as_str().into())))
+            .collect();
+        if !probes.is_empty() {
+            super::accepted(self.subscription.scheduler.reconcile(probes).await)?;
+        }
+        let listed = self.framework(&record.control_plane_framework()).await?.frameworks;
+        anyhow::ensure!(
+            !listed.is_empty(),
+            "they do not list the control plane's framework; their ACLs may hide it"
+        );
+        // After the tasks, so that an etcd whose task has ended cannot count as healthy.
+        let etcd = self.etcd.membership(&record.state).await;
+        observed.etcd = etcd
+            .inspect_err(|error| tracing::debug!("etcd has no quorum: {error:#}"))
+            .ok();
+        let mut inbox = self.subscription.inbox.lock().await;
+        inbox.expire();
+        inbox.gone.retain(is_missing);
+        observed.gone.clone_from(&inbox.gone);
+        observed.failures = inbox
+            .failures
+            .iter()
+            .map(|(key, failure)| (*key, failure.why.clone()))
+            .collect();
+        for task in listed.into_iter().flat_map(|framework| framework.tasks) {
+            let is_live = proto::v1::TaskState::from_str_name(&task.state).is_some_and(|state| !state.is_terminal());
+            let is_reachable =
+                observed.agents.contains_key(&task.slave_id) || observed.recovering.contains(&task.slave_id);
+            let Some((component, member, found)) = parse_id(&task.id).filter(|_| is_live && is_reachable) else {
+                continue;
+            };
+            observed.tasks.push(Task {
+                is_current: found == revision(&self.shared.config, record, component)? && task.state != "TASK_KILLING",
+                report: inbox.reports.get(&task.id).map(|(report, _)| report.clone()),
+                id: task.id,
+                agent: task.slave_id,
+                member,
+                component,
+            });
+        }
+        Ok(observed)
+    }
+}
+
+pub(super) fn status(record: &Record, observed: &Observed, plan: &Plan) -> Status {
+    let member = |member: &Member| {
+        let components = Component::ALL.into_iter().filter(|_| member.role != Role::Retired);
+        let component = |component: Component| ComponentStatus {
+            name: component.to_string(),
+            task_id: observed.task(member, component).map(|task| task.id.clone()),
+            healthy: observed.is_healthy(member, component),
+        };
+        let role = match member.role {
+            Role::Seed | Role::Joining => "joining",
+            Role::Voter => "voter",
+            Role::Retired => "retired",
+        };
+        MemberStatus {
+            agent_id: member.agent.clone(),
+            hostname: member.hostname.clone(),
+            ip: member.ip.to_string(),
+            role: role.to_owned(),
+            components: components.map(component).collect(),
+        }
+    };
+    Status {
+        members: record.state.members.iter().map(member).collect(),
+        nodes: observed.nodes,
+        waits: plan.waits.clone(),
+        ..record.status(plan.phase)
+    }
+}

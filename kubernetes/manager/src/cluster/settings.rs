@@ -1,0 +1,331 @@
+//! The flags, keys and kubeconfigs of each component. They are kubeadm's, except where a comment gives a reason.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use anyhow::Result;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+
+use super::etcd::{CLIENT_PORT, member_name, peer_url};
+use super::task::Blueprint;
+use crate::component::protocol::{Data, Origin, Settings, VOLUME};
+use crate::pki::{API_NAME, Authority, Identity};
+use crate::plan::observed::Membership;
+use crate::record::Record;
+use crate::state::{Component, Member, Role};
+use crate::validate::KUBE_PROXY;
+use crate::{API_PORT, Config};
+
+const PRIVATE_ROOT: &str = "/run/mesoraft-kubernetes";
+/// Where the node executor forwards to the API servers.
+const NODE_PROXY: &str = "127.0.0.1:6445";
+const SCHEDULER_CONFIG: &str = include_str!("../../../../docs/kubernetes/scheduler.yaml");
+
+/// Issues new keys on every call.
+pub(super) fn settings(blueprint: &Blueprint<'_>, task: &str, etcd: Option<&Membership>) -> Result<Settings> {
+    let Blueprint {
+        config,
+        record,
+        member,
+        component,
+    } = *blueprint;
+    let mut builder = Builder {
+        record,
+        member,
+        settings: Settings {
+            checksums: blueprint
+                .downloads()?
+                .into_iter()
+                .map(|it| (it.name.to_owned(), it.sha256))
+                .collect(),
+            private_dir: Path::new(PRIVATE_ROOT).join(task),
+            program: format!("./{component}"),
+            // Go collects garbage without regard to the container's limit.
+            environment: [(
+                "GOMEMLIMIT".to_owned(),
+                format!("{:.0}MiB", blueprint.memory_mb() * 0.8),
+            )]
+            .into(),
+            ..Settings::default()
+        },
+    };
+    match component {
+        Component::Etcd => builder.etcd(etcd)?,
+        Component::ApiServer => builder.api_server()?,
+        Component::ControllerManager => builder.controller_manager()?,
+        Component::Scheduler => builder.scheduler()?,
+        Component::Framework => builder.framework(config)?,
+    }
+    builder
+        .settings
+        .arguments
+        .extend(record.spec.flags.get(component.name()).cloned().unwrap_or_default());
+    Ok(builder.settings)
+}
+
+struct Builder<'a> {
+    record: &'a Record,
+    member: &'a Member,
+    settings: Settings,
+}
+
+impl Builder<'_> {
+    fn flag(&mut self, name: &str, value: impl Display) {
+        self.settings.arguments.push(format!("--{name}={value}"));
+    }
+
+    /// A flag that names a private file. Returns its path.
+    fn file(&mut self, name: &str, content: &str) -> String {
+        let path = self.settings.private_dir.join(name).display().to_string();
+        self.settings.files.insert(name.to_owned(), content.to_owned());
+        self.flag(name, &path);
+        path
+    }
+
+    fn identity(&mut self, certificate: &str, key: &str, identity: &Identity) {
+        self.file(certificate, &identity.certificate);
+        self.file(key, &identity.key);
+    }
+
+    fn trust(&mut self, name: &str, authority: &Authority) {
+        self.file(name, &authority.identity.certificate);
+    }
+
+    fn kubeconfig_at(&self, server: String, user: &Value) -> String {
+        self.record
+            .secrets
+            .kubernetes
+            .kubeconfig(&self.record.spec.name, &[server], user)
+    }
+
+    /// For this host's API server. Returns its path.
+    fn kubeconfig(&mut self, user: &str) -> Result<String> {
+        let identity = self
+            .record
+            .secrets
+            .kubernetes
+            .client(user, None, self.record.expires_at())?;
+        Ok(self.file(
+            "kubeconfig",
+            &self.kubeconfig_at(format!("127.0.0.1:{API_PORT}"), &identity.user()),
+        ))
+    }
+
+    fn etcd(&mut self, membership: Option<&Membership>) -> Result<()> {
+        let (&Member { id, ip, role, .. }, record) = (self.member, self.record);
+        let (name, authority) = (member_name(id), &record.secrets.etcd);
+        let others = membership.iter().flat_map(|it| &it.0).filter(|peer| peer.ip != ip);
+        let peers = others
+            .map(|peer| (peer.member.unwrap_or(peer.id), peer.ip))
+            .chain([(id, ip)]);
+        let peers: Vec<_> = peers
+            .map(|(id, ip)| format!("{}={}", member_name(id), peer_url(ip)))
+            .collect();
+        self.flag("name", &name);
+        self.flag("initial-advertise-peer-urls", peer_url(ip));
+        self.flag("initial-cluster", peers.join(","));
+        // A restored cluster must not accept the members of the abandoned one.
+        self.flag(
+            "initial-cluster-token",
+            format!("{}-{}", record.uid, record.state.seed.unwrap_or(id)),
+        );
+        let origin = match (role, &record.snapshot) {
+            (Role::Seed, Some(snapshot)) => {
+                // Otherwise revisions go backwards, and running kubelets and controllers keep their stale caches. The bump grows
+                // with time, so that a second restore of the same backup also exceeds the revisions since the first.
+                let bump = [
+                    format!("--bump-revision={}", id * 100_000),
+                    "--mark-compacted".to_owned(),
+                ];
+                Origin::Backup {
+                    key: snapshot.key.clone(),
+                    arguments: [&self.settings.arguments[..], &bump].concat(),
+                }
+            }
+            _ if self.member.has_started(membership) => Origin::Existing,
+            _ => Origin::New,
+        };
+        let dir = Path::new(VOLUME).join(&name);
+        self.flag("data-dir", dir.display());
+        self.flag(
+            "initial-cluster-state",
+            if role == Role::Seed { "new" } else { "existing" },
+        );
+        self.flag("listen-peer-urls", peer_url(ip));
+        self.flag("listen-client-urls", format!("https://{ip}:{CLIENT_PORT}"));
+        self.flag("advertise-client-urls", format!("https://{ip}:{CLIENT_PORT}"));
+        self.flag("listen-metrics-urls", "http://127.0.0.1:2381");
+        self.flag("feature-gates", "InitialCorruptCheck=true");
+        self.flag("watch-progress-notify-interval", "5s");
+        let identity = authority.server(&name, &[&ip.to_string(), "127.0.0.1"], record.expires_at())?;
+        for prefix in ["", "peer-"] {
+            self.identity(&format!("{prefix}cert-file"), &format!("{prefix}key-file"), &identity);
+            self.trust(&format!("{prefix}trusted-ca-file"), authority);
+            self.flag(&format!("{prefix}client-cert-auth"), true);
+        }
+        self.settings.data = Some(Data { dir, origin });
+        self.settings.health_url = "http://127.0.0.1:2381/health".to_owned();
+        Ok(())
+    }
+
+    fn api_server(&mut self) -> Result<()> {
+        let (Record { spec, secrets, .. }, expires_at) = (self.record, self.record.expires_at());
+        let (ip, service) = (self.member.ip.to_string(), spec.service_cidr.host(1).to_string());
+        let full_name = "kubernetes.default.svc.cluster.local";
+        let hosts = [
+            API_NAME,
+            "kubernetes.default",
+            "kubernetes.default.svc",
+            full_name,
+            "127.0.0.1",
+            &ip,
+            &service,
+        ];
+        let server = secrets.kubernetes.server("kube-apiserver", &hosts, expires_at)?;
+        self.identity("tls-cert-file", "tls-private-key-file", &server);
+        self.trust("client-ca-file", &secrets.kubernetes);
+        self.flag("advertise-address", &ip);
+        self.flag("secure-port", API_PORT);
+        self.flag("allow-privileged", true);
+        self.flag("authorization-mode", "Node,RBAC");
+        self.flag("enable-admission-plugins", "NodeRestriction");
+        self.flag("enable-bootstrap-token-auth", true);
+        self.flag("service-cluster-ip-range", spec.service_cidr);
+
+        self.flag("etcd-servers", format!("https://{ip}:{CLIENT_PORT}"));
+        self.trust("etcd-cafile", &secrets.etcd);
+        self.identity(
+            "etcd-certfile",
+            "etcd-keyfile",
+            &secrets.etcd.client("kube-apiserver-etcd-client", None, expires_at)?,
+        );
+
+        let kubelet =
+            secrets
+                .kubernetes
+                .client("kube-apiserver-kubelet-client", Some(crate::pki::ADMINS), expires_at)?;
+        self.identity("kubelet-client-certificate", "kubelet-client-key", &kubelet);
+        self.flag("kubelet-preferred-address-types", "InternalIP,ExternalIP,Hostname");
+
+        let proxy = secrets.front_proxy.client("front-proxy-client", None, expires_at)?;
+        self.identity("proxy-client-cert-file", "proxy-client-key-file", &proxy);
+        self.trust("requestheader-client-ca-file", &secrets.front_proxy);
+        self.flag("requestheader-allowed-names", "front-proxy-client");
+        self.flag("requestheader-extra-headers-prefix", "X-Remote-Extra-");
+        self.flag("requestheader-group-headers", "X-Remote-Group");
+        self.flag("requestheader-username-headers", "X-Remote-User");
+
+        self.flag("service-account-issuer", format!("https://{full_name}"));
+        self.file(
+            "service-account-key-file",
+            &rcgen::KeyPair::from_pem(&secrets.service_account_key)?.public_key_pem(),
+        );
+        self.file("service-account-signing-key-file", &secrets.service_account_key);
+
+        // The agents' default ports start at 31000.
+        self.flag("service-node-port-range", "30000-30999");
+        // kube-proxy is absent while this host's node is replaced.
+        self.flag("enable-aggregator-routing", true);
+        // The forwarders notice the shutdown before connections are refused, and watches do not delay it.
+        self.flag("shutdown-delay-duration", "2s");
+        self.flag("shutdown-send-retry-after", true);
+        // Whoever may browse etcd's sandbox can download its data.
+        let key = json!({"name": "1", "secret": BASE64_STANDARD.encode(secrets.seed.derive("Secrets").0)});
+        let encryption = json!({
+            "apiVersion": "apiserver.config.k8s.io/v1",
+            "kind": "EncryptionConfiguration",
+            "resources": [{"resources": ["secrets"], "providers": [{"secretbox": {"keys": [key]}}]}],
+        });
+        self.file("encryption-provider-config", &encryption.to_string());
+        self.settings.health_url = format!("https://127.0.0.1:{API_PORT}/readyz");
+        Ok(())
+    }
+
+    /// What kube-controller-manager and kube-scheduler have in common. Returns the kubeconfig's path.
+    fn controller(&mut self, component: Component, port: u16) -> Result<String> {
+        let kubeconfig = self.kubeconfig(&format!("system:{component}"))?;
+        self.flag("authentication-kubeconfig", &kubeconfig);
+        self.flag("authorization-kubeconfig", &kubeconfig);
+        self.flag("bind-address", "127.0.0.1");
+        self.flag("leader-elect", true);
+        self.settings.health_url = format!("https://127.0.0.1:{port}/healthz");
+        Ok(kubeconfig)
+    }
+
+    fn controller_manager(&mut self) -> Result<()> {
+        let Record { spec, secrets, .. } = self.record;
+        self.controller(Component::ControllerManager, 10257)?;
+        self.flag("allocate-node-cidrs", true);
+        self.flag("cluster-cidr", spec.pod_cidr);
+        self.flag("service-cluster-ip-range", spec.service_cidr);
+        self.flag("cluster-name", &spec.name);
+        self.flag("controllers", "*,bootstrapsigner,tokencleaner");
+        self.flag("use-service-account-credentials", true);
+        self.trust("client-ca-file", &secrets.kubernetes);
+        self.trust("root-ca-file", &secrets.kubernetes);
+        self.trust("requestheader-client-ca-file", &secrets.front_proxy);
+        self.identity(
+            "cluster-signing-cert-file",
+            "cluster-signing-key-file",
+            &secrets.kubernetes.identity,
+        );
+        self.file("service-account-private-key-file", &secrets.service_account_key);
+        // It creates this directory, by default below the host's /usr.
+        self.flag("flex-volume-plugin-dir", "volume-plugins");
+        Ok(())
+    }
+
+    fn scheduler(&mut self) -> Result<()> {
+        let kubeconfig = self.controller(Component::Scheduler, 10259)?;
+        self.file(
+            "config",
+            &SCHEDULER_CONFIG.replace("/etc/kubernetes/scheduler.conf", &kubeconfig),
+        );
+        Ok(())
+    }
+
+    fn framework(&mut self, config: &Config) -> Result<()> {
+        let (
+            Record {
+                spec, secrets, state, ..
+            },
+            ip,
+        ) = (self.record, self.member.ip);
+        let dir = self.settings.private_dir.display().to_string();
+        self.settings.program.clone_from(&config.executor);
+        self.settings.files.clone_from(&config.framework_files);
+        self.settings.arguments = ["kubernetes", "--nodes=kubelets", "--managed"]
+            .map(str::to_owned)
+            .into();
+        self.settings
+            .arguments
+            .extend(config.framework_flags.iter().map(|flag| flag.replace("{dir}", &dir)));
+        self.kubeconfig("system:serviceaccount:kube-system:mesoraft-kubernetes")?;
+        let (id, secret) = secrets.bootstrap_token(state.issued_at);
+        let bootstrap = self.kubeconfig_at(NODE_PROXY.to_owned(), &json!({"token": format!("{id}.{secret}")}));
+        self.file("bootstrap_kubeconfig", &bootstrap);
+        self.flag("name", format!("kubernetes-{}", spec.name));
+        self.flag("ip", ip);
+        self.flag("roles", spec.roles.join(","));
+        self.flag("executor", &config.executor);
+        self.flag("cluster_dns", spec.service_cidr.host(10));
+        self.flag(
+            "failover_timeout",
+            format!("{}secs", super::subscription::FAILOVER_SECONDS),
+        );
+        if !spec.attributes.is_empty() {
+            let attributes = spec.attributes.iter().map(|(name, value)| format!("{name}:{value}"));
+            self.flag("attributes", attributes.collect::<Vec<_>>().join(";"));
+        }
+        if let Some(text) = &spec.kubelet_config {
+            self.file("kubelet_config", text);
+        }
+        self.flag("kube_proxy_flag", format!("--cluster-cidr={}", spec.pod_cidr));
+        for flag in spec.flags.get(KUBE_PROXY).into_iter().flatten() {
+            self.flag("kube_proxy_flag", flag);
+        }
+        self.settings.health_url = format!("http://{ip}:10255/health");
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! The executor of one control plane component. It restarts the program without the masters or the manager.
+//!
+//! A kill, which is how a drain arrives, only starts the grace period. The manager shuts the executor down as soon as the cluster can
+//! do without it.
+
+mod files;
+pub(crate) mod protocol;
+mod supervisor;
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, Result};
+use client::{Executor, ExecutorConfig, ExecutorEvents, ExecutorNotice};
+use proto::v1::executor::event::Type;
+use proto::v1::task_status::Source;
+use proto::v1::{TaskState, TaskStatus};
+use seams::{PeekAndUpdate, Seams};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::protocol::{Report, Settings};
+use self::supervisor::Supervisor;
+
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest that a member delays a drain.
+pub(crate) const KILL_GRACE: Duration = Duration::from_secs(24 * 3600);
+/// The time that a program has after SIGTERM.
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(15);
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs `mesoraft kubernetes component` until its task ends.
+pub async fn run_component(config: ExecutorConfig, seams: Seams) -> Result<()> {
+    let id = config.executor_id.value.clone();
+    let (executor, mut events) = Executor::start(config, seams.clone());
+    let task = Task { id, executor, seams };
+    let (reports, reported) = watch::channel(Report::default());
+    let (configure, configured) = oneshot::channel();
+    let mut supervisor = Supervisor::new(reports);
+    let outcome = tokio::select! {
+        outcome = task.follow(&mut events, configure) => outcome,
+        outcome = task.report(reported) => outcome,
+        outcome = async { supervisor.run(configured.await?).await } => outcome,
+    };
+    let outcome = outcome.and(supervisor.stop().await);
+    match &outcome {
+        Ok(()) => task.update(TaskState::TaskKilled, None).await,
+        Err(error) => task.update(TaskState::TaskFailed, Some(format!("{error:#}"))).await,
+    }
+    let acknowledged = async { while !task.executor.all_acknowledged() && events.next().await.is_some() {} };
+    if timeout(ACKNOWLEDGEMENT_TIMEOUT, acknowledged).await.is_err() {
+        tracing::warn!("the agent has not acknowledged the last status update");
+    }
+    outcome
+}
+
+/// The executor's only task, which has the same id.
+struct Task {
+    id: String,
+    executor: Executor,
+    seams: Seams,
+}
+
+impl Task {
+    async fn update(&self, state: TaskState, message: Option<String>) {
+        let status = TaskStatus {
+            task_id: self.id.as_str().into(),
+            state: state.into(),
+            message,
+            source: Some(Source::Executor.into()),
+            uuid: Some(self.seams.random_uuid().to_vec().into()),
+            timestamp: UNIX_EPOCH.elapsed().ok().map(|since| since.as_secs_f64()),
+            ..TaskStatus::default()
+        };
+        let outcome = self.executor.update(status).await;
+        tracing::debug!(?state, %outcome, "sent a status update");
+    }
+
+    /// Returns when the program has to stop.
+    async fn follow(&self, events: &mut ExecutorEvents, configure: oneshot::Sender<Settings>) -> Result<()> {
+        let (mut configure, mut deadline) = (Some(configure), None::<Instant>);
+        loop {
+            let notice = tokio::select! {
+                notice = events.next() => notice.context("the subscription has ended")?,
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(()),
+            };
+            let event = match notice {
+                ExecutorNotice::Event(event) => event,
+                ExecutorNotice::Disconnected(_) => continue,
+                ExecutorNotice::Ended(reason) => anyhow::bail!(reason),
+            };
+            match event.r#type() {
+                Type::Launch => self.update(TaskState::TaskRunning, None).await,
+                Type::Shutdown => return Ok(()),
+                Type::Kill => {
+                    let grace = event.kill.and_then(|kill| kill.kill_policy?.grace_period);
+                    let grace = grace.map_or(KILL_GRACE, |it| {
+                        Duration::from_nanos(it.nanoseconds.max(0).cast_unsigned())
+                    });
+                    let end = Instant::now() + grace.saturating_sub(STOP_GRACE);
+                    if deadline
+                        .replace(deadline.map_or(end, |earlier| earlier.min(end)))
+                        .is_none()
+                    {
+                        let message = "Runs until the cluster can do without it; see `mesoraft kubernetes status`";
+                        self.update(TaskState::TaskKilling, Some(message.to_owned())).await;
+                    }
+                }
+                Type::Message => {
+                    if let (Some(message), Some(configure)) = (event.message, configure.take()) {
+                        let settings = serde_json::from_slice(&message.data).ok();
+                        let settings =
+                            settings.context("cannot read the manager's settings: upgrade mesoraft on this agent")?;
+                        configure.send(settings).ok().context("the supervisor has ended")?;
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn report(&self, mut reports: watch::Receiver<Report>) -> Result<()> {
+        loop {
+            let report = reports.peek_and_update().clone();
+            let outcome = self.executor.message(serde_json::to_vec(&report)?.into()).await;
+            // The first report races with the subscription, and the start waits for it.
+            let pause = REPORT_INTERVAL
+                / if outcome.is_accepted() || report.is_configured {
+                    1
+                } else {
+                    20
+                };
+            timeout(pause, reports.changed()).await.unwrap_or(Ok(()))?;
+        }
+    }
+}

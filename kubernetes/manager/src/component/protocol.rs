@@ -1,0 +1,71 @@
+//! The framework messages between the manager and a component's executor, as JSON. Unlike a launch, they are stored nowhere, so they
+//! can carry private keys. Both sides repeat them. They cross releases: a new field needs a default.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::keys::Key;
+
+/// Names in the sandbox.
+pub(crate) const VOLUME: &str = "volume";
+pub(crate) const BACKUP: &str = "backup";
+pub(crate) const ETCDUTL: &str = "etcdutl";
+
+/// From the manager.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    /// The SHA-256 of each fetched file.
+    pub(crate) checksums: BTreeMap<String, String>,
+    /// Outside the sandbox, whose files the agent serves.
+    pub(crate) private_dir: PathBuf,
+    pub(crate) files: BTreeMap<String, String>,
+    pub(crate) program: String,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) environment: BTreeMap<String, String>,
+    pub(crate) health_url: String,
+    /// Only for etcd.
+    pub(crate) data: Option<Data>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Data {
+    /// In [`VOLUME`].
+    pub(crate) dir: PathBuf,
+    pub(crate) origin: Origin,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Origin {
+    /// etcd creates the directory.
+    New,
+    /// It must exist: a voter that has forgotten its votes endangers the others.
+    Existing,
+    /// It is restored from [`BACKUP`], with these arguments for etcdutl.
+    Backup { key: Key, arguments: Vec<String> },
+}
+
+/// An uploaded backup.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Snapshot {
+    /// That of the one manager that has the file.
+    pub(crate) base_url: String,
+    pub(crate) sha256: String,
+    pub(crate) key: Key,
+}
+
+/// From the executor.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// It has its [`Settings`].
+    pub(crate) is_configured: bool,
+    pub(crate) is_healthy: bool,
+    /// Unhealthy for longer than a start takes.
+    pub(crate) is_stuck: bool,
+    pub(crate) has_lost_data: bool,
+    /// Consecutive exits soon after a start.
+    pub(crate) crashes: u32,
+    pub(crate) problem: Option<String>,
+}

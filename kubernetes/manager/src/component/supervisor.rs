@@ -1,0 +1,183 @@
+//! Keeps a component's program running, and checks its health.
+
+use std::path::PathBuf;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use axum::http::{Request, Uri};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::protocol::{Origin, Report, Settings};
+use super::{REPORT_INTERVAL, STOP_GRACE, files};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const UNHEALTHY_PROBE_INTERVAL: Duration = Duration::from_millis(400);
+/// An exit within this time of the start counts towards [`Report::crashes`].
+const CRASH_WINDOW: Duration = Duration::from_secs(20);
+const RESTART_PAUSE_SECONDS_MAX: u32 = 5;
+const STUCK_AFTER: Duration = Duration::from_secs(60);
+/// A program that is unhealthy for this long may hang, and is restarted.
+const RESTART_AFTER: Duration = Duration::from_secs(600);
+
+pub(super) struct Supervisor {
+    reports: watch::Sender<Report>,
+    report: Report,
+    child: Option<Child>,
+    private_dir: Option<PathBuf>,
+    healthy_at: Instant,
+    was_healthy: bool,
+}
+
+impl Supervisor {
+    pub(super) fn new(reports: watch::Sender<Report>) -> Supervisor {
+        Supervisor {
+            reports,
+            report: Report::default(),
+            child: None,
+            private_dir: None,
+            healthy_at: Instant::now(),
+            was_healthy: false,
+        }
+    }
+
+    fn publish(&mut self) {
+        self.report.is_stuck = self.healthy_at.elapsed() > STUCK_AFTER;
+        self.reports
+            .send_if_modified(|sent| std::mem::replace(sent, self.report.clone()) != self.report);
+    }
+
+    /// Returns only with an error.
+    pub(super) async fn run(&mut self, settings: Settings) -> Result<()> {
+        self.private_dir = Some(settings.private_dir.clone());
+        self.report.is_configured = true;
+        self.publish();
+        let settings = spawn_blocking(move || files::prepare(&settings).map(|()| settings)).await??;
+        let probe = Probe::new(&settings.health_url)?;
+        let mut needs_data = settings
+            .data
+            .as_ref()
+            .is_some_and(|data| !matches!(data.origin, Origin::New));
+        loop {
+            self.report.has_lost_data = needs_data && settings.data.as_ref().is_some_and(|data| !data.exists());
+            let problem = match self.report.has_lost_data {
+                true => "its data directory is missing".to_owned(),
+                false => format!(
+                    "it exited ({}): {}",
+                    self.run_once(&settings, &probe).await?,
+                    files::last_line()
+                ),
+            };
+            needs_data |= self.was_healthy || settings.data.as_ref().is_some_and(|data| data.exists());
+            (self.report.is_healthy, self.report.problem) = (false, Some(problem));
+            self.report.crashes += 1;
+            self.publish();
+            sleep(Duration::from_secs(
+                (self.report.crashes - 1).min(RESTART_PAUSE_SECONDS_MAX).into(),
+            ))
+            .await;
+        }
+    }
+
+    async fn run_once(&mut self, settings: &Settings, probe: &Probe) -> Result<ExitStatus> {
+        let mut command = Command::new(&settings.program);
+        // The framework would take the executor's MESOS_* variables for its own flags.
+        command
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+            .envs(&settings.environment);
+        let child = command.args(&settings.arguments).stdin(Stdio::null()).spawn();
+        self.child = Some(child.with_context(|| format!("cannot start {}", settings.program))?);
+        tracing::info!(crashes = self.report.crashes, "started {}", settings.program);
+        let started_at = Instant::now();
+        loop {
+            if let Err(error) = files::rotate_log() {
+                tracing::warn!(%error, "cannot rotate the log");
+            }
+            let child = self.child.as_mut().context("the program has been stopped")?;
+            if self.healthy_at.max(started_at).elapsed() > RESTART_AFTER {
+                tracing::warn!("restarting the program, which has been unhealthy for {RESTART_AFTER:?}");
+                child.start_kill()?;
+            }
+            let pause = if self.report.is_healthy {
+                REPORT_INTERVAL
+            } else {
+                UNHEALTHY_PROBE_INTERVAL
+            };
+            let health = tokio::select! {
+                status = child.wait() => return Ok(status?),
+                health = async { sleep(pause).await; probe.check().await } => health,
+            };
+            self.report.is_healthy = health.is_ok();
+            if started_at.elapsed() > CRASH_WINDOW {
+                self.report.crashes = 0;
+                self.report.problem = health
+                    .err()
+                    .map(|error| format!("its health check fails: {}", error.root_cause()));
+            }
+            if self.report.is_healthy {
+                self.healthy_at = Instant::now();
+                if !std::mem::replace(&mut self.was_healthy, true)
+                    && let Some(Err(error)) = settings.data.as_ref().map(|data| data.remove_others())
+                {
+                    tracing::warn!("{error:#}");
+                }
+            }
+            self.publish();
+        }
+    }
+
+    pub(super) async fn stop(&mut self) -> Result<()> {
+        if let Some(mut child) = self.child.take()
+            && let Some(pid) = child.id()
+        {
+            kill(Pid::from_raw(pid.cast_signed()), Signal::SIGTERM)?;
+            if timeout(STOP_GRACE, child.wait()).await.is_err() {
+                child.kill().await?;
+            }
+        }
+        self.private_dir.as_deref().map_or(Ok(()), crate::remove_dir)
+    }
+}
+
+struct Probe {
+    client: kube::Client,
+    url: Uri,
+}
+
+impl Probe {
+    fn new(url: &str) -> Result<Probe> {
+        let url: Uri = url.parse()?;
+        let mut origin = url.clone().into_parts();
+        origin.path_and_query = Some("/".parse()?);
+        let mut config = kube::Config::new(origin.try_into()?);
+        // The address is this host's, and some components serve a self-signed certificate.
+        (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
+        config.default_retry = false;
+        Ok(Probe {
+            client: config.try_into()?,
+            url,
+        })
+    }
+
+    async fn check(&self) -> Result<()> {
+        let check = async {
+            let response = self
+                .client
+                .send(Request::get(self.url.path()).body(Vec::new().into())?)
+                .await?;
+            let status = response.status();
+            let body = response.into_body().collect_bytes().await?;
+            let body = String::from_utf8_lossy(&body);
+            let failed = body.lines().find(|line| !line.starts_with("[+]")).unwrap_or_default();
+            ensure!(status.is_success(), "{failed:.200} ({status})");
+            Ok(())
+        };
+        timeout(PROBE_TIMEOUT, check).await.ok().context("timeout")?
+    }
+}

@@ -1,0 +1,300 @@
+//! The agents as the masters list them, and the reservations of a cluster on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+
+use anyhow::{Context, Result, anyhow};
+use client::{Operator, OperatorError};
+use kubernetes_api::Spec;
+use master_core::resources::is_strict_subrole;
+use proto::ext::resource::scalar;
+use proto::v1::master::Call;
+use proto::v1::master::call::{self, Type};
+use proto::v1::master::response::GetAgents;
+use proto::v1::master::response::get_agents::Agent as Listed;
+use proto::v1::resource::{DiskInfo, ReservationInfo, disk_info, reservation_info};
+use proto::v1::{Label, Labels, Resource, Volume, volume};
+
+use crate::component::protocol::VOLUME;
+use crate::plan::observed::{Agent, Availability};
+use crate::record::control_plane_role;
+
+const LABEL: &str = "mesoraft/kubernetes";
+
+/// What is reserved for each member.
+pub(crate) fn member_size(spec: &Spec) -> [(&'static str, f64); 3] {
+    [
+        ("cpus", spec.member_cpus),
+        ("mem", spec.member_memory_mb as f64),
+        ("disk", spec.member_disk_mb as f64),
+    ]
+}
+
+pub(crate) fn amount(resource: &Resource) -> f64 {
+    resource.scalar.map_or(0.0, |scalar| scalar.value)
+}
+
+/// Mesos keeps three decimals.
+pub(crate) fn rounded(amount: f64) -> f64 {
+    (amount * 1000.0).round() / 1000.0
+}
+
+pub(crate) fn is_reserved_for(resource: &Resource, uid: &str) -> bool {
+    let labels = resource.reservations.last().and_then(|top| top.labels.as_ref());
+    labels.is_some_and(|labels| {
+        labels
+            .labels
+            .iter()
+            .any(|label| label.key == LABEL && label.value() == uid)
+    })
+}
+
+/// Without the legacy reservation fields, which the masters list but do not accept beside the new ones.
+fn plain(resource: &Resource) -> Resource {
+    Resource {
+        reservations: resource.reservations.clone(),
+        ..scalar(&resource.name, amount(resource))
+    }
+}
+
+/// One listing of the agents, seen from one cluster.
+pub(crate) struct Fleet<'a> {
+    operator: &'a Operator,
+    spec: &'a Spec,
+    uid: &'a str,
+    listed: GetAgents,
+}
+
+impl<'a> Fleet<'a> {
+    pub(crate) async fn read(operator: &'a Operator, spec: &'a Spec, uid: &'a str) -> Result<Self, OperatorError> {
+        Ok(Fleet {
+            listed: operator.get_agents().await?,
+            operator,
+            spec,
+            uid,
+        })
+    }
+
+    pub(crate) fn recovering(&self) -> BTreeSet<String> {
+        self.listed
+            .recovered_agents
+            .iter()
+            .filter_map(|info| Some(info.id.clone()?.value))
+            .collect()
+    }
+
+    pub(crate) fn agents(&self) -> BTreeMap<String, Agent> {
+        let agents = self.listed.agents.iter();
+        agents
+            .filter_map(|listed| Some((listed.agent_info.id.clone()?.value, self.agent(listed)?)))
+            .collect()
+    }
+
+    fn agent(&self, listed: &Listed) -> Option<Agent> {
+        let info = &listed.agent_info;
+        let address: SocketAddrV4 = listed.pid().split_once('@')?.1.parse().ok()?;
+        let attribute = |name: &str| {
+            let attribute = info.attributes.iter().rfind(|attribute| attribute.name == name)?;
+            attribute
+                .text
+                .clone()
+                .map(|text| text.value)
+                .or(attribute.scalar.map(|number| number.value.to_string()))
+        };
+        let domain = match info.domain.clone().and_then(|domain| domain.fault_domain) {
+            Some(domain) => (domain.region.name, domain.zone.name),
+            None => (
+                attribute("region").unwrap_or_default(),
+                attribute("zone").or(attribute("rack")).unwrap_or_default(),
+            ),
+        };
+        let has = |(name, value): (&String, &String)| attribute(name).as_ref() == Some(value);
+        Some(Agent {
+            hostname: info.hostname.clone(),
+            ip: *address.ip(),
+            domain,
+            availability: match (&listed.drain_info, listed.deactivated(), listed.active) {
+                (Some(_), _, _) => Availability::Draining,
+                (None, true, _) => Availability::Deactivated,
+                (None, false, false) => Availability::Disconnected,
+                (None, false, true) => Availability::Active,
+            },
+            is_selected: self.spec.attributes.iter().all(has),
+            is_reserved: self.own(listed).next().is_some(),
+            has_volume: self.own(listed).any(|resource| resource.disk.is_some()),
+            shortage: self.missing(listed).err(),
+        })
+    }
+
+    fn own<'b>(&self, listed: &'b Listed) -> impl Iterator<Item = &'b Resource> {
+        listed
+            .total_resources
+            .iter()
+            .filter(|resource| is_reserved_for(resource, self.uid))
+    }
+
+    fn find(&self, id: &str) -> Result<&Listed> {
+        let has_id = |listed: &&Listed| listed.agent_info.id.as_ref().is_some_and(|own| own.value == id);
+        self.listed
+            .agents
+            .iter()
+            .find(has_id)
+            .context("the agent is not registered")
+    }
+
+    /// The free resources that complete the reservation: unreserved ones, or those of a parent role.
+    fn missing(&self, listed: &Listed) -> Result<Vec<Resource>, String> {
+        let role = control_plane_role(self.spec);
+        let take = |(name, wanted): (&str, f64)| {
+            let is_plain = |it: &&Resource| {
+                it.name == name && it.disk.is_none() && it.revocable.is_none() && it.provider_id.is_none()
+            };
+            let is_usable = |it: &&Resource| {
+                it.reservations
+                    .last()
+                    .is_none_or(|top| is_strict_subrole(top.role(), &role))
+            };
+            let pools = listed
+                .total_resources
+                .iter()
+                .filter(is_plain)
+                .filter(is_usable)
+                .map(|pool| {
+                    let used = listed.allocated_resources.iter().filter(is_plain);
+                    let used: f64 = used.filter(|it| it.reservations == pool.reservations).map(amount).sum();
+                    (rounded(amount(pool) - used), pool.reservations.clone())
+                });
+            match pools.max_by(|a, b| a.0.total_cmp(&b.0)).unwrap_or_default() {
+                (free, reservations) if free >= wanted => Ok(Resource {
+                    reservations,
+                    ..scalar(name, wanted)
+                }),
+                (free, _) => Err(format!("has {free} {name} free, and a member needs {wanted}")),
+            }
+        };
+        let wanted = member_size(self.spec).into_iter();
+        wanted
+            .filter(|(name, _)| self.own(listed).all(|own| own.name != *name))
+            .map(take)
+            .collect()
+    }
+
+    /// Uses the operator API, which takes resources back from other frameworks' offers and says why it rejects a call.
+    pub(crate) async fn reserve(&self, agent: &str, principal: Option<String>) -> Result<()> {
+        let listed = self.find(agent)?;
+        let label = Label {
+            key: LABEL.to_owned(),
+            value: Some(self.uid.to_owned()),
+        };
+        let reservation = ReservationInfo {
+            r#type: Some(reservation_info::Type::Dynamic.into()),
+            role: Some(control_plane_role(self.spec)),
+            principal: principal.clone(),
+            labels: Some(Labels { labels: vec![label] }),
+        };
+        let mut resources = self
+            .missing(listed)
+            .map_err(|shortage| anyhow!("the agent {shortage}"))?;
+        resources
+            .iter_mut()
+            .for_each(|resource| resource.reservations.push(reservation.clone()));
+        let disk = self
+            .own(listed)
+            .chain(&resources)
+            .find(|resource| resource.name == "disk");
+        let mut volume = disk.map(plain).context("no disk is reserved")?;
+        if !resources.is_empty() {
+            let reserve = call::ReserveResources {
+                agent_id: agent.into(),
+                resources,
+                source: Vec::new(),
+            };
+            self.operator
+                .call(Call {
+                    reserve_resources: Some(reserve),
+                    ..of(Type::ReserveResources)
+                })
+                .await?;
+        }
+        volume.disk = Some(DiskInfo {
+            persistence: Some(disk_info::Persistence {
+                id: format!("{}-etcd", self.uid),
+                principal,
+            }),
+            volume: Some(Volume {
+                container_path: VOLUME.to_owned(),
+                mode: volume::Mode::Rw.into(),
+                ..Volume::default()
+            }),
+            source: None,
+        });
+        let create = call::CreateVolumes {
+            agent_id: agent.into(),
+            volumes: vec![volume],
+        };
+        self.operator
+            .call(Call {
+                create_volumes: Some(create),
+                ..of(Type::CreateVolumes)
+            })
+            .await?;
+        Ok(())
+    }
+
+    /// Also works on a drained agent, which is never offered.
+    pub(crate) async fn release(&self, agent: &str) -> Result<()> {
+        let own: Vec<&Resource> = self.own(self.find(agent)?).collect();
+        if let Some(volume) = own.iter().find(|resource| resource.disk.is_some()) {
+            let volumes = vec![Resource {
+                disk: volume.disk.clone(),
+                ..plain(volume)
+            }];
+            let destroy = call::DestroyVolumes {
+                agent_id: agent.into(),
+                volumes,
+            };
+            self.operator
+                .call(Call {
+                    destroy_volumes: Some(destroy),
+                    ..of(Type::DestroyVolumes)
+                })
+                .await?;
+        }
+        let unreserve = call::UnreserveResources {
+            agent_id: agent.into(),
+            resources: own.into_iter().map(plain).collect(),
+        };
+        self.operator
+            .call(Call {
+                unreserve_resources: Some(unreserve),
+                ..of(Type::UnreserveResources)
+            })
+            .await?;
+        Ok(())
+    }
+
+    /// Succeeds also if the framework does not exist.
+    pub(crate) async fn tear_down(&self, framework: &str) -> Result<()> {
+        let teardown = Some(call::Teardown {
+            framework_id: framework.into(),
+        });
+        match self
+            .operator
+            .call(Call {
+                teardown,
+                ..of(Type::Teardown)
+            })
+            .await
+        {
+            Ok(_) | Err(OperatorError::Refused { status: 400, .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn of(kind: Type) -> Call {
+    Call {
+        r#type: Some(kind.into()),
+        ..Call::default()
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps the stored members and etcd's own in step, with at most one change to etcd per plan.
+
+use super::observed::{Membership, Peer};
+use super::{Action, Exit, Planner};
+use crate::state::{Component, Member, Role};
+
+/// A task that still runs this long after a shutdown request has not received it.
+const STOP_SECONDS: u64 = 4 * crate::component::STOP_GRACE.as_secs();
+
+impl Planner<'_> {
+    /// etcd is the authority on who votes.
+    pub(super) fn update_roles(&mut self) {
+        let observed = self.observed;
+        self.state
+            .stopping
+            .take_if(|(id, at)| observed.now > *at + STOP_SECONDS || observed.tasks.iter().all(|task| task.id != *id));
+        self.adopt();
+        for (index, member) in self.state.members.clone().iter().enumerate() {
+            let is_known = observed.etcd.is_some() || self.state.seed.is_none();
+            let role = match (member.role, observed.peer(member)) {
+                (Role::Seed | Role::Joining, Some(peer)) if !peer.is_learner => Role::Voter,
+                (role, None) if is_known && (role == Role::Voter || self.exit(member).is_some()) => Role::Retired,
+                (role, _) => role,
+            };
+            if (member.role, role) == (Role::Seed, Role::Voter) {
+                self.state.seed = Some(member.id);
+            }
+            self.state.members[index].role = role;
+        }
+    }
+
+    /// Follows a volume to its agent's new id, and finds the members that joined after the masters' restored backup was taken.
+    fn adopt(&mut self) {
+        let observed = self.observed;
+        for (id, agent) in observed.agents.iter().filter(|(_, agent)| agent.has_volume) {
+            let members = &mut self.state.members;
+            let has_moved =
+                |member: &&mut Member| member.ip == agent.ip && !observed.agents.contains_key(&member.agent);
+            members
+                .iter_mut()
+                .filter(has_moved)
+                .for_each(|member| member.agent.clone_from(id));
+            let peer = observed.etcd.as_ref().and_then(|etcd| etcd.at(agent.ip));
+            if let Some(Peer {
+                member: Some(found),
+                is_learner: false,
+                ..
+            }) = peer
+                && members.iter().all(|member| member.id != *found)
+            {
+                members.retain(|member| member.ip != agent.ip);
+                members.push(Member {
+                    id: *found,
+                    agent: id.clone(),
+                    hostname: agent.hostname.clone(),
+                    ip: agent.ip,
+                    role: Role::Voter,
+                });
+                self.state.last_member_id = self.state.last_member_id.max(*found);
+            }
+        }
+    }
+
+    pub(super) fn change_membership(&mut self) {
+        let observed = self.observed;
+        let Some(etcd) = &observed.etcd else {
+            if self.state.seed.is_some() {
+                let voters = self.state.voters().count();
+                let reason = format!(
+                    "it needs {} of its {voters} members; if they are lost for good, run `mesoraft kubernetes restore`",
+                    voters / 2 + 1
+                );
+                self.wait("etcd's quorum", reason);
+            }
+            return;
+        };
+        if self.state.stopping.is_some() {
+            return;
+        }
+        let has_volume = |member: &Member| observed.agents.get(&member.agent).is_some_and(|agent| agent.has_volume);
+        let joining = self
+            .staying()
+            .into_iter()
+            .filter(|member| member.role == Role::Joining && has_volume(member));
+        // etcd allows one learner at a time.
+        let next = joining.min_by_key(|member| observed.peer(member).is_none());
+        let mut unwanted = etcd
+            .0
+            .iter()
+            .filter(|peer| self.is_unwanted(etcd, peer, next.is_some()));
+        if let Some(peer) = unwanted.find(|peer| etcd.can_remove(peer)) {
+            return self.actions.push(Action::Remove(peer.id));
+        }
+        let Some(next) = next.filter(|_| etcd.voters().all(|peer| peer.is_healthy)) else {
+            return;
+        };
+        match observed.peer(&next) {
+            None => self.actions.push(Action::AddLearner(next.ip)),
+            // etcd rejects this until the learner has caught up.
+            Some(peer) if peer.is_healthy => self.actions.push(Action::Promote(peer.id)),
+            Some(_) => {}
+        }
+    }
+
+    fn is_unwanted(&self, etcd: &Membership, peer: &Peer, has_replacement: bool) -> bool {
+        let Some(member) = self.state.active().find(|member| member.ip == peer.ip) else {
+            return true;
+        };
+        let is_replaced = etcd.voters().count() > self.spec.members;
+        match self.exit(member) {
+            None => false,
+            Some(Exit::Broken) => true,
+            Some(_) if peer.is_learner => true,
+            Some(_) if peer.is_healthy => is_replaced && self.observed.task(member, Component::ApiServer).is_none(),
+            // etcd accepts no learner while a voter is down.
+            Some(_) => is_replaced || has_replacement,
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The planner's input: what the masters, the executors, etcd and Kubernetes report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use kubernetes_api::NodeCounts;
+
+use crate::component::protocol::Report;
+use crate::state::{Component, Member, Role};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    /// Seconds since the Unix epoch.
+    pub(crate) now: u64,
+    /// The registered agents, by id.
+    pub(crate) agents: BTreeMap<String, Agent>,
+    /// Agents that have yet to reregister after a master failover. Nothing is known about them.
+    pub(crate) recovering: BTreeSet<String>,
+    /// Agents that will never return. All other missing agents are unreachable.
+    pub(crate) gone: BTreeSet<String>,
+    /// The tasks that have not ended, except on unreachable agents.
+    pub(crate) tasks: Vec<Task>,
+    /// Why the previous task of a member's component failed.
+    pub(crate) failures: BTreeMap<(u64, Component), String>,
+    /// `None` without a quorum.
+    pub(crate) etcd: Option<Membership>,
+    /// The objects that the framework needs exist.
+    pub(crate) is_provisioned: bool,
+    pub(crate) nodes: NodeCounts,
+}
+
+impl Observed {
+    pub(crate) fn task(&self, member: &Member, component: Component) -> Option<&Task> {
+        let mut tasks = self.tasks.iter();
+        tasks.find(|task| (task.member, &task.agent, task.component) == (member.id, &member.agent, component))
+    }
+
+    pub(crate) fn peer(&self, member: &Member) -> Option<&Peer> {
+        self.etcd.as_ref()?.at(member.ip)
+    }
+
+    pub(crate) fn is_healthy(&self, member: &Member, component: Component) -> bool {
+        self.task(member, component).is_some_and(|task| match component {
+            Component::Etcd => self.peer(member).is_some_and(|peer| peer.is_healthy),
+            _ => task.report.as_ref().is_some_and(|report| report.is_healthy),
+        })
+    }
+
+    pub(super) fn is_complete(&self, member: &Member) -> bool {
+        Component::ALL
+            .into_iter()
+            .all(|component| self.is_healthy(member, component))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Agent {
+    pub(crate) hostname: String,
+    pub(crate) ip: Ipv4Addr,
+    /// Region and zone; empty without a fault domain.
+    pub(crate) domain: (String, String),
+    pub(crate) availability: Availability,
+    /// It has the cluster's attributes.
+    pub(crate) is_selected: bool,
+    /// It has a reservation of this cluster.
+    pub(crate) is_reserved: bool,
+    pub(crate) has_volume: bool,
+    /// Why a new reservation does not fit.
+    pub(crate) shortage: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Availability {
+    Active,
+    Disconnected,
+    Deactivated,
+    Draining,
+}
+
+impl Availability {
+    /// Why the agent takes no new tasks.
+    pub(super) fn obstacle(self) -> Option<&'static str> {
+        match self {
+            Availability::Active => None,
+            Availability::Disconnected => Some("is disconnected"),
+            Availability::Deactivated => Some("is deactivated"),
+            Availability::Draining => Some("is drained"),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Task {
+    pub(crate) id: String,
+    pub(crate) agent: String,
+    pub(crate) member: u64,
+    pub(crate) component: Component,
+    /// It has the current program and certificates, and nobody has asked to kill it.
+    pub(crate) is_current: bool,
+    /// `None` if its executor has not reported lately.
+    pub(crate) report: Option<Report>,
+}
+
+/// The result of a linearizable read of etcd's members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Membership(pub(crate) Vec<Peer>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    /// etcd's own id.
+    pub(crate) id: u64,
+    /// `None` until it has first started.
+    pub(crate) member: Option<u64>,
+    pub(crate) ip: Ipv4Addr,
+    pub(crate) is_learner: bool,
+    /// A voter has just served a linearizable read; a learner has a leader.
+    pub(crate) is_healthy: bool,
+}
+
+impl Membership {
+    pub(crate) fn at(&self, ip: Ipv4Addr) -> Option<&Peer> {
+        self.0.iter().find(|peer| peer.ip == ip)
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Peer> {
+        self.0.iter().filter(|peer| !peer.is_learner)
+    }
+
+    fn healthy_without(&self, ip: Ipv4Addr) -> usize {
+        self.voters().filter(|peer| peer.is_healthy && peer.ip != ip).count()
+    }
+
+    pub(super) fn can_stop(&self, ip: Ipv4Addr) -> bool {
+        self.healthy_without(ip) > self.voters().count() / 2
+    }
+
+    pub(super) fn can_remove(&self, peer: &Peer) -> bool {
+        peer.is_learner || self.healthy_without(peer.ip) > (self.voters().count() - 1) / 2
+    }
+}
+
+impl Member {
+    /// Whether its etcd has joined, after which it cannot start without its data.
+    pub(crate) fn has_started(&self, etcd: Option<&Membership>) -> bool {
+        self.role == Role::Voter
+            || etcd
+                .and_then(|etcd| etcd.at(self.ip))
+                .is_some_and(|peer| peer.member.is_some())
+    }
+}

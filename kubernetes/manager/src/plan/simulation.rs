@@ -1,0 +1,499 @@
+//! The planner against a model of agents, executors and etcd, under seeded faults. The model has none of etcd's own safety checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use kubernetes_api::{NodeCounts, Phase, Spec, Version};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::observed::{Agent, Availability, Membership, Observed, Peer, Task};
+use super::{Action, Plan, plan};
+use crate::component::protocol::Report;
+use crate::state::{Component, Operation, Role, State};
+
+const SEEDS: u64 = 90;
+const FAULTY_STEPS: usize = 250;
+const SETTLING_STEPS: usize = 500;
+
+#[derive(Debug)]
+struct Machine {
+    agent: Agent,
+    is_on: bool,
+    is_listed: bool,
+    /// The members whose data is on its volume.
+    data: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct Process {
+    task: Task,
+    revision: (Version, u64),
+    /// The role that it was configured with.
+    role: Option<Role>,
+    is_started: bool,
+    is_stopping: bool,
+}
+
+#[derive(Debug)]
+struct World {
+    rng: StdRng,
+    spec: Spec,
+    state: State,
+    now: u64,
+    machines: BTreeMap<String, Machine>,
+    gone: BTreeSet<String>,
+    processes: Vec<Process>,
+    peers: Vec<Peer>,
+    is_forgotten: bool,
+}
+
+impl World {
+    fn new(seed: u64, members: usize, spares: usize) -> World {
+        let mut spec = Spec::default();
+        (spec.members, spec.certificate_seconds) = (members, 1_000_000);
+        let mut world = World {
+            rng: StdRng::seed_from_u64(seed),
+            spec,
+            state: State::new(Version::DEFAULT, 0),
+            now: 0,
+            machines: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            processes: Vec::new(),
+            peers: Vec::new(),
+            is_forgotten: false,
+        };
+        (0..members + spares).for_each(|_| world.add_machine());
+        world
+    }
+
+    fn add_machine(&mut self) {
+        let number = self.machines.len() + self.gone.len();
+        let agent = Agent {
+            hostname: number.to_string(),
+            ip: Ipv4Addr::from_bits(number as u32),
+            domain: (String::new(), (number / 2).to_string()),
+            availability: Availability::Active,
+            is_selected: true,
+            is_reserved: false,
+            has_volume: false,
+            shortage: None,
+        };
+        self.machines.insert(
+            number.to_string(),
+            Machine {
+                agent,
+                is_on: true,
+                is_listed: true,
+                data: BTreeSet::new(),
+            },
+        );
+    }
+
+    fn machine(&mut self, id: &str) -> &mut Machine {
+        self.machines.get_mut(id).unwrap()
+    }
+
+    fn running(&self, member: Option<u64>, component: Component) -> Option<&Process> {
+        self.processes
+            .iter()
+            .find(|it| it.is_started && Some(it.task.member) == member && it.task.component == component)
+    }
+
+    fn is_majority(&self, counts: impl Fn(&Peer) -> bool) -> bool {
+        let voters = self.peers.iter().filter(|peer| !peer.is_learner);
+        voters.clone().filter(|peer| counts(peer)).count() > voters.count() / 2
+    }
+
+    /// Whether the quorum outlasts the shutdowns that are under way.
+    fn keeps_quorum(&self) -> bool {
+        self.is_majority(|peer| {
+            self.running(peer.member, Component::Etcd)
+                .is_some_and(|it| !it.is_stopping)
+        })
+    }
+
+    fn observe(&self) -> Observed {
+        let runs = |member| self.running(member, Component::Etcd).is_some();
+        let has_quorum = self.is_majority(|peer| runs(peer.member));
+        let is_found = self.state.active().any(|member| {
+            self.peers
+                .iter()
+                .any(|peer| peer.member == Some(member.id) && !peer.is_learner && runs(peer.member))
+        });
+        let task = |Process {
+                        task,
+                        revision,
+                        role,
+                        is_started,
+                        ..
+                    }: &Process| {
+            let machine = &self.machines[&task.agent];
+            let report = Report {
+                is_configured: role.is_some(),
+                is_healthy: *is_started && has_quorum && runs(Some(task.member)),
+                has_lost_data: *role == Some(Role::Voter) && !machine.data.contains(&task.member),
+                ..Report::default()
+            };
+            machine.is_listed.then(|| Task {
+                is_current: *revision == (self.state.version, self.state.issued_at),
+                report: machine.is_on.then_some(report),
+                ..task.clone()
+            })
+        };
+        let listed = self.machines.iter().filter(|(_, machine)| machine.is_listed);
+        let peers = self.peers.iter().map(|peer| Peer {
+            is_healthy: runs(peer.member),
+            ..*peer
+        });
+        Observed {
+            now: self.now,
+            agents: listed
+                .map(|(id, machine)| (id.clone(), machine.agent.clone()))
+                .collect(),
+            gone: self.gone.clone(),
+            tasks: self.processes.iter().filter_map(task).collect(),
+            etcd: (has_quorum && is_found).then(|| Membership(peers.collect())),
+            is_provisioned: true,
+            nodes: NodeCounts {
+                wanted: 1,
+                ready: 1,
+                current: (self.state.node_version == self.state.version).into(),
+            },
+            ..Observed::default()
+        }
+    }
+
+    fn perform(&mut self, action: &Action) {
+        match action {
+            Action::Reserve(id) => {
+                let agent = &mut self.machine(id).agent;
+                agent.has_volume = std::mem::replace(&mut agent.is_reserved, true);
+            }
+            Action::Release(id) => {
+                let machine = self.machine(id);
+                machine.agent.is_reserved = std::mem::take(&mut machine.agent.has_volume);
+                let data = std::mem::take(&mut machine.data);
+                let is_unused = self
+                    .peers
+                    .iter()
+                    .all(|peer| peer.member.is_none_or(|id| !data.contains(&id)));
+                assert!((is_unused && self.state.seed.is_some()) || self.state.operation == Some(Operation::Delete));
+            }
+            Action::Launch(member, component) => {
+                assert!(
+                    !self
+                        .processes
+                        .iter()
+                        .any(|it| (&it.task.agent, it.task.component) == (&member.agent, *component))
+                );
+                let api = self
+                    .running(Some(member.id), Component::ApiServer)
+                    .filter(|_| *component > Component::ApiServer);
+                assert!(
+                    api.is_none_or(|api| api.revision.0 >= self.state.version),
+                    "a client is newer than its API server"
+                );
+                let (id, agent) = (self.rng.random::<u32>().to_string(), member.agent.clone());
+                self.processes.push(Process {
+                    task: Task {
+                        id,
+                        agent,
+                        member: member.id,
+                        component: *component,
+                        is_current: true,
+                        report: None,
+                    },
+                    revision: (self.state.version, self.state.issued_at),
+                    role: None,
+                    is_started: false,
+                    is_stopping: false,
+                });
+            }
+            Action::Configure(member, component) => {
+                let role = if member.has_started(self.observe().etcd.as_ref()) {
+                    Role::Voter
+                } else {
+                    member.role
+                };
+                let is_meant = |it: &&mut Process| (it.task.member, it.task.component) == (member.id, *component);
+                self.processes.iter_mut().find(is_meant).unwrap().role = Some(role);
+            }
+            Action::Stop { task, .. } => {
+                self.processes
+                    .iter_mut()
+                    .find(|it| it.task.id == *task)
+                    .unwrap()
+                    .is_stopping = true;
+            }
+            Action::AddLearner(ip) => {
+                assert!(self.peers.iter().all(|peer| peer.ip != *ip));
+                self.peers.push(Peer {
+                    id: self.rng.random(),
+                    member: None,
+                    ip: *ip,
+                    is_learner: true,
+                    is_healthy: false,
+                });
+            }
+            Action::Promote(id) => self.peers.iter_mut().find(|peer| peer.id == *id).unwrap().is_learner = false,
+            Action::Remove(id) => {
+                self.processes.iter_mut().for_each(|it| {
+                    it.is_started &= self
+                        .peers
+                        .iter()
+                        .all(|peer| peer.id != *id || peer.member != Some(it.task.member));
+                });
+                self.peers.retain(|peer| peer.id != *id);
+            }
+            Action::TearDownNodes => {}
+            Action::Forget => self.is_forgotten = true,
+        }
+    }
+
+    /// Programs take a random time to start and to stop.
+    fn run_processes(&mut self) {
+        self.processes
+            .retain(|it| !it.is_stopping || !self.machines[&it.task.agent].is_on || self.rng.random_bool(0.5));
+        for process in &mut self.processes {
+            let (machine, id) = (self.machines.get_mut(&process.task.agent).unwrap(), process.task.member);
+            if process.is_started || process.role.is_none() || !machine.is_on || self.rng.random_bool(0.3) {
+                continue;
+            }
+            let (ip, is_active) = (machine.agent.ip, self.state.active().any(|member| member.id == id));
+            if process.role == Some(Role::Seed) && is_active && !machine.data.contains(&id) {
+                assert!(self.state.seed.is_none(), "a second etcd cluster starts");
+                self.peers = vec![Peer {
+                    id,
+                    member: None,
+                    ip,
+                    is_learner: false,
+                    is_healthy: false,
+                }];
+            }
+            let peer = self
+                .peers
+                .iter_mut()
+                .find(|peer| peer.ip == ip && peer.member.is_none());
+            if let Some(peer) = peer.filter(|_| process.role != Some(Role::Voter) && is_active) {
+                peer.member = Some(id);
+                machine.data.insert(id);
+            }
+            if machine.data.contains(&id) && self.peers.iter().any(|peer| peer.member == Some(id)) {
+                (process.is_started, process.role) = (true, Some(Role::Voter));
+            }
+        }
+    }
+
+    /// `loss` is the chance that the manager crashes before it stores the plan, and that an action is lost.
+    fn step(&mut self, loss: f64) -> Plan {
+        self.now += 1;
+        self.run_processes();
+        let plan = plan(&self.spec, &self.state, &self.observe());
+        assert!(
+            plan.phase == Phase::Ready
+                || !plan.waits.is_empty()
+                || !plan.actions.is_empty()
+                || plan.state != self.state,
+            "stuck without a reason: {self:?}"
+        );
+        if self.rng.random_bool(loss) {
+            return plan;
+        }
+        self.state = plan.state.clone();
+        let is_abandoned = self.state.seed.is_none() || self.state.operation == Some(Operation::Delete);
+        let is_protected = self.keeps_quorum() && !is_abandoned && (self.spec.members, self.peers.len()) != (1, 1);
+        for action in &plan.actions {
+            if !self.rng.random_bool(loss) {
+                self.perform(action);
+            }
+        }
+        assert!(
+            !is_protected || self.keeps_quorum(),
+            "{:?} cost the quorum: {self:?}",
+            plan.actions
+        );
+        plan
+    }
+
+    fn crash(&mut self, id: &str) {
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.is_started &= process.task.agent != id);
+    }
+
+    fn repair(&mut self, id: &str) {
+        let machine = self.machine(id);
+        (machine.is_listed, machine.agent.availability) = (true, Availability::Active);
+        if !std::mem::replace(&mut machine.is_on, true) {
+            self.processes.retain(|process| process.task.agent != id);
+        }
+    }
+
+    fn inject_fault(&mut self) {
+        let id = &self
+            .machines
+            .keys()
+            .nth(self.rng.random_range(0..self.machines.len()))
+            .unwrap()
+            .clone();
+        match self.rng.random_range(0..20) {
+            0..3 => {
+                let is_listed = self.rng.random();
+                let machine = self.machine(id);
+                (machine.is_on, machine.is_listed, machine.agent.availability) =
+                    (false, is_listed, Availability::Disconnected);
+                self.crash(id);
+            }
+            3..6 => self.machine(id).agent.availability = Availability::Draining,
+            6 => self.crash(id),
+            7 => self
+                .processes
+                .retain(|process| process.task.agent != *id || self.rng.random()),
+            8 if self.state.seed.is_some() => {
+                self.machine(id).data.clear();
+                self.crash(id);
+            }
+            9 => {
+                self.machines.remove(id);
+                self.gone.insert(id.clone());
+                self.processes.retain(|process| process.task.agent != *id);
+                self.add_machine();
+            }
+            10 if self.state.stopping.is_none() => self.now += self.spec.certificate_seconds / 2,
+            11 if self.state.operation.is_none() => {
+                self.state.operation = Some(Operation::Upgrade);
+                self.state.version.minor += 1;
+            }
+            12 if self.rng.random_bool(0.3) => self.state.begin_restore(self.state.version),
+            _ => self.repair(id),
+        }
+    }
+
+    /// Steps until a plan changes nothing and every program has had time to start.
+    fn settle(&mut self) -> Plan {
+        let mut quiet = 0;
+        for _ in 0..SETTLING_STEPS {
+            let plan = self.step(0.0);
+            quiet = if plan.actions.is_empty() && plan.state.stopping.is_none() {
+                quiet + 1
+            } else {
+                0
+            };
+            if quiet == 15 || self.is_forgotten {
+                return plan;
+            }
+        }
+        panic!("no end: {:?} {self:?}", self.step(0.0));
+    }
+
+    fn voters(&self) -> Vec<&str> {
+        self.state.voters().map(|member| member.agent.as_str()).collect()
+    }
+
+    fn reservations(&self) -> usize {
+        self.machines
+            .values()
+            .filter(|machine| machine.agent.is_reserved)
+            .count()
+    }
+}
+
+#[test]
+fn no_plan_costs_the_quorum_and_every_cluster_heals_and_is_deleted_completely() {
+    let seeds = std::env::var("MESORAFT_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        let members = [1, 3, 5][seed as usize % 3];
+        let mut world = World::new(seed, members, seed as usize / 3 % 3);
+        for _ in 0..FAULTY_STEPS {
+            if world.rng.random_bool(0.1) {
+                world.inject_fault();
+            }
+            world.step(0.1);
+        }
+        world
+            .machines
+            .keys()
+            .cloned()
+            .collect::<Vec<_>>()
+            .iter()
+            .for_each(|id| world.repair(id));
+        let has_data = |peer: &Peer| {
+            world
+                .machines
+                .values()
+                .any(|it| peer.member.is_some_and(|id| it.data.contains(&id)))
+        };
+        if !world.is_majority(has_data) && world.state.seed.is_some() {
+            assert!(world.settle().waits.iter().any(|wait| wait.reason.contains("restore")));
+            world.state.begin_restore(world.state.version);
+        }
+        let plan = world.settle();
+        assert_eq!((plan.phase, plan.waits), (Phase::Ready, Vec::new()), "{world:?}");
+        assert_eq!(
+            (world.peers.len(), world.reservations(), world.processes.len()),
+            (members, members, 5 * members)
+        );
+        assert!(
+            world
+                .processes
+                .iter()
+                .all(|it| it.revision.1 + world.spec.certificate_seconds / 2 > world.now)
+        );
+
+        world.state.operation = Some(Operation::Delete);
+        world.settle();
+        assert!(world.is_forgotten && world.reservations() == 0 && world.processes.is_empty());
+    }
+}
+
+#[test]
+fn members_are_spread_over_zones_and_a_lost_one_is_replaced_in_its_zone() {
+    let mut world = World::new(0, 3, 3);
+    world.settle();
+    assert_eq!(world.voters(), ["0", "2", "4"]);
+    world.crash("2");
+    (world.machine("2").is_on, world.machine("2").is_listed) = (false, false);
+    assert_eq!(
+        (world.settle().phase, world.voters()),
+        (Phase::Ready, vec!["0", "4", "3"])
+    );
+
+    world.state.operation = Some(Operation::Delete);
+    (0..50).for_each(|_| drop(world.step(0.0)));
+    assert!(world.step(0.0).waits[0].reason.contains("agents gone 2") && !world.is_forgotten);
+}
+
+#[test]
+fn without_a_spare_agent_one_drain_finishes_and_a_second_waits() {
+    let mut world = World::new(0, 3, 0);
+    world.settle();
+    ["0", "1"]
+        .iter()
+        .for_each(|id| world.machine(id).agent.availability = Availability::Draining);
+    assert!(
+        world
+            .settle()
+            .waits
+            .iter()
+            .any(|wait| wait.reason.contains("would lose its quorum"))
+    );
+    assert_eq!(world.processes.len(), 5 + 1);
+    (0..2).for_each(|_| world.add_machine());
+    assert_eq!((world.settle().phase, world.reservations()), (Phase::Ready, 3));
+}
+
+#[test]
+fn a_record_from_an_old_backup_of_the_masters_follows_etcd() {
+    let mut world = World::new(0, 3, 2);
+    world.settle();
+    let old = world.state.clone();
+    ["0", "2"]
+        .iter()
+        .for_each(|id| world.machine(id).agent.availability = Availability::Draining);
+    world.settle();
+    let current = std::mem::replace(&mut world.state, old);
+    assert_eq!(world.step(0.0).actions, []);
+    assert_eq!(world.state, current);
+}

@@ -1,0 +1,251 @@
+//! Launches, restarts and stops the members' tasks.
+
+use super::observed::{Availability, Task};
+use super::{Action, Exit, Planner};
+use crate::state::{Component, Member, Operation, Role};
+
+impl Planner<'_> {
+    pub(super) fn run_tasks(&mut self) {
+        let observed = self.observed;
+        for task in &observed.tasks {
+            let is_learner = self
+                .state
+                .active()
+                .any(|member| (member.id, member.role) == (task.member, Role::Joining));
+            match self.is_obsolete(task) {
+                true if !is_learner => self.stop(task),
+                // It must not be promoted if it recovers during its shutdown.
+                true if self.state.stopping.is_none() => self.disrupt(task),
+                _ if self.is_stopping(task) && self.can_disrupt(task) => self.disrupt(task),
+                _ => {}
+            }
+        }
+        for member in &self.state.active().cloned().collect::<Vec<_>>() {
+            let is_vacating = self.is_vacating(member);
+            let wanted = Component::ALL
+                .into_iter()
+                .filter(|component| *component == Component::Etcd || !is_vacating);
+            let waits: Vec<_> = wanted
+                .filter_map(|it| Some((it, self.keep_running(member, it)?)))
+                .collect();
+            // Each component depends on those before it.
+            if let Some((component, reason)) = waits.into_iter().next() {
+                self.wait(format!("{component} on {}", member.hostname), reason);
+            }
+        }
+        let changes_quorum = self
+            .actions
+            .iter()
+            .any(|it| matches!(it, Action::Promote(_) | Action::Remove(_)));
+        if self.state.stopping.is_none() && !changes_quorum {
+            self.drain();
+        }
+        if self.state.stopping.is_none() && !changes_quorum {
+            self.roll();
+        }
+    }
+
+    pub(super) fn stop(&mut self, task: &Task) {
+        self.actions.push(Action::Stop {
+            agent: task.agent.clone(),
+            task: task.id.clone(),
+        });
+    }
+
+    fn is_stopping(&self, task: &Task) -> bool {
+        self.state.stopping.as_ref().is_some_and(|(id, _)| *id == task.id)
+    }
+
+    /// Checked again for each repetition of a request, because another member may have failed since.
+    fn can_disrupt(&self, task: &Task) -> bool {
+        let (Some(etcd), Some(agent)) = (&self.observed.etcd, self.observed.agents.get(&task.agent)) else {
+            return false;
+        };
+        // A single member has no other way to be upgraded.
+        let is_single = (self.spec.members, etcd.0.len(), agent.availability) == (1, 1, Availability::Active);
+        task.component != Component::Etcd || etcd.can_stop(agent.ip) || is_single
+    }
+
+    fn disrupt(&mut self, task: &Task) {
+        self.state.stopping = Some((task.id.clone(), self.observed.now));
+        self.stop(task);
+    }
+
+    /// A leaving member serves until another one does.
+    fn is_vacating(&self, member: &Member) -> bool {
+        self.exit(member).is_some() && self.staying().iter().any(|other| self.observed.is_complete(other))
+    }
+
+    /// Whether nothing is lost by stopping the task at once.
+    fn is_obsolete(&self, task: &Task) -> bool {
+        let Some(member) = self.state.active().find(|member| member.id == task.member) else {
+            // A member that is newer than the record may yet be adopted.
+            return task.member <= self.state.last_member_id
+                || self.observed.etcd.is_some()
+                || self.state.seed.is_none();
+        };
+        let is_duplicate = self
+            .observed
+            .task(member, task.component)
+            .is_none_or(|first| first.id != task.id);
+        let is_useless = task
+            .report
+            .as_ref()
+            .is_some_and(|report| !report.is_configured || report.is_stuck)
+            && !self.observed.is_healthy(member, task.component);
+        // A learner's flags list the members, so they are wrong if it started before its turn or the members have changed.
+        let cannot_join = member.role == Role::Joining
+            && self.observed.etcd.is_some()
+            && !self.observed.is_healthy(member, Component::Etcd)
+            && (self.observed.peer(member).is_none()
+                || task.report.as_ref().is_some_and(|it| it.is_stuck && it.crashes > 0));
+        is_duplicate
+            || cannot_join
+            || (!task.is_current && is_useless)
+            || (task.component != Component::Etcd && self.is_vacating(member))
+    }
+
+    /// Returns why the component is not healthy.
+    fn keep_running(&mut self, member: &Member, component: Component) -> Option<String> {
+        let observed = self.observed;
+        let Some(agent) = observed.agents.get(&member.agent) else {
+            let is_gone = observed.gone.contains(&member.agent);
+            return Some(format!("its agent is {}", if is_gone { "gone" } else { "unreachable" }));
+        };
+        let unavailable = agent
+            .availability
+            .obstacle()
+            .map(|obstacle| format!("its agent {obstacle}"));
+        let failure = observed
+            .failures
+            .get(&(member.id, component))
+            .map(|why| format!("its last task failed: {why}"));
+        let Some(task) = observed.task(member, component) else {
+            let no_volume = (!agent.has_volume).then_some("its volume is being created");
+            let obstacle = no_volume.or_else(|| self.prerequisite(member, component));
+            return unavailable.or(obstacle.map(str::to_owned)).or_else(|| {
+                self.actions.push(Action::Launch(member.clone(), component));
+                failure.or(Some("Mesos has not offered its reservation yet".to_owned()))
+            });
+        };
+        let Some(report) = &task.report else {
+            return unavailable
+                .or(failure)
+                .or(Some("its executor has not reported yet".to_owned()));
+        };
+        if !report.is_configured && task.is_current {
+            self.actions.push(Action::Configure(member.clone(), component));
+        }
+        let reason = match &report.problem {
+            _ if self.is_stopping(task) => "it is stopping",
+            _ if observed.is_healthy(member, component) && member.role == Role::Joining => "it is catching up",
+            _ if observed.is_healthy(member, component) => return None,
+            Some(problem) => problem,
+            None if report.is_healthy => "it does not respond to the manager on port 2379",
+            None => "it is starting",
+        };
+        Some(reason.to_owned())
+    }
+
+    /// What has to happen before the launch.
+    fn prerequisite(&self, member: &Member, component: Component) -> Option<&'static str> {
+        let observed = self.observed;
+        // A restored cluster must not start beside the controllers of the old one.
+        let is_in_the_way = |task: &Task| {
+            let is_reachable = task.report.is_some() && member.role == Role::Seed;
+            task.member != member.id && (task.agent == member.agent || is_reachable)
+        };
+        let is_api_outdated = self.state.operation == Some(Operation::Upgrade)
+            && observed
+                .task(member, Component::ApiServer)
+                .is_some_and(|task| !task.is_current);
+        match component {
+            _ if observed.tasks.iter().any(is_in_the_way) => Some("the tasks of a former member are stopping"),
+            // A promotion whose result was never seen can make a joining member essential to the quorum.
+            Component::Etcd if observed.etcd.is_none() && self.state.seed.is_some() => None,
+            Component::Etcd if member.role == Role::Joining && observed.peer(member).is_none() => {
+                Some("members join one at a time, while all others are healthy")
+            }
+            Component::Etcd => None,
+            _ if member.role != Role::Voter || !observed.is_healthy(member, Component::Etcd) => {
+                Some("etcd is not healthy")
+            }
+            Component::ApiServer => None,
+            _ if !observed.is_healthy(member, Component::ApiServer) => Some("the API server is not ready"),
+            // The version skew policy: no client may be newer than its API server.
+            _ if is_api_outdated => Some("the API server is upgraded first"),
+            Component::Framework if !observed.is_provisioned => Some("its permissions have not been created yet"),
+            _ => None,
+        }
+    }
+
+    /// Lets a drain finish without a replacement, if the quorum allows it.
+    fn drain(&mut self) {
+        let observed = self.observed;
+        let is_replacing = self.state.active().count() > self.spec.members;
+        let draining = self
+            .state
+            .voters()
+            .filter(|member| self.exit(member) == Some(Exit::Draining));
+        for member in &draining.cloned().collect::<Vec<_>>() {
+            let Some(task) = observed.task(member, Component::Etcd) else {
+                continue;
+            };
+            let reason = if is_replacing {
+                "its member runs until a replacement has joined"
+            } else if !self.can_disrupt(task) {
+                "etcd would lose its quorum; add or reactivate an agent"
+            } else if observed.task(member, Component::ApiServer).is_some() {
+                "its API server runs until another member is healthy"
+            } else {
+                return self.disrupt(task);
+            };
+            self.wait(format!("the drain of {}", member.hostname), reason);
+        }
+    }
+
+    /// Restarts the next outdated task, once its predecessor has recovered.
+    fn roll(&mut self) {
+        let observed = self.observed;
+        let voters: Vec<Member> = self
+            .staying()
+            .into_iter()
+            .filter(|member| member.role == Role::Voter)
+            .collect();
+        for component in Component::ALL {
+            // An API server is unready for a moment after its etcd has restarted.
+            let is_well =
+                |member| observed.is_healthy(member, component) && observed.is_healthy(member, Component::ApiServer);
+            if !voters.iter().all(is_well) {
+                return;
+            }
+            let mut tasks = voters
+                .iter()
+                .filter_map(|member| Some((member, observed.task(member, component)?)));
+            // A deactivated agent would not get the new task.
+            let is_active = |task: &Task| {
+                observed
+                    .agents
+                    .get(&task.agent)
+                    .is_some_and(|it| it.availability == Availability::Active)
+            };
+            let Some((member, task)) = tasks.find(|(_, task)| !task.is_current) else {
+                continue;
+            };
+            if !is_active(task) {
+                return self.wait(
+                    format!("the restart of {component} on {}", member.hostname),
+                    "its agent is not active",
+                );
+            }
+            if self.can_disrupt(task) {
+                self.wait(format!("{component} on {}", member.hostname), "it is stopping");
+                return self.disrupt(task);
+            }
+            self.wait(
+                format!("the restart of etcd on {}", member.hostname),
+                "etcd would lose its quorum",
+            );
+        }
+    }
+}

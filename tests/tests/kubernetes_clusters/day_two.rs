@@ -1,0 +1,116 @@
+//! Upgrades, restores and the renewal of certificates.
+
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::kube::fleet::{eventually, eventually_says};
+use serde_json::json;
+
+use crate::failures::kill_active_manager;
+use crate::loaded::Loaded;
+
+fn set_budget(cluster: &Loaded, available: usize) -> Result<()> {
+    let patch = json!({"spec": {"minAvailable": available}}).to_string();
+    eventually("the budget is set", || {
+        cluster.api.kubectl(&["patch", "pdb", "web", "-p", &patch]).map(drop)
+    })
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
+fn soak_an_upgrade_under_load_respects_budgets_and_survives_its_manager() -> Result<()> {
+    let mut cluster = Loaded::start(3, "--version=1.33.4")?;
+    let skipped = cluster
+        .operate("upgrade prod --version=1.36.8")
+        .unwrap_err()
+        .to_string();
+    ensure!(skipped.contains("cannot skip a minor version"), "{skipped}");
+
+    set_budget(&cluster, 3)?;
+    let pods = cluster.pod_processes();
+    cluster
+        .fleet
+        .mesoraft("kubernetes upgrade prod --version=1.34.3 --detach")?;
+    eventually_says("kube-apiserver", || {
+        Ok(cluster.fleet.status("prod")?["waits"].to_string())
+    })?;
+    kill_active_manager(&mut cluster.fleet)?;
+    eventually_says("default/web", || Ok(cluster.fleet.status("prod")?["waits"].to_string()))?;
+    ensure!(cluster.api.get("/version")?["minor"] == "34" && cluster.pod_processes() == pods);
+
+    set_budget(&cluster, 2)?;
+    cluster.operate("upgrade prod --version=1.34.3")?;
+    cluster.recovers("the upgrade")?;
+    let nodes = cluster.list("/api/v1/nodes")?;
+    ensure!(
+        nodes.len() == 3
+            && nodes
+                .iter()
+                .all(|node| node["status"]["nodeInfo"]["kubeletVersion"] == "v1.34.3")
+    );
+    cluster.fleet.passed()
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
+fn soak_a_backup_restores_a_cluster_that_has_lost_all_members_or_was_deleted() -> Result<()> {
+    let cluster = Loaded::start(3, "--version=1.34.3")?;
+    cluster.api.kubectl(&["create", "secret", "generic", "before"])?;
+    let (written, pods) = (cluster.written(), cluster.pod_processes());
+    cluster.fleet.mesoraft("kubernetes backup prod prod.backup")?;
+    cluster.api.kubectl(&["create", "secret", "generic", "after"])?;
+    let restore = || {
+        cluster.operate("restore prod prod.backup --yes")?;
+        cluster.rewind(&written);
+        cluster.recovers("the restore")?;
+        let secrets = cluster.api.kubectl(&["get", "secrets", "-o", "name"])?;
+        ensure!(secrets == "secret/before\n", "{secrets}");
+        Ok(())
+    };
+
+    for machine in &cluster.fleet.machines {
+        machine.run(&format!(
+            "find {}/volumes -name 'member-*' -prune -exec rm -r {{}} +",
+            machine.work_dir.display()
+        ))?;
+    }
+    cluster
+        .fleet
+        .machines
+        .iter()
+        .try_for_each(|machine| machine.kill("etcd"))?;
+    eventually_says("data directory is missing", || {
+        Ok(cluster.fleet.status("prod")?["waits"].to_string())
+    })?;
+    restore()?;
+    ensure!(cluster.pod_processes() == pods, "the restore has restarted pods");
+    cluster.api.kubectl(&["delete", "pods", "--all"])?;
+    cluster.pods_are_ready()?;
+
+    cluster.delete()?;
+    restore()?;
+    cluster.fleet.passed()
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
+fn soak_a_single_member_renews_its_certificates_and_moves_off_a_drained_agent() -> Result<()> {
+    let cluster = Loaded::start(2, "--members=1 --certificate_lifetime=5mins")?;
+    let expiry = cluster.fleet.status("prod")?["certificates_expire"]
+        .as_u64()
+        .context("no expiry")?;
+    cluster.fleet.mesoraft("agents drain --wait agent-1")?;
+    cluster.recovers("a drain")?;
+    ensure!(cluster.voters()?[0]["hostname"] == "agent-2");
+
+    eventually("the first certificates and token expire", || {
+        (UNIX_EPOCH.elapsed()?.as_secs() > expiry)
+            .then_some(())
+            .context("not yet")
+    })?;
+    cluster.fleet.machines[0].run("rm -r /var/lib/mesoraft-node")?;
+    cluster.fleet.mesoraft("agents reactivate agent-1")?;
+    eventually_says("\"ready\":2", || Ok(cluster.fleet.status("prod")?["nodes"].to_string()))?;
+    cluster.recovers("the renewal")?;
+    cluster.fleet.passed()
+}
