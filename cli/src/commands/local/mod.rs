@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::OptionFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -58,8 +59,7 @@ pub(crate) struct Args {
     #[arg(long = "no-restart", alias = "no_restart")]
     no_restart: bool,
 
-    /// Also run a Kubernetes control plane, with its pods on the agents. The first run builds it, which needs Go and
-    /// takes several minutes
+    /// Also run a Kubernetes cluster, with its pods on the agents. The first run downloads its programs
     #[arg(long = "kubernetes")]
     kubernetes: bool,
 
@@ -72,13 +72,22 @@ pub(crate) struct Args {
     )]
     nodes: Option<super::kubernetes::Nodes>,
 
+    /// Number of control plane members in a new Kubernetes cluster: 1, 3 or 5 [default: 1]
+    #[arg(long = "members", value_name = "N", requires = "kubernetes")]
+    members: Option<usize>,
+
+    /// URL or directory that replaces the official Kubernetes downloads
+    #[arg(long = "mirror", value_name = "URL|DIR", requires = "kubernetes")]
+    mirror: Option<String>,
+
     /// Images to preload for the kubelets: a directory of *.tar files from 'docker save'
     #[arg(long = "image_dir", value_name = "DIR", requires = "kubernetes")]
     image_dir: Option<PathBuf>,
 
-    /// Ports for NodePort Services; 30000-30999 avoids the agents' ports [default: 30000-32767]
-    #[arg(long = "node_port_range", value_name = "FIRST-LAST", requires = "kubernetes", value_parser = kubernetes::port_range)]
-    node_port_range: Option<(u16, u16)>,
+    /// Ports for NodePort Services; 30000-30999 avoids the agents' ports
+    #[arg(long = "node_port_range", value_name = "FIRST-LAST", requires = "kubernetes", value_parser = kubernetes::port_range,
+          default_value = "30000-32767")]
+    node_port_range: (u16, u16),
 
     /// Run tasks, kill the leading master three times, show what survived, and stop
     #[arg(long = "demo", conflicts_with = "no_restart")]
@@ -105,7 +114,16 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         plan.add_gpus(args.gpus);
     }
     let control_plane = match args.kubernetes {
-        true => Some(kubernetes::add(&mut plan, &work_dir, &args).await?),
+        true => {
+            let added = tokio::select! {
+                added = kubernetes::add(&mut plan, &work_dir, &args) => added,
+                signal = stop.next() => Err(anyhow::anyhow!("stopped by {signal} before the cluster started")),
+            };
+            if is_temporary && added.is_err() {
+                remove_directory(&work_dir)?;
+            }
+            Some(added?)
+        }
         false => None,
     };
     plan.name_agents()?;
@@ -115,7 +133,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         control_plane.introduce();
     }
     let (supervisor, events) = Supervisor::start(&plan, !args.no_restart)?;
+    let bring_up = OptionFuture::from(control_plane.as_ref().map(|it| it.bring_up(&plan, &narrator)));
     let code = tokio::select! {
+        Some(Err(error)) = bring_up => Err(error),
         code = async {
             if args.demo {
                 demo::run(&plan, &supervisor, events, &narrator).await
@@ -138,7 +158,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let is_good = matches!(code, Ok(code) if code == ExitCode::SUCCESS);
     if is_temporary && is_good {
-        std::fs::remove_dir_all(&work_dir).with_context(|| format!("cannot remove {}", work_dir.display()))?;
+        remove_directory(&work_dir)?;
     } else {
         say(&format!("data and logs are in {}", work_dir.display()));
     }
@@ -156,6 +176,15 @@ fn temporary_work_dir() -> std::io::Result<PathBuf> {
 fn create_directory(path: &Path) -> anyhow::Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
     created.with_context(|| format!("cannot create {}", path.display()))
+}
+
+fn remove_directory(path: &Path) -> anyhow::Result<()> {
+    std::fs::remove_dir_all(path).with_context(|| format!("cannot remove {}", path.display()))
+}
+
+fn own_binary() -> anyhow::Result<String> {
+    let path = std::env::current_exe().context("cannot find the path of this binary")?;
+    Ok(path.display().to_string())
 }
 
 /// Says who is where and what to try.

@@ -19,8 +19,7 @@ const RAFT_PORT_OFFSET: u16 = 100;
 const MASTERS_MAX: u16 = 7;
 /// As many as fit between the agents' first port and Raft's.
 const AGENTS_MAX: u16 = RAFT_PORT_OFFSET - AGENT_PORT_OFFSET;
-/// What each agent offers; fixed, because all of them share this machine. Their port ranges do not overlap.
-const AGENT_RESOURCES: &str = "cpus:4;mem:2048;disk:10000";
+/// The agents' port ranges do not overlap.
 const TASK_PORTS_FIRST: u32 = 31_000;
 const TASK_PORTS_EACH: u32 = 100;
 
@@ -130,6 +129,13 @@ impl Plan {
         addresses.join(",")
     }
 
+    /// Adds memory and disk to the resources of each agent.
+    pub(crate) fn enlarge_agents(&mut self, memory_mb: u64, disk_mb: u64) {
+        for flag in self.members.iter_mut().flat_map(|member| &mut member.args) {
+            *flag = flag.replace(&agent_resources(0, 0), &agent_resources(memory_mb, disk_mb));
+        }
+    }
+
     /// Adds GPUs to the resources of each agent.
     pub(crate) fn add_gpus(&mut self, count: u16) {
         let flags = self.members.iter_mut().flat_map(|member| &mut member.args);
@@ -137,6 +143,15 @@ impl Plan {
             *resources += &format!(";gpus:{count}");
         }
     }
+}
+
+/// What each agent offers; fixed, because all of them share this machine.
+fn agent_resources(extra_memory_mb: u64, extra_disk_mb: u64) -> String {
+    format!(
+        "--resources=cpus:4;mem:{};disk:{}",
+        2048 + extra_memory_mb,
+        10_000 + extra_disk_mb
+    )
 }
 
 /// Every member on its ports, below `work_dir`.
@@ -195,7 +210,7 @@ fn agent(index: u16, port: u16, http: &[String], work_dir: &Path) -> Member {
         "--ip=127.0.0.1".to_owned(),
         format!("--port={port}"),
         format!("--work_dir={}", data.display()),
-        format!("--resources={AGENT_RESOURCES};ports:[{first_task_port}-{last_task_port}]"),
+        format!("{};ports:[{first_task_port}-{last_task_port}]", agent_resources(0, 0)),
     ];
     Member {
         address: format!("127.0.0.1:{port}"),
@@ -283,7 +298,7 @@ mod tests {
         assert!(
             plan.members[4]
                 .args
-                .contains(&format!("--resources={AGENT_RESOURCES};ports:[31100-31199]"))
+                .contains(&"--resources=cpus:4;mem:2048;disk:10000;ports:[31100-31199]".to_owned())
         );
     }
 

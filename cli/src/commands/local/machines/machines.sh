@@ -143,7 +143,12 @@ mounts() {
 
 settings() {
   for plugins in /opt/cni/bin /usr/libexec/cni /usr/lib/cni; do [ ! -x $plugins/bridge ] || break; done
-  mkdir /run/cni.d
+  # A managed node installs its own plugins, which must not replace the host's.
+  mkdir -p /run/cni.d /var/lib/cni-plugins
+  for name in bridge host-local loopback portmap; do
+    [ -e /var/lib/cni-plugins/$name ] || cp $plugins/$name /var/lib/cni-plugins
+  done
+  echo "nameserver $net.1" >/run/resolv.conf
   cat >/run/cni.d/10-pods.conflist <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [
   {"type": "bridge", "bridge": "cni0", "isDefaultGateway": true, "hairpinMode": true,
@@ -161,7 +166,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt"]
 # Without CAP_SYS_RESOURCE, as in many containers, no pod would start.
 restrict_oom_score_adj = true
 sandbox_image = "docker.io/library/pause:local"
-cni = {bin_dir = "$plugins", conf_dir = "/run/cni.d"}
+cni = {bin_dir = "/var/lib/cni-plugins", conf_dir = "/run/cni.d"}
 registry = {config_path = "/run/registries"}
 END
 }

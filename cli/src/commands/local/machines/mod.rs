@@ -1,34 +1,32 @@
 //! `mesoraft local --kubernetes` with kubelets: each agent gets a machine of its own, which `machines.sh` makes of namespaces.
 
-mod files;
+pub(super) mod files;
 mod pulls;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep};
 
 use super::plan::{Kind, Member, Plan};
 use crate::output::complain;
 
 /// Addresses, as in `machines.sh`. This host has the first of the network, the switch the second, machine N the number 10 + N.
 const NETWORK: &str = "10.213.0";
-const HOST: &str = "10.213.0.1";
-const SWITCH: &str = "10.213.0.2";
-const PODS: &str = "10.214.0.0/16";
-const SERVICES: &str = "10.215.0.0/16";
-const API_SERVICE: &str = "10.215.0.1";
+pub(super) const HOST: &str = "10.213.0.1";
+pub(super) const SWITCH: &str = "10.213.0.2";
+pub(super) const PODS: &str = "10.214.0.0/16";
+pub(super) const SERVICES: &str = "10.215.0.0/16";
 const INTERFACE: &str = "mesoraft0";
 const LOOPBACK: &str = "127.0.0.1";
 /// Its presence marks a folder as that of a cluster with kubelets.
 pub(super) const SCRIPT: &str = "machines.sh";
 /// Programs, and the Debian packages that bring them.
-const NEEDS: [(&str, &str); 7] = [
+const NEEDS: [(&str, &str); 8] = [
+    ("curl", "curl"),
     ("containerd", "containerd"),
     ("runc", "runc"),
     ("host-local", "containernetworking-plugins"),
@@ -39,8 +37,9 @@ const NEEDS: [(&str, &str); 7] = [
 ];
 /// Searched besides `PATH`.
 const FOLDERS: [&str; 5] = ["/usr/sbin", "/sbin", "/opt/cni/bin", "/usr/libexec/cni", "/usr/lib/cni"];
-/// After so long without its first objects the control plane is in trouble, and that is said.
-const SEED_PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const ROLES: [&str; 2] = ["kubernetes", "batch"];
+/// The size of the connection table is the whole host's.
+pub(super) const KUBE_PROXY_FLAGS: [&str; 2] = ["--proxy-mode=nftables", "--conntrack-max-per-core=0"];
 
 /// Why this host cannot have such machines, in one line.
 pub(super) async fn obstacle(work_dir: &Path) -> Option<String> {
@@ -85,7 +84,7 @@ pub(super) async fn obstacle(work_dir: &Path) -> Option<String> {
     }
 }
 
-async fn run(command: &mut Command) -> anyhow::Result<()> {
+pub(super) async fn run(command: &mut Command) -> anyhow::Result<()> {
     let program = command.as_std().get_program().display().to_string();
     let output = command
         .kill_on_drop(true)
@@ -104,8 +103,6 @@ async fn run(command: &mut Command) -> anyhow::Result<()> {
 pub(super) struct Machines {
     /// The folder of the control plane.
     data: PathBuf,
-    /// Its program.
-    kube: PathBuf,
     switch: Child,
 }
 
@@ -119,26 +116,17 @@ fn step(data: &Path, name: &str) -> [String; 3] {
 }
 
 /// Makes a member run `command`, and die with this process.
-fn tie(member: &mut Member, command: impl IntoIterator<Item = String>) {
+pub(super) fn tie(member: &mut Member, command: impl IntoIterator<Item = String>) {
     member.program = Some("setpriv".into());
     member.args = std::iter::once("--pdeathsig=KILL".to_owned()).chain(command).collect();
 }
 
 impl Machines {
     /// Makes the network, and changes a plan that has a control plane so that it uses it.
-    pub(super) async fn add(
-        plan: &mut Plan,
-        kube: &Path,
-        data: &Path,
-        extender_port: u16,
-        images: Option<&Path>,
-    ) -> anyhow::Result<Self> {
+    pub(super) async fn add(plan: &mut Plan, data: &Path, images: Option<&Path>) -> anyhow::Result<Self> {
         let count = plan.of_kind(Kind::Agent).count();
-        let kube = std::path::absolute(kube)?;
-        run(Command::new(&kube).arg("certify").arg(data).args([HOST, API_SERVICE]))
-            .await
-            .context("cannot create certificates; is the control plane binary from an earlier release?")?;
-        files::write(data, &kube, count, extender_port, images)?;
+        files::write(data, SCRIPT, include_str!("machines.sh"))?;
+        files::link(data, "own-images", images)?;
         run(Command::new("sh").args(step(data, "images"))).await?;
         let mut switch = Command::new("unshare")
             .args(["--net", "sh"])
@@ -158,7 +146,6 @@ impl Machines {
         said.context("cannot create the machines' network; --nodes=tasks does not need one")?;
         let machines = Machines {
             data: data.to_owned(),
-            kube,
             switch,
         };
         match TcpListener::bind((HOST, pulls::PORT)).await {
@@ -168,20 +155,17 @@ impl Machines {
                 pulls::PORT
             )),
         }
-        machines.change(plan, extender_port).await?;
+        machines.change(plan).await?;
         Ok(machines)
     }
 
-    fn file(&self, name: &str) -> String {
-        self.data.join(name).display().to_string()
+    /// A process in the switch's network namespace.
+    pub(super) fn switch_pid(&self) -> anyhow::Result<String> {
+        Ok(self.switch.id().context("the switch has exited")?.to_string())
     }
 
-    async fn change(&self, plan: &mut Plan, extender_port: u16) -> anyhow::Result<()> {
-        let own = std::env::current_exe()
-            .context("cannot find the path of this binary")?
-            .display()
-            .to_string();
-        let switch = self.switch.id().context("the switch has exited")?.to_string();
+    async fn change(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        let (own, switch) = (super::own_binary()?, self.switch_pid()?);
         let (count, mut number) = (plan.of_kind(Kind::Agent).count(), 0);
         for member in &mut plan.members {
             if member.kind == Kind::Master || member.name == "kube-apiserver" {
@@ -218,130 +202,9 @@ impl Machines {
                     "--isolation=cgroups/cpu,cgroups/mem".to_owned(),
                 ]);
                 tie(member, command);
-            } else {
-                member.args.retain(|argument| !argument.starts_with("--kubeconfig="));
-                member.args.extend(self.flags(&member.name, &own, extender_port));
             }
-        }
-        let (kube, framework) = (
-            self.kube.display().to_string(),
-            plan.members.last().context("the plan is empty")?.clone(),
-        );
-        let scheduler = [
-            &kube,
-            "kube-scheduler",
-            "--secure-port=0",
-            "--leader-elect=false",
-            "--config",
-            &self.file("scheduler.yaml"),
-        ];
-        let names = [
-            "nsenter",
-            "--net",
-            "--target",
-            &switch,
-            &kube,
-            "coredns",
-            &self.file("Corefile"),
-        ];
-        for (name, command) in [("kube-scheduler", &scheduler[..]), ("coredns", &names[..])] {
-            let log = framework.log.with_file_name(format!("{name}.log"));
-            let mut member = Member {
-                name: name.to_owned(),
-                address: String::new(),
-                log,
-                ..framework.clone()
-            };
-            tie(&mut member, command.iter().map(|word| (*word).to_owned()));
-            plan.members.push(member);
         }
         Ok(())
-    }
-
-    /// What a member of the control plane needs besides.
-    fn flags(&self, member: &str, own: &str, extender_port: u16) -> Vec<String> {
-        let data = self.data.display();
-        match member {
-            "kube-apiserver" => vec![
-                format!("--bind-address={HOST}"),
-                format!("--advertise-address={HOST}"),
-                format!("--service-cluster-ip-range={SERVICES}"),
-                format!("--tls-cert-file={data}/apiserver.crt"),
-                format!("--tls-private-key-file={data}/apiserver.key"),
-                format!("--client-ca-file={data}/ca.crt"),
-                format!("--kubelet-client-certificate={data}/admin.crt"),
-                format!("--kubelet-client-key={data}/admin.key"),
-                "--kubelet-preferred-address-types=InternalIP".to_owned(),
-                "--authorization-mode=Node".to_owned(),
-                "--enable-admission-plugins=NodeRestriction".to_owned(),
-                "--enable-bootstrap-token-auth".to_owned(),
-                "--endpoint-reconciler-type=lease".to_owned(),
-                // For webhooks and metrics-server. The host has no kube-proxy, but routes to the pods.
-                "--enable-aggregator-routing".to_owned(),
-                format!("--proxy-client-cert-file={data}/proxy.crt"),
-                format!("--proxy-client-key-file={data}/proxy.key"),
-                format!("--requestheader-client-ca-file={data}/ca.crt"),
-                "--requestheader-allowed-names=front-proxy".to_owned(),
-                "--requestheader-username-headers=X-Remote-User".to_owned(),
-                "--requestheader-group-headers=X-Remote-Group".to_owned(),
-                "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
-            ],
-            "kube-controller-manager" => vec![
-                format!("--root-ca-file={data}/ca.crt"),
-                format!("--cluster-signing-cert-file={data}/ca.crt"),
-                format!("--cluster-signing-key-file={data}/ca.key"),
-            ],
-            "kubernetes" => vec![
-                "--nodes=kubelets".to_owned(),
-                "--roles=kubernetes,batch".to_owned(),
-                format!("--kubeconfig={data}/framework.kubeconfig"),
-                format!("--bootstrap_kubeconfig={data}/bootstrap.kubeconfig"),
-                format!("--extender_port={extender_port}"),
-                format!("--cluster_dns={SWITCH}"),
-                format!("--executor={own}"),
-                format!("--kubelet={data}/bin/kubelet"),
-                format!("--kubelet_config={data}/kubelet.yaml"),
-                format!("--kube_proxy={data}/bin/kube-proxy"),
-                format!("--kube_proxy_flag=--cluster-cidr={PODS}"),
-                "--kube_proxy_flag=--proxy-mode=nftables".to_owned(),
-                // The size of the connection table is the whole host's.
-                "--kube_proxy_flag=--conntrack-max-per-core=0".to_owned(),
-            ],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Gives the control plane its first objects, as soon as it answers.
-    pub(super) fn seed(&self, api_port: u16) {
-        let mut apply = Command::new(&self.kube);
-        apply.args([
-            "kubectl",
-            "apply",
-            "--server-side",
-            "--force-conflicts",
-            "--validate=false",
-            "--cache-dir",
-            &self.file("cache"),
-        ]);
-        apply.args([
-            "--kubeconfig",
-            &self.file("kubeconfig"),
-            "--filename",
-            &self.file("objects.yaml"),
-        ]);
-        tokio::spawn(async move {
-            while TcpStream::connect((HOST, api_port)).await.is_err() {
-                sleep(Duration::from_millis(200)).await;
-            }
-            let mut quiet_until = Instant::now() + SEED_PATIENCE;
-            while let Err(error) = run(&mut apply).await {
-                if Instant::now() > quiet_until {
-                    complain(&format!("mesoraft local: no node can join yet: {error:#}"));
-                    quiet_until += SEED_PATIENCE;
-                }
-                sleep(Duration::from_secs(1)).await;
-            }
-        });
     }
 
     /// Removes what machines leave behind once their processes have ended.

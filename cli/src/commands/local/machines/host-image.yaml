@@ -1,12 +1,3 @@
-# What a local cluster begins with, besides the rights of the manual.
-apiVersion: storage.k8s.io/v1
-kind: StorageClass
-metadata:
-  name: local
-  annotations: {storageclass.kubernetes.io/is-default-class: "true"}
-provisioner: kubernetes.io/no-provisioner
-volumeBindingMode: WaitForFirstConsumer
----
 # The image `host` is empty but for links into /usr. This gives its containers the programs of the host.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
