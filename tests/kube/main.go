@@ -4,9 +4,9 @@
 //	kube certify DIR ADDRESS SERVICE              adds the certificates that a cluster with kubelets needs
 //	kube run NAME DIR [FLAGS...]                  runs etcd, kube-apiserver or kube-controller-manager; FLAGS override
 //	kube coredns COREFILE                         CoreDNS with the plugins that a cluster needs
-//	kube PROGRAM ARGUMENTS...                     kubectl, kubelet, kube-proxy or kube-scheduler as everybody has them
+//	kube PROGRAM ARGUMENTS...                     kubectl, kubelet or a kube-* program as everybody has them
 //
-// Started through a link that is named after one of the last four, it is that program.
+// Started through a link that is named after a PROGRAM, it is that program.
 package main
 
 import (
@@ -39,14 +39,16 @@ import (
 )
 
 const usage = "expected prepare DIR API ETCD PEERS CONTROLLERS, certify DIR ADDRESS SERVICE, run NAME DIR, coredns COREFILE, " +
-	"or kubectl, kubelet, kube-proxy or kube-scheduler with its arguments"
+	"or kubectl, kubelet or a kube-* program with its arguments"
 
 // Programs that get exactly the arguments they are given.
 var stock = map[string]func() *cobra.Command{
-	"kubectl":        kubectl.NewDefaultKubectlCommand,
-	"kubelet":        func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
-	"kube-proxy":     proxy.NewProxyCommand,
-	"kube-scheduler": func() *cobra.Command { return scheduler.NewSchedulerCommand() },
+	"kubectl":                 kubectl.NewDefaultKubectlCommand,
+	"kubelet":                 func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
+	"kube-apiserver":          apiserver.NewAPIServerCommand,
+	"kube-controller-manager": controllers.NewControllerManagerCommand,
+	"kube-proxy":              proxy.NewProxyCommand,
+	"kube-scheduler":          func() *cobra.Command { return scheduler.NewSchedulerCommand() },
 }
 
 // Whoever sets this wants the programs to end with their parent.

@@ -86,7 +86,19 @@ pub fn command_line(pid: u32) -> Vec<String> {
     line.split_terminator('\0').map(str::to_owned).collect()
 }
 
-fn registry(folder: &Path, name: &str, http: &Value) -> Result<Node> {
+pub(super) fn processes_below(ancestor: u32, beginning: &str) -> Vec<u32> {
+    let begins = |pid: &u32| {
+        let words = command_line(*pid);
+        let folder = words
+            .first()
+            .and_then(|program| program.rfind('/'))
+            .map_or(0, |end| end + 1);
+        words.join(" ")[folder..].starts_with(beginning)
+    };
+    processes::descendants(ancestor).into_iter().filter(begins).collect()
+}
+
+pub(super) fn registry(folder: &Path, name: &str, http: &Value) -> Result<Node> {
     let storage = json!({"filesystem": {"rootdirectory": folder.join(name)}});
     let file = folder.join(format!("{name}.yml"));
     std::fs::write(
@@ -306,18 +318,7 @@ impl Fleet {
 
     /// The processes of a machine whose command line, without the folder of the program, begins like this.
     pub fn processes_on(&self, machine: &str, beginning: &str) -> Result<Vec<u32>> {
-        let begins = |pid: &u32| {
-            let words = command_line(*pid);
-            let folder = words
-                .first()
-                .and_then(|program| program.rfind('/'))
-                .map_or(0, |end| end + 1);
-            words.join(" ")[folder..].starts_with(beginning)
-        };
-        Ok(processes::descendants(self.pid(machine)?)
-            .into_iter()
-            .filter(begins)
-            .collect())
+        Ok(processes_below(self.pid(machine)?, beginning))
     }
 
     /// `kill -9` of one of them, as soon as there is one.

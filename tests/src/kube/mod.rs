@@ -1,8 +1,10 @@
 //! A stock Kubernetes control plane of real processes: etcd, kube-apiserver, kube-controller-manager; and kubectl as a user has it.
 
+pub mod addon_images;
 pub mod conformance;
 pub mod fleet;
 pub mod invariants;
+pub mod managed;
 pub mod stage;
 
 use std::io::Write;
@@ -126,6 +128,14 @@ impl Api {
             proxy,
             proxy_port,
         })
+    }
+
+    /// Uses `folder/kubeconfig`, and waits until the API server is ready.
+    pub fn connect(folder: PathBuf) -> Result<Self> {
+        let mut api = Api::new(folder)?;
+        api.proxy.start()?;
+        api.wait_for_api_server()?;
+        Ok(api)
     }
 
     /// No pod can be created before.
@@ -257,4 +267,26 @@ pub fn is_ready(pod: &Value) -> bool {
         .flatten()
         .any(|it| it["type"] == "Ready" && it["status"] == "True");
     is_ready && pod["metadata"]["deletionTimestamp"].is_null()
+}
+
+/// A status as a manager stores it, of a cluster whose third etcd is down for `reason`.
+pub fn sample_status(name: &str, reason: &str) -> Value {
+    let members = [1, 2, 3].map(|number| {
+        let components = [
+            "etcd",
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+            "framework",
+        ]
+        .map(|name| json!({"name": name, "task_id": name, "healthy": (name, number) != ("etcd", 3)}));
+        let (host, ip) = (format!("agent-{number}"), format!("10.0.1.{number}"));
+        json!({"agent_id": host, "hostname": host, "ip": ip, "role": "voter", "components": components})
+    });
+    json!({
+        "name": name, "phase": "degraded", "version": "1.35.2", "roles": ["kubernetes"], "attributes": {"pool": "a"},
+        "api_port": 16443, "control_plane_framework": "a", "nodes_framework": "b", "wanted_members": 3,
+        "members": members, "nodes": {"wanted": 12, "ready": 12, "current": 12}, "certificates_expire": 1_900_000_000,
+        "waits": [{"subject": "etcd on agent-3", "reason": reason}],
+    })
 }

@@ -29,6 +29,13 @@ pub(crate) fn build_for_nodes() -> Result<PathBuf> {
     let kube = build()?;
     go(&kube.with_file_name("helm"), "helm.sh/helm/v4/cmd/helm")?;
     go(&kube.with_file_name("metrics-server"), "./metrics-server")?;
+    go(&kube.with_file_name("coredns"), "./coredns")?;
+    go(&kube.with_file_name("flanneld"), "github.com/flannel-io/flannel")?;
+    let provisioner = kube.with_file_name("local-path-provisioner");
+    go(&provisioner, "github.com/rancher/local-path-provisioner")?;
+    go(&kube.with_file_name("etcd"), "go.etcd.io/etcd/server/v3")?;
+    go(&kube.with_file_name("etcdutl"), "go.etcd.io/etcd/etcdutl/v3")?;
+    shell::must(Command::new(shell::root().join("tests/kube/mirror.sh")).arg(kube.with_file_name("")))?;
     Ok(kube)
 }
 

@@ -114,7 +114,7 @@ fn run(arguments: &[String]) -> Result<bool> {
             println!("{}\n{}", clients.singularity.display(), clients.toil.display());
             println!("{}", clients.zookeeper.display());
             println!("{}", mesos_go::build()?.display());
-            println!("{}", kube::build()?.display());
+            println!("{}", kube::build_for_nodes()?.display());
             Ok(true)
         }
         "package" => package::package(rest),

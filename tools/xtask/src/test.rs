@@ -33,7 +33,8 @@ const LONGEST: &str = "kubernetes_nodes";
 const MOSTLY_WAITING: &str = "availability";
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
 /// keep a leader, so they come when all others have begun.
-const HEAVY: [&str; 4] = [
+const HEAVY: [&str; 5] = [
+    "kubernetes_clusters",
     "kubernetes_under_fire",
     "kubernetes",
     "kubernetes_machines",
