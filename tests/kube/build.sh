@@ -14,6 +14,11 @@ case "${2:-.}" in
   *) verb=build ;;
 esac
 file=$1 package=${2:-.}
+if [ "$package" = github.com/flannel-io/flannel ]; then
+  # Its UDP backend, which is for debugging, needs cgo. With cgo, the Kubernetes client would be compiled a second time.
+  sed '/backend\/udp"/d' "$(go list -f '{{.Dir}}' "$package")/main.go" >"$file.go"
+  package=$file.go
+fi
 set -- -gcflags=all=-dwarf=false
 # Nor does it optimise what only passes calls on, or runs once for a command.
 for tree in helm.sh oras.land github.com/tetratelabs github.com/ProtonMail sigs.k8s.io/kustomize k8s.io/kubectl k8s.io/kubernetes/test \

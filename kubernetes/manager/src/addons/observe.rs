@@ -1,0 +1,281 @@
+//! Finds the nodes and add-ons that are not ready, and the causes.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{ContainerStatus, Event, Node, NodeCondition, Pod};
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt};
+use kubernetes_api::{NodeCounts, Spec, Version, Wait};
+
+use super::concise;
+
+/// Labels an add-on's Deployment and pods with its name.
+const ADD_ON: &str = "mesoraft/add-on";
+/// The framework's annotation and condition on a Node.
+const AGENT: &str = "mesoraft/agent";
+const MESOS_READY: &str = "MesosReady";
+/// The status is stored in the masters' log.
+const NODE_WAITS_MAX: usize = 8;
+const REASON_CHARS_MAX: usize = 500;
+
+/// In the order in which they are reported.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    Upgrading(String),
+    Unready(String),
+    /// With the Node's name.
+    NoNetwork(String),
+    Unregistered,
+}
+
+/// `agents` are the hostnames, by id, of the agents that should be nodes.
+pub(crate) async fn observe(
+    client: &Client,
+    spec: &Spec,
+    version: Version,
+    agents: &BTreeMap<String, String>,
+) -> Result<(NodeCounts, Vec<Wait>)> {
+    let nodes = Api::<Node>::all(client.clone())
+        .list(&cached())
+        .await
+        .map_err(concise)?;
+    let nodes: BTreeMap<_, _> = nodes
+        .iter()
+        .filter_map(|node| Some((node.annotations().get(AGENT)?, node)))
+        .collect();
+    let mut counts = NodeCounts {
+        wanted: agents.len(),
+        ..NodeCounts::default()
+    };
+    let (mut problems, mut queued) = (Vec::new(), 0);
+    for (id, hostname) in agents {
+        let is_current = nodes.get(id).and_then(|node| kubelet_version(node)) == Some(version);
+        counts.current += usize::from(is_current);
+        match nodes
+            .get(id)
+            .map_or(Some(Problem::Unregistered), |node| node_problem(node, spec))
+        {
+            Some(problem) => problems.push((problem, hostname)),
+            None => queued += usize::from(!is_current),
+        }
+    }
+    counts.ready = counts.wanted - problems.len();
+    problems.sort();
+    let (mut waits, omitted) = (Vec::new(), problems.len().saturating_sub(NODE_WAITS_MAX));
+    for (problem, hostname) in problems.into_iter().take(NODE_WAITS_MAX) {
+        let reason = match problem {
+            Problem::Upgrading(reason) | Problem::Unready(reason) => reason,
+            Problem::NoNetwork(node) => format!("no pod network yet: {}", flannel_problem(client, &node).await?),
+            Problem::Unregistered => "the framework has not created its Node yet".to_owned(),
+        };
+        waits.push(Wait::new(format!("node {hostname}"), reason));
+    }
+    if omitted > 0 {
+        waits.push(Wait::new(
+            "further nodes",
+            format!("{omitted} not ready; see kubectl describe nodes"),
+        ));
+    }
+    if queued > 0 {
+        let reason = format!("{queued} queued; the next is replaced when all nodes with {version} are ready");
+        waits.push(Wait::new("the nodes' upgrade", reason));
+    }
+    if counts.ready > 0 {
+        waits.extend(add_on_waits(client).await?);
+    }
+    for wait in &mut waits {
+        wait.reason = wait.reason.chars().take(REASON_CHARS_MAX).collect();
+    }
+    Ok((counts, waits))
+}
+
+/// Served from the API server's cache.
+fn cached() -> ListParams {
+    ListParams::default().match_any()
+}
+
+fn kubelet_version(node: &Node) -> Option<Version> {
+    let reported = &node.status.as_ref()?.node_info.as_ref()?.kubelet_version;
+    reported.split(['-', '+']).next()?.parse().ok()
+}
+
+fn node_problem(node: &Node, spec: &Spec) -> Option<Problem> {
+    let find = |kind: &str| {
+        node.status
+            .as_ref()?
+            .conditions
+            .as_ref()?
+            .iter()
+            .find(|it| it.type_ == kind)
+    };
+    let message = |condition: &NodeCondition| condition.message.clone().unwrap_or_default();
+    let Some(mesos) = find(MESOS_READY) else {
+        return Some(Problem::Unregistered);
+    };
+    let lacks_network = match mesos.reason.as_deref() {
+        Some("Ready") => false,
+        Some("NoPodNetwork") => true,
+        Some("Upgrading") => return Some(Problem::Upgrading(message(mesos))),
+        _ => return Some(Problem::Unready(message(mesos))),
+    };
+    match find("Ready") {
+        None => Some(Problem::Unready("the kubelet has not reported yet".to_owned())),
+        Some(ready) if lacks_network && ready.status != "Unknown" => {
+            spec.pod_network.then(|| Problem::NoNetwork(node.name_any()))
+        }
+        Some(ready) => (ready.status != "True").then(|| Problem::Unready(message(ready))),
+    }
+}
+
+async fn flannel_problem(client: &Client, node: &str) -> Result<String> {
+    let api = Api::<Pod>::namespaced(client.clone(), "kube-system");
+    let on = |node: &str| {
+        cached()
+            .labels("k8s-app=flannel")
+            .fields(&format!("spec.nodeName={node}"))
+    };
+    let mut pods = api.list(&on(node)).await.map_err(concise)?.items;
+    if pods.is_empty() {
+        pods = api.list(&on("")).await.map_err(concise)?.items;
+        pods.retain(|pod| daemon_target(pod).is_some_and(|target| target == node));
+    }
+    explain(client, "flannel", pods.first()).await
+}
+
+/// The node for which a DaemonSet has created the pod.
+fn daemon_target(pod: &Pod) -> Option<&String> {
+    let affinity = pod.spec.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;
+    let term = affinity
+        .required_during_scheduling_ignored_during_execution
+        .as_ref()?
+        .node_selector_terms
+        .first()?;
+    term.match_fields.as_ref()?.first()?.values.as_ref()?.first()
+}
+
+async fn add_on_waits(client: &Client) -> Result<Vec<Wait>> {
+    let mut waits = Vec::new();
+    for deployment in Api::<Deployment>::all(client.clone())
+        .list(&cached().labels(ADD_ON))
+        .await
+        .map_err(concise)?
+    {
+        let (name, namespace) = (deployment.name_any(), deployment.namespace().unwrap_or_default());
+        // Users of other namespaces can set the label too.
+        let is_wanted = ["kube-system", "local-path-storage"].contains(&namespace.as_str())
+            && deployment.spec.and_then(|spec| spec.replicas) != Some(0);
+        if is_wanted
+            && deployment
+                .status
+                .and_then(|status| status.available_replicas)
+                .unwrap_or(0)
+                == 0
+        {
+            let own = cached().labels(&format!("{ADD_ON}={name}"));
+            let pods = Api::<Pod>::namespaced(client.clone(), &namespace)
+                .list(&own)
+                .await
+                .map_err(concise)?;
+            let newest = pods.iter().max_by_key(|pod| pod.creation_timestamp());
+            waits.push(Wait::new(
+                format!("add-on {name}"),
+                explain(client, &name, newest).await?,
+            ));
+        }
+    }
+    Ok(waits)
+}
+
+async fn explain(client: &Client, add_on: &str, pod: Option<&Pod>) -> Result<String> {
+    let Some(pod) = pod else {
+        return Ok(format!("{add_on} has no pod"));
+    };
+    let mut problem = pod_problem(pod);
+    if problem.is_none() && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending") {
+        // Only an event tells of a missing pause image or a failing CNI plugin.
+        let about = format!(
+            "involvedObject.uid={},reason=FailedCreatePodSandBox",
+            pod.uid().unwrap_or_default()
+        );
+        let api = Api::<Event>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+        let events = api.list(&cached().fields(&about)).await.map_err(concise)?;
+        problem = events
+            .into_iter()
+            .filter_map(|event| event.message)
+            .next_back()
+            .map(|it| format!("cannot start: {it}"));
+    }
+    Ok(format!(
+        "pod {} {}",
+        pod.name_any(),
+        problem.as_deref().unwrap_or("is starting")
+    ))
+}
+
+fn pod_problem(pod: &Pod) -> Option<String> {
+    let status = pod.status.as_ref()?;
+    match status
+        .conditions
+        .iter()
+        .flatten()
+        .find(|it| it.type_ == "PodScheduled" && it.status == "False")
+    {
+        Some(condition) => Some(format!("is pending: {}", condition.message.as_ref()?)),
+        None => status.container_statuses.iter().flatten().find_map(container_problem),
+    }
+}
+
+fn container_problem(container: &ContainerStatus) -> Option<String> {
+    let state = container.state.as_ref().filter(|state| state.running.is_none())?;
+    let exit = state
+        .terminated
+        .as_ref()
+        .or_else(|| container.last_state.as_ref()?.terminated.as_ref());
+    match exit.and_then(|exit| Some((exit.exit_code, exit.message.as_ref()?.lines().last()?))) {
+        Some((code, line)) => Some(format!("exited with code {code}: {line}")),
+        None => Some(format!("cannot start: {}", state.waiting.as_ref()?.message.as_ref()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_live_node_that_lacks_only_the_operators_network_is_ready() {
+        let problem = |pod_network, reason, ready| {
+            let mut spec = Spec::default();
+            spec.pod_network = pod_network;
+            let node = json!({"metadata": {"name": "n1"}, "status": {"conditions": [
+                {"type": MESOS_READY, "reason": reason, "message": "framework"},
+                {"type": "Ready", "status": ready, "message": "kubelet"},
+            ]}});
+            node_problem(&from_value(node).unwrap(), &spec)
+        };
+        let unready = |source: &str| Some(Problem::Unready(source.to_owned()));
+        assert_eq!(problem(false, "NoPodNetwork", "False"), None);
+        assert_eq!(problem(false, "NoPodNetwork", "Unknown"), unready("kubelet"));
+        assert_eq!(
+            problem(true, "NoPodNetwork", "False"),
+            Some(Problem::NoNetwork("n1".to_owned()))
+        );
+        assert_eq!(problem(true, "NoExecutor", "True"), unready("framework"));
+        assert_eq!(problem(true, "Ready", "True"), None);
+    }
+
+    #[test]
+    fn a_crashing_add_on_is_explained_by_its_last_line() {
+        let container = json!({
+            "state": {"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}},
+            "lastState": {"terminated": {"exitCode": 1, "message": "starting\nno br_netfilter\n"}},
+        });
+        assert_eq!(
+            container_problem(&from_value(container).unwrap()).unwrap(),
+            "exited with code 1: no br_netfilter"
+        );
+    }
+}
