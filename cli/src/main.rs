@@ -57,7 +57,7 @@ enum Command {
     Agent(Box<commands::agent::Args>),
     /// Run a whole cluster on this machine
     Local(commands::local::Args),
-    /// Run the pods of a Kubernetes cluster on the agents
+    /// Create and operate Kubernetes clusters, or run the pods of your own control plane on the agents
     Kubernetes(Box<commands::kubernetes::Args>),
     /// Run a command as tasks and follow them
     Run(commands::run::Args),

@@ -4,7 +4,12 @@ use std::io::{BufRead, IsTerminal, Write};
 
 /// Whether the person at the terminal agrees. Scripts, which have none, are not asked.
 pub(crate) fn is_agreed(question: &str) -> bool {
-    !has_terminal() || ask(question, &mut std::io::stdin().lock(), &mut std::io::stderr().lock())
+    !has_terminal() || is_confirmed(question)
+}
+
+/// For the loss of data: scripts are asked too, and the end of their input means no.
+pub(crate) fn is_confirmed(question: &str) -> bool {
+    ask(question, &mut std::io::stdin().lock(), &mut std::io::stderr().lock())
 }
 
 /// Refuses a mere part of a name where nobody is asked: once `web-1` is forgotten, it is a unique part of `web-10`.

@@ -1,12 +1,13 @@
 //! `~/.config/mesoraft/config.toml`: how to reach the cluster. Flags and variables win over it.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Command;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-pub(super) const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 17] = [
     "agents",
     "debug",
     "drill",
@@ -23,6 +24,7 @@ pub(super) const COMMANDS: [&str; 16] = [
     "tasks",
     "top",
     "weights",
+    "zk",
 ];
 /// Its keys, which are the names of flags.
 const ADDRESSES: [&str; 2] = ["master", "raft"];
@@ -36,6 +38,12 @@ const PATHS: [&str; 8] = [
     "raft_cert_file",
     "raft_key_file",
 ];
+
+/// Whether the command that `arguments` name reads the file.
+pub(super) fn applies_to(arguments: &[OsString]) -> bool {
+    let word = |index: usize| arguments.get(index).and_then(|word| word.to_str()).unwrap_or_default();
+    COMMANDS.contains(&word(0)) || (word(0) == "kubernetes" && crate::commands::kubernetes::is_client(word(1)))
+}
 
 /// Makes what the file says the defaults of `command`.
 ///

@@ -54,11 +54,7 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
             command.mut_args(|flag| flag.env(Resettable::Reset))
         });
     }
-    if settings
-        .arguments
-        .first()
-        .is_some_and(|word| config_file::COMMANDS.iter().any(|name| word == name))
-    {
+    if config_file::applies_to(&settings.arguments) {
         command = config_file::apply(command, environment).map_err(Unread::Refused)?;
     }
     let program = OsString::from(command.get_name().to_owned());

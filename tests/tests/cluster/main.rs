@@ -15,6 +15,7 @@ mod follower_proxy;
 mod hand_over;
 mod hostile_master;
 mod import;
+mod kubernetes_manager;
 mod maintenance;
 mod members;
 mod metrics;

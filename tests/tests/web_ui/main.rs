@@ -4,6 +4,7 @@ mod access;
 mod browser;
 mod files;
 mod hostile;
+mod kubernetes;
 mod pictures;
 mod proxy;
 mod tour;

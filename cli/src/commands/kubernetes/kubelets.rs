@@ -83,6 +83,10 @@ pub(super) struct KubeletsFlags {
     #[arg(long = "kube_proxy_flag", value_name = "FLAG", allow_hyphen_values = true)]
     kube_proxy_flags: Vec<String>,
 
+    /// Internal: the manager provides the nodes' programs and the addresses of the API servers
+    #[arg(long, hide = true)]
+    managed: bool,
+
     /// What a pod's task takes of an agent's memory
     #[arg(long = "memory_accounting", value_name = "MODE", default_value = "requests")]
     memory_accounting: Accounting,
@@ -105,14 +109,14 @@ enum Accounting {
     Limits,
 }
 
-fn megabytes(text: &str) -> Result<u64, String> {
+pub(super) fn megabytes(text: &str) -> Result<u64, String> {
     match crate::size::bytes(text)? >> 20 {
         0 => Err("expected at least 1MB; a number without a unit means bytes".to_owned()),
         megabytes => Ok(megabytes as u64),
     }
 }
 
-fn read(flag: &str, kind: Kind, path: Option<&Path>) -> anyhow::Result<Option<String>> {
+pub(super) fn read(flag: &str, kind: Kind, path: Option<&Path>) -> anyhow::Result<Option<String>> {
     let text =
         path.map(|path| user_file::read(path, kind).with_context(|| format!("{flag}: cannot read {}", path.display())));
     text.transpose()
@@ -145,6 +149,7 @@ impl KubeletsFlags {
             container_megabytes: self.container_megabytes,
             drain_timeout: self.drain_timeout.0,
         });
+        options.is_managed = self.managed;
         options.memory_accounting = match self.memory_accounting {
             Accounting::Requests => MemoryAccounting::Requests,
             Accounting::Limits => MemoryAccounting::Limits,

@@ -1,12 +1,20 @@
-//! `mesoraft kubernetes`: Kubernetes as a framework. Its flags are the fields of [`kubernetes::Config`].
+//! `mesoraft kubernetes`: managed clusters or, without a subcommand, the framework alone, whose flags are the fields of
+//! [`kubernetes::Config`].
 
+mod clusters;
+mod download;
 mod kubelets;
+mod manager;
+mod progress;
+mod report;
+mod spec;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::bail;
+use client::ExecutorConfig;
 use kubernetes::{Config, KubeletTls};
 use tracing::info;
 
@@ -30,12 +38,52 @@ pub(crate) enum Nodes {
     Kubelets,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    #[command(flatten)]
+    Cluster(clusters::Command),
+    /// Download and verify the programs of a version, for managers without internet access
+    Download(download::Args),
+    /// Run one manager, which creates and repairs clusters; start one beside each master
+    Manager(Box<manager::ManagerFlags>),
+    #[command(flatten)]
+    Machine(kubelets::Command),
+    /// Internal: the executor of a control plane component
+    #[command(hide = true)]
+    Component,
+}
+
+impl Command {
+    fn run(self, masters: MasterFlags, log: &LogFlags) -> anyhow::Result<ExitCode> {
+        match self {
+            Command::Cluster(command) => super::run_command(command.run(masters)).map(|()| ExitCode::SUCCESS),
+            Command::Download(args) => super::run_command(download::run(args)),
+            Command::Manager(flags) => manager::main(*flags),
+            Command::Machine(command) => command.run(log),
+            Command::Component => {
+                logging::start(log)?;
+                let config = ExecutorConfig::from_env(|name| std::env::var(name).ok())?;
+                super::run_to_end(kubernetes_manager::run_component(
+                    config,
+                    tls::seams_from_environment()?,
+                ))?;
+                Ok(ExitCode::SUCCESS)
+            }
+        }
+    }
+}
+
+/// Whether a subcommand is a client of the masters and managers, rather than a service.
+pub(crate) fn is_client(subcommand: &str) -> bool {
+    <clusters::Command as clap::Subcommand>::has_subcommand(subcommand)
+}
+
 /// Flags of the framework.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    command: Option<kubelets::Command>,
+    command: Option<Command>,
 
     /// How pods are run
     #[arg(long = "nodes", value_name = "KIND", default_value = "tasks")]
@@ -119,7 +167,7 @@ pub(crate) struct Args {
 /// Runs until it is stopped; pods run on. Exit code 1 when the framework cannot go on, with the reason and what to do.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(command) = args.command {
-        return command.run(&args.log);
+        return command.run(args.masters, &args.log);
     }
     let (kubelets, port) = match (args.nodes, args.kubelets.given()) {
         (Nodes::Tasks, None) => (None, KUBELET_PORT),

@@ -3,7 +3,7 @@
 
 mod report;
 mod save;
-mod target;
+pub(super) mod target;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -13,7 +13,7 @@ const STANDARD_OUTPUT: &str = "-";
 
 /// Where a snapshot goes.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// What is written until then.
     part: NamedTempFile,
     /// `None`: standard output.
@@ -23,7 +23,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Errors: a file of this name may not be written; nothing was.
-    pub(super) fn new(name: &Path, overwrites: bool) -> anyhow::Result<Self> {
+    pub(crate) fn new(name: &Path, overwrites: bool) -> anyhow::Result<Self> {
         if name.as_os_str() == STANDARD_OUTPUT {
             if io::stdout().is_terminal() {
                 bail!("a snapshot is binary data: redirect standard output to a file or a pipe");
@@ -62,7 +62,7 @@ impl Target {
     }
 
     /// What is to become the snapshot.
-    pub(super) fn file(&mut self) -> &mut File {
+    pub(crate) fn file(&mut self) -> &mut File {
         self.part.as_file_mut()
     }
 
@@ -73,7 +73,7 @@ impl Target {
     }
 
     /// Gives the file its name, or its bytes to standard output.
-    pub(super) fn keep(mut self) -> anyhow::Result<()> {
+    pub(crate) fn keep(mut self) -> anyhow::Result<()> {
         let Some(name) = self.name else {
             let file = self.part.as_file_mut();
             file.rewind()?;

@@ -1,0 +1,268 @@
+//! `mesoraft kubernetes manager`: the service that runs the control planes.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+use clap::builder::BoolishValueParser;
+use clap::value_parser;
+use client::MasterList;
+use credentials::Credential;
+use detection::ZkUrl;
+use kubernetes_api::Manager;
+use kubernetes_manager::{Config, Service};
+use seams::Seams;
+use tls::Settings;
+use tls::pki::Authority;
+use user_file::Kind;
+
+use crate::commands::{has_port, run_member};
+use crate::hangup::Hangups;
+use crate::logging::LogFlags;
+use crate::shutdown::StopSignals;
+use crate::tls_flags::{self, HEADING, ServerTlsFlags};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ManagerFlags {
+    /// All masters, as the agents reach them: host:port[,host:port…], zk://host:port/path or file:///path
+    #[arg(
+        long = "master",
+        env = "MESOS_MASTER",
+        value_name = "MASTERS",
+        default_value = "127.0.0.1:5050"
+    )]
+    master: MasterList,
+
+    /// File with the credential of the manager and its frameworks
+    #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE")]
+    credential: Option<PathBuf>,
+
+    /// The masters' ZooKeeper ports: host:port[,host:port…] [default: their hosts, with port 2181, or 2281 with --zk_tls]
+    #[arg(long = "zk", env = "MESOS_ZK", value_name = "HOSTS", value_delimiter = ',', value_parser = address)]
+    zk: Vec<String>,
+
+    /// File with the key that encrypts the clusters' private keys and backups, from `openssl rand -base64 32`; the same on
+    /// all managers
+    #[arg(long = "secrets_key", env = "MESOS_SECRETS_KEY", value_name = "FILE")]
+    secrets_key: PathBuf,
+
+    /// Directory for downloaded programs and temporary files
+    #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
+    work_dir: PathBuf,
+
+    /// IPv4 address to listen on
+    #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
+    ip: Ipv4Addr,
+
+    /// IPv4 address at which commands, agents and kubectl reach this manager [default: --ip]
+    #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
+    advertise_ip: Option<Ipv4Addr>,
+
+    /// Port for commands, /health and /metrics
+    #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5060, value_parser = value_parser!(u16).range(1..))]
+    port: u16,
+
+    /// Port from which agents fetch the Kubernetes programs
+    #[arg(long = "programs_port", env = "MESOS_PROGRAMS_PORT", value_name = "PORT", default_value_t = 5061,
+          value_parser = value_parser!(u16).range(1..))]
+    programs_port: u16,
+
+    /// First of the ports that forward to the API servers, one for each cluster
+    #[arg(long = "first_api_port", env = "MESOS_FIRST_API_PORT", value_name = "PORT", default_value_t = 16443,
+          value_parser = value_parser!(u16).range(1..))]
+    first_api_port: u16,
+
+    /// DNS name or virtual address that covers all managers, for kubeconfigs [default: one context for each manager]
+    #[arg(long = "api_host", env = "MESOS_API_HOST", value_name = "HOST", value_parser = host)]
+    api_host: Option<String>,
+
+    /// URL or directory that replaces the official downloads
+    #[arg(long = "mirror", env = "MESOS_MIRROR", value_name = "URL|DIR")]
+    mirror: Option<String>,
+
+    /// Name or path of the mesoraft binary on the agent hosts
+    #[arg(
+        long = "executor",
+        env = "MESOS_EXECUTOR",
+        value_name = "PROGRAM",
+        default_value = "mesoraft"
+    )]
+    executor: String,
+
+    #[command(flatten)]
+    tls: ServerTlsFlags,
+
+    /// Connect to the masters' --zk_tls_port instead of their --zk_port
+    #[arg(long = "zk_tls", env = "MESOS_ZK_TLS", value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    zk_tls: bool,
+
+    /// Directory from `mesoraft certs issue client`, if the masters require client certificates. It is copied to the
+    /// control planes' agents, and must be the same on all managers
+    #[arg(long = "framework_tls_dir", env = "MESOS_FRAMEWORK_TLS_DIR", value_name = "DIR", help_heading = HEADING)]
+    framework_tls_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    log: LogFlags,
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    let is_valid = has_port(text) && !text.contains('/');
+    is_valid
+        .then(|| text.trim().to_owned())
+        .ok_or("expected host:port, without zk:// and a path")
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let is_valid =
+        (1..=253).contains(&text.len()) && text.chars().all(|it| it.is_ascii_alphanumeric() || ".-".contains(it));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected a DNS name or an IPv4 address, without a port")
+}
+
+/// How a framework on an agent reaches the masters.
+#[derive(Default)]
+struct Framework {
+    flags: Vec<String>,
+    files: BTreeMap<String, String>,
+}
+
+impl Framework {
+    fn file(&mut self, flag: &str, content: String) {
+        self.flags.push(format!("--{flag}={{dir}}/mesos-{flag}"));
+        self.files.insert(format!("mesos-{flag}"), content);
+    }
+
+    fn copy(&mut self, flag: &str, path: Option<&Path>, kind: Kind) -> Result<()> {
+        if let Some(path) = path {
+            self.file(
+                flag,
+                user_file::read(path, kind).with_context(|| format!("cannot read {}", path.display()))?,
+            );
+        }
+        Ok(())
+    }
+}
+
+impl ManagerFlags {
+    fn framework(&self, tls: Option<&Settings>) -> Result<Framework> {
+        let (mut framework, mut masters) = (Framework::default(), self.master.texts());
+        // A takeover by a manager that lists them in another order must not restart the frameworks.
+        masters.sort();
+        // In a file, because a zk:// URL may hold a password.
+        framework.file("master", masters.join(","));
+        framework.copy("credential", self.credential.as_deref(), Kind::Credentials)?;
+        let Some(tls) = tls else {
+            ensure!(
+                !self.zk_tls && self.framework_tls_dir.is_none(),
+                "--zk_tls and --framework_tls_dir need TLS: set --tls_dir"
+            );
+            return Ok(framework);
+        };
+        framework.flags.extend([
+            "--ssl_enabled=true".to_owned(),
+            format!("--ssl_verify_server_cert={}", tls.verify_server_cert),
+            format!("--ssl_support_downgrade={}", tls.support_downgrade),
+        ]);
+        framework.copy("ssl_ca_file", tls.ca_file.as_deref(), Kind::Certificate)?;
+        if let Some(dir) = &self.framework_tls_dir {
+            ensure!(
+                !Authority::Raft.identity(dir).key_file.exists(),
+                "--framework_tls_dir belongs to a master or an operator, whose key must not reach the agents"
+            );
+            let identity = Authority::Api.identity(dir);
+            framework.copy("ssl_cert_file", Some(&identity.cert_file), Kind::Certificate)?;
+            framework.copy("ssl_key_file", Some(&identity.key_file), Kind::PrivateKey)?;
+        } else {
+            ensure!(
+                !tls.require_client_cert,
+                "--ssl_require_client_cert needs --framework_tls_dir"
+            );
+        }
+        Ok(framework)
+    }
+
+    fn store(&self) -> Vec<String> {
+        let with_port = |addresses: &[String]| {
+            let hosts = addresses.iter().filter_map(|address| address.rsplit_once(':'));
+            hosts
+                .map(|(host, _)| format!("{host}:{}", if self.zk_tls { 2281 } else { 2181 }))
+                .collect()
+        };
+        match self.master.texts().concat().parse::<ZkUrl>() {
+            _ if !self.zk.is_empty() => self.zk.clone(),
+            Ok(url) if self.zk_tls => with_port(url.servers()),
+            Ok(url) => url.servers().to_vec(),
+            Err(_) => with_port(self.master.addresses()),
+        }
+    }
+
+    fn config(self, tls: Option<Settings>) -> Result<Config> {
+        let advertised = self.advertise_ip.unwrap_or(self.ip);
+        ensure!(!advertised.is_unspecified(), "--ip=0.0.0.0 needs --advertise_ip");
+        let is_local =
+            |it: &String| it.starts_with("localhost:") || it.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+        ensure!(
+            advertised.is_loopback() || !self.master.addresses().iter().any(is_local),
+            "--master has a loopback address: list the masters as the agents reach them"
+        );
+        let credential = self
+            .credential
+            .as_deref()
+            .map(Credential::read)
+            .transpose()
+            .context("--credential")?;
+        let (framework, store) = (self.framework(tls.as_ref())?, self.store());
+        let seams = tls_flags::secured(Seams::real(), tls)?;
+        Ok(Config {
+            store,
+            store_network: if self.zk_tls {
+                seams.network.clone()
+            } else {
+                seams.unencrypted().network
+            },
+            masters: self.master.with_network(seams.network).with_credential(credential),
+            secrets_key: self.secrets_key,
+            work_dir: self.work_dir,
+            ip: self.ip.into(),
+            advertised: Manager {
+                host: advertised.to_string(),
+                port: self.port,
+            },
+            programs_port: self.programs_port,
+            first_api_port: self.first_api_port,
+            api_host: self.api_host,
+            mirror: self.mirror,
+            executor: self.executor,
+            framework_flags: framework.flags,
+            framework_files: framework.files,
+        })
+    }
+}
+
+/// Runs until it is stopped.
+pub(super) fn main(flags: ManagerFlags) -> Result<ExitCode> {
+    run_member(&flags.log.clone(), &[], || {
+        let tls = flags.tls.settings(flags.master.asks_for_tls())?;
+        let verifies_clients = tls
+            .as_ref()
+            .is_some_and(|tls| tls.require_client_cert && !tls.support_downgrade);
+        Ok(serve(flags.config(tls)?, verifies_clients))
+    })
+}
+
+async fn serve(config: Config, verifies_clients: bool) -> Result<ExitCode> {
+    let mut signals = StopSignals::catch()?;
+    // The manager keeps its credential for as long as it runs.
+    tokio::spawn(Hangups::catch()?.handle(|| Ok(())));
+    let service = Service::start(config).await?;
+    let server = kubernetes_manager::serve(service.clone(), verifies_clients).await?;
+    tracing::info!(address = %server.local_addr(), "the Kubernetes manager is listening");
+    let stop = async {
+        let signal = signals.next().await;
+        tracing::info!(signal, "stopping; the clusters keep running");
+    };
+    service.run(stop).await.map(|()| ExitCode::SUCCESS)
+}

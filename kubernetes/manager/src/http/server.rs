@@ -1,0 +1,253 @@
+//! The endpoints.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::future::BoxFuture;
+use kubernetes_api::{Access, Spec, Verb, Version};
+use libprocess::percent::decode_query;
+use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Limits, Message, Method, Server};
+use serde_json::json;
+use tempfile::NamedTempFile;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::masters::Masters;
+use super::{BACKUP_BYTES_MAX, Event, gauges, status_of};
+use crate::service::TEMPORARY;
+use crate::{Error, Service};
+
+const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const EVENTS_QUEUED_MAX: usize = 64;
+/// The user of a kubeconfig if the masters do not authenticate.
+const ANONYMOUS_USER: &str = "admin";
+
+/// Serves the API until the result is dropped. `verifies_clients`: the network of the service's masters, which this port uses
+/// too, admits only clients with a trusted certificate.
+pub async fn serve(service: Service, verifies_clients: bool) -> anyhow::Result<Server> {
+    let config = &service.shared.config;
+    let (address, seams) = (
+        SocketAddr::new(config.ip, config.advertised.port),
+        config.masters.seams(),
+    );
+    let limits = Limits {
+        max_body_bytes: 1 << 20,
+        max_bodies_bytes: 64 << 20,
+        max_connections: 512,
+        ..Limits::default()
+    };
+    let endpoints = Endpoints {
+        masters: Masters::new(&config.masters, verifies_clients),
+        service,
+    };
+    let server = Server::start(seams, address, limits, Arc::new(endpoints)).await;
+    server.with_context(|| format!("cannot listen on {address}"))
+}
+
+impl From<Error> for HttpResponse {
+    fn from(error: Error) -> HttpResponse {
+        HttpResponse::text(status_of(&error), error.to_string())
+    }
+}
+
+struct Query(BTreeMap<String, String>);
+
+impl Query {
+    fn get<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, Error> {
+        let text = self
+            .0
+            .get(name)
+            .ok_or_else(|| Error::Rejected(format!("the parameter '{name}' is missing")))?;
+        text.parse()
+            .map_err(|error| Error::Rejected(format!("invalid '{name}': {error}")))
+    }
+
+    fn request_id(&self) -> Result<String, Error> {
+        let id: String = self.get("request")?;
+        let is_valid =
+            (1..=64).contains(&id.len()) && id.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        is_valid
+            .then_some(id)
+            .ok_or_else(|| Error::rejected("invalid 'request': expected 1 to 64 of a-z, 0-9 and -"))
+    }
+}
+
+/// An authorized change.
+enum Change {
+    Create(String, Box<Spec>, Version),
+    Upgrade(Version),
+    Restore(String, NamedTempFile),
+    Delete,
+}
+
+struct Endpoints {
+    service: Service,
+    masters: Masters,
+}
+
+impl Endpoints {
+    async fn route(&self, request: &HttpRequest, upload: Option<BodyStream>) -> Result<HttpResponse, HttpResponse> {
+        if let Some(rejection) = libprocess::reject_cross_origin(request, false) {
+            return Err(rejection);
+        }
+        let is_active = self.service.is_active();
+        match (request.path.as_str(), Verb::of_path(&request.path)) {
+            ("/health", _) => Ok(HttpResponse::text(200, if is_active { "active" } else { "standby" })),
+            ("/metrics", _) => {
+                let clusters = if is_active {
+                    self.masters.overview(request).await?.clusters
+                } else {
+                    Vec::new()
+                };
+                Ok(HttpResponse::ok(
+                    metrics::prometheus::CONTENT_TYPE,
+                    gauges::text(is_active, &clusters),
+                ))
+            }
+            (_, None) => Err(HttpResponse::status(404)),
+            _ if request.method != "POST" => Err(HttpResponse::method_not_allowed(&["POST"], request.method)),
+            _ if !is_active => Err(Error::Standby.into()),
+            (_, Some(verb)) => self.operate(verb, request, upload).await,
+        }
+    }
+
+    async fn operate(
+        &self,
+        verb: Verb,
+        request: &HttpRequest,
+        upload: Option<BodyStream>,
+    ) -> Result<HttpResponse, HttpResponse> {
+        let query = Query(decode_query(request.query.as_deref().unwrap_or_default()).map_err(Error::rejected)?);
+        let name: String = query.get("cluster")?;
+        let (mut access, mut spec) = (Access::new(verb, &name), Spec::default());
+        if verb == Verb::Create {
+            spec = serde_json::from_slice(&request.body)
+                .context("invalid settings")
+                .map_err(Error::rejected)?;
+            (spec.name, access.roles) = (name.clone(), spec.roles.clone());
+        }
+        access.version = matches!(verb, Verb::Create | Verb::Upgrade)
+            .then(|| query.get("version"))
+            .transpose()?;
+        access.seconds = (verb == Verb::Kubeconfig).then(|| query.get("seconds")).transpose()?;
+
+        let principal = self.masters.authorize(request, &access).await?;
+        tracing::info!(principal, peer = %request.peer, cluster = ?name, "{}", request.path);
+        let change = match (verb, upload) {
+            (Verb::Kubeconfig, _) => {
+                let (user, validity) = (
+                    principal.as_deref().unwrap_or(ANONYMOUS_USER),
+                    Duration::from_secs(query.get("seconds")?),
+                );
+                return Ok(HttpResponse::ok(
+                    "application/yaml",
+                    self.service.kubeconfig(&name, user, validity).await?,
+                ));
+            }
+            (Verb::Backup, _) => {
+                let file = self.service.backup(&name).await?;
+                let response = file
+                    .reopen()
+                    .and_then(|file| HttpResponse::download(file, &format!("{name}.backup")));
+                return Ok(response.map_err(Error::rejected)?);
+            }
+            (Verb::Create, _) => Change::Create(query.request_id()?, Box::new(spec), query.get("version")?),
+            (Verb::Upgrade, _) => Change::Upgrade(query.get("version")?),
+            (Verb::Restore, Some(upload)) => {
+                let id = query.request_id()?;
+                Change::Restore(
+                    id,
+                    self.receive(upload)
+                        .await
+                        .context("cannot receive the backup")
+                        .map_err(Error::rejected)?,
+                )
+            }
+            (Verb::Delete, _) => Change::Delete,
+            _ => return Err(Error::rejected("the request has no body").into()),
+        };
+        Ok(start(self.service.clone(), name, change))
+    }
+
+    async fn receive(&self, mut upload: BodyStream) -> anyhow::Result<NamedTempFile> {
+        let file = NamedTempFile::new_in(self.service.work_dir().join(TEMPORARY))?;
+        let (mut output, mut bytes) = (tokio::fs::File::from_std(file.reopen()?), 0);
+        while let Some(piece) = timeout(UPLOAD_IDLE_TIMEOUT, upload.next())
+            .await
+            .context("the upload has stalled")??
+        {
+            bytes += piece.len() as u64;
+            ensure!(bytes <= BACKUP_BYTES_MAX, "it exceeds {BACKUP_BYTES_MAX} bytes");
+            output.write_all(&piece).await?;
+        }
+        output.flush().await?;
+        Ok(file)
+    }
+}
+
+/// Responds with the events of a change. A caller that disconnects before the change is stored cancels it.
+fn start(service: Service, name: String, change: Change) -> HttpResponse {
+    let (events, receiver) = mpsc::channel(EVENTS_QUEUED_MAX);
+    let line = |event: Event| format!("{}\n", json!(event)).into();
+    tokio::spawn(async move {
+        // A slow reader misses some progress, but not the result.
+        let progress = |message| drop(events.try_send(line(Event::Progress { message })));
+        let work = async {
+            match change {
+                Change::Create(id, spec, version) => service.create(&id, *spec, version, &progress).await,
+                Change::Upgrade(version) => service.upgrade(&name, version, &progress).await,
+                Change::Restore(id, file) => service.restore(&id, &name, file, &progress).await,
+                Change::Delete => service.delete(&name).await,
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = work => outcome,
+            () = events.closed() => Err(Error::unavailable("the caller has disconnected")),
+        };
+        let result = match outcome {
+            Ok(()) => Event::Started,
+            Err(error) => {
+                tracing::info!(cluster = ?name, error = ?error.to_string(), "a request has failed");
+                Event::Failed {
+                    status: status_of(&error),
+                    message: error.to_string(),
+                }
+            }
+        };
+        // Fails only if the caller is gone.
+        events.send(line(result)).await.ok();
+    });
+    HttpResponse::stream("application/x-ndjson", receiver)
+}
+
+impl libprocess::Service for Endpoints {
+    fn knows_actor(&self, _: &str) -> bool {
+        false
+    }
+
+    fn deliver(&self, _: Message) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {
+        Box::pin(async move { self.route(&request, None).await.unwrap_or_else(|rejection| rejection) })
+    }
+
+    fn streams_body(&self, _: Method, path: &str, _: &Headers) -> bool {
+        path == Verb::Restore.path()
+    }
+
+    fn handle_stream(&self, request: HttpRequest, body: BodyStream) -> BoxFuture<'_, HttpResponse> {
+        Box::pin(async move {
+            self.route(&request, Some(body))
+                .await
+                .unwrap_or_else(|rejection| rejection)
+        })
+    }
+}
