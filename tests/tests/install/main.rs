@@ -1,5 +1,6 @@
 //! The packages, installed on fresh servers and run by a real systemd; and docs/install.md, command by command.
 
+mod kubernetes;
 mod servers;
 
 use std::fs;
@@ -16,6 +17,7 @@ use self::servers::{Cgroups, Server, enter_site, output};
 
 const PAGE: &str = include_str!("../../../docs/install.md");
 const ALONE: &str = "1=127.0.0.1:5150";
+const LEAVING: &str = "on a server that leaves";
 const WITHOUT_DPKG: &str = "on a server without dpkg";
 
 struct Built {
@@ -64,6 +66,11 @@ fn steps() -> Result<Vec<(&'static str, &'static str)>> {
         .collect()
 }
 
+fn step(place: &str) -> Result<&'static str> {
+    let found = steps()?.into_iter().find(|step| step.0 == place);
+    Ok(found.with_context(|| format!("the page has no step {place}"))?.1)
+}
+
 /// Starts a task and runs `disturbance`. The task must then finish in the process in which it began, and be reported as finished.
 fn task_survives(server: &Server, disturbance: &str) -> Result<()> {
     server.run(
@@ -109,10 +116,16 @@ fn restarts_keep_tasks(server: &Server, reinstall: &str) -> Result<()> {
 fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
     let server = &boot(1, Cgroups::V2)?[0];
     server.run("stat -fc %T /sys/fs/cgroup | grep cgroup2; sha256sum -c SHA256SUMS; dpkg -i mesoraft_*.deb")?;
-    let findings = server.run("systemd-analyze verify mesoraft-{master,agent,kubernetes}.service 2>&1")?;
+    let findings =
+        server.run("systemd-analyze verify mesoraft-{master,agent,kubernetes,kubernetes-manager}.service 2>&1")?;
     ensure!(findings.is_empty(), "{findings}");
     // Exposure from 0 to 100. A unit without any confinement has 96.
-    for (role, limit) in [("master", 17), ("kubernetes", 17), ("agent", 92)] {
+    for (role, limit) in [
+        ("master", 17),
+        ("kubernetes", 17),
+        ("kubernetes-manager", 17),
+        ("agent", 92),
+    ] {
         let report = server.run(&format!("systemd-analyze security --threshold={limit} mesoraft-{role}"))?;
         println!("{}", report.lines().last().unwrap_or_default());
     }
@@ -120,8 +133,8 @@ fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
         r#"man mesoraft-master | grep MESOS_NODE_ID
         . /usr/share/bash-completion/completions/mesoraft
         COMP_WORDS=(mesoraft agents dr) COMP_CWORD=2; _mesoraft mesoraft dr agents; test "$COMPREPLY" = drain
-        for role in master agent kubernetes; do
-            help=$(mesoraft $role --help)
+        for role in master agent kubernetes kubernetes-manager; do
+            help=$(mesoraft ${role/-/ } --help)
             for name in $(grep -o 'MESOS_[A-Z_]*' /etc/mesoraft/$role); do grep -qw $name <<< "$help"; done
         done"#,
     )?;
@@ -152,11 +165,7 @@ fn the_debian_package_is_complete_and_its_units_run() -> Result<()> {
 #[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
 fn the_tarball_installs_and_its_units_run() -> Result<()> {
     let server = &boot(1, Cgroups::OfHost)?[0];
-    let (_, install) = steps()?
-        .into_iter()
-        .find(|(place, _)| *place == WITHOUT_DPKG)
-        .context("no such step")?;
-    server.run(install)?;
+    server.run(step(WITHOUT_DPKG)?)?;
     println!("{}", server.run("grep cgroup /proc/mounts")?);
     restarts_keep_tasks(server, "./mesoraft-*/install.sh")
 }
@@ -192,28 +201,50 @@ fn the_image_runs_a_master_without_root() -> Result<()> {
     server.eventually(&format!("{inside} status")).map(drop)
 }
 
-#[test]
-#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
-fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()> {
-    let servers = boot(3, Cgroups::V2)?;
+/// Types the page's commands; returns the output of the first server.
+fn follow_manual(servers: &[Server], skips: fn(&str) -> bool) -> Result<String> {
     let first = &servers[0];
     let key = first.run("ssh-keygen -qt ed25519 -N '' -f ~/.ssh/id_ed25519; echo StrictHostKeyChecking accept-new > .ssh/config; cat .ssh/*.pub")?;
-    for server in &servers {
+    for server in servers {
         server.run(&format!("mkdir -p .ssh; echo '{key}' > .ssh/authorized_keys"))?;
+        server.run(include_str!("node.sh"))?;
         // Three servers share this machine with other tests.
         server.run("systemctl set-environment MESOS_RAFT_HEARTBEAT=100ms MESOS_RAFT_ELECTION_MIN=2secs MESOS_RAFT_ELECTION_MAX=4secs")?;
     }
-    let (mut said, mut leave) = (String::new(), None);
+    let mut said = String::new();
     for (place, commands) in steps()? {
         match place {
+            _ if skips(commands) => {}
             "on every server" => servers.iter().try_for_each(|server| server.run(commands).map(drop))?,
             "on the first server" => said += &first.run(commands)?,
-            "on a server that leaves" => leave = Some(commands),
-            WITHOUT_DPKG => {}
+            LEAVING | WITHOUT_DPKG => {}
             _ => bail!("no test runs the commands '{place}'"),
         }
     }
+    Ok(said)
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak"]
+fn soak_the_manual_leads_from_three_empty_servers_to_a_helm_chart() -> Result<()> {
+    let (servers, folder) = (boot(3, Cgroups::Delegated)?, tempfile::tempdir()?);
+    let _registry = kubernetes::registry(folder.path())?;
+    let said = follow_manual(&servers, |_| false)?;
+    ensure!(said.contains("Hello, visitor"), "{said}");
+    kubernetes::check_and_delete(&servers[0])
+}
+
+#[test]
+#[ignore = "needs root, systemd-nspawn and Debian's packaging tools"]
+fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()> {
+    let servers = boot(3, Cgroups::Delegated)?;
+    let first = &servers[0];
+    let said = follow_manual(&servers, |commands| commands.contains("kubernetes create"))?;
     ensure!(said.contains("hello from server"), "{said}");
+    first.eventually(
+        "mesoraft kubernetes list | grep '1:5060.*2:5060.*3:5060'
+         mesoraft kubernetes create prod --members=5 2>&1 | grep 'too few agents'",
+    )?;
     first.eventually("test $(mesoraft agents list | grep -cw active) = 3")?;
     let status: Value = serde_json::from_str(&first.eventually("mesoraft status -o json")?)?;
     ensure!(
@@ -223,6 +254,7 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     first.run(
         "mesoraft quota set web --limit=cpus:1
          mesoraft snapshot save backup
+         mesoraft zk ls
          mesoraft quota remove web --credential=pki/agent.credential 2>&1 | grep 403
          HOME=/srv mesoraft agents list --master=10.0.0.1:5050 --tls_dir=pki/ops 2>&1 | grep 401
          if HOME=/srv mesoraft status --master=10.0.0.1:5050 --credential=pki/ops.credential; then exit 1; fi",
@@ -246,7 +278,7 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
          ! grep -rF -f secrets -e 'PRIVATE KEY' -e 'Not collected' mesoraft-debug-*",
     )?;
 
-    servers[2].run(leave.context("the page does not say how to uninstall")?)?;
+    servers[2].run(step(LEAVING)?)?;
     servers[2].run(
         "test ! -e /usr/bin/mesoraft; test -d /var/lib/mesoraft/replicated_log
          test $(systemctl is-active mesoraft-master) = inactive",

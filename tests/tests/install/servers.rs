@@ -53,6 +53,8 @@ pub(crate) enum Cgroups {
     /// Version 1 where this host has it.
     OfHost,
     V2,
+    /// The host's version, with controllers that the server can use. It also manages its own network, as a kubelet must.
+    Delegated,
 }
 
 pub(crate) struct Server {
@@ -78,18 +80,38 @@ impl Server {
             fresh_root.display(),
             home.display()
         ))?;
-        let groups = own_groups(folder.path().file_name().context("no name")?.as_ref())?;
+        let groups = own_groups(folder.path().file_name().context("no name")?.as_ref(), cgroups)?;
         let mut script = String::new();
         for group in &groups {
             fs::create_dir(group).with_context(|| format!("cannot create {}", group.display()))?;
+            // A new cpuset of version 1 is empty.
+            for name in ["cpuset.cpus", "cpuset.mems"]
+                .into_iter()
+                .filter(|name| group.with_file_name(name).exists())
+            {
+                fs::write(group.join(name), fs::read(group.with_file_name(name))?)?;
+            }
             script += &format!("echo 0 > '{}/cgroup.procs'\n", group.display());
         }
         if let Cgroups::V2 = cgroups {
             script += "[ -e /sys/fs/cgroup/cgroup.procs ] || mount --bind /sys/fs/cgroup/unified /sys/fs/cgroup\n";
         }
+        let mut options = String::new();
+        if let Cgroups::Delegated = cgroups {
+            script += "export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network\n";
+            // The root is in memory, and sandboxes with Kubernetes programs are large.
+            let sandboxes = folder.path().join("agent");
+            fs::create_dir(&sandboxes)?;
+            options = format!(
+                "--capability=CAP_NET_ADMIN '--system-call-filter=@keyring bpf' --tmpfs=/var/lib/containerd \
+                 '--bind={}:/var/lib/mesoraft-agent' '--bind-ro={}:/opt/kube'",
+                sandboxes.display(),
+                cluster_tests::kube::program()?.with_file_name("").display()
+            );
+        }
         script += &format!(
             "exec setpriv --pdeathsig TERM systemd-nspawn --boot --register=no --keep-unit --link-journal=no --resolv-conf=off \
-             --console=read-only --kill-signal=SIGKILL --machine={name} --directory={} '--bind-ro={}:/mnt'",
+             --console=read-only --kill-signal=SIGKILL --machine={name} --directory={} '--bind-ro={}:/mnt' {options}",
             root.display(),
             home.display()
         );
@@ -147,7 +169,7 @@ impl Server {
             .env_clear()
             .env("HOME", "/root")
             .env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin");
-        command.args(["--all", "--target", &self.init, "timeout", "240", "bash", "-exc"]);
+        command.args(["--all", "--target", &self.init, "timeout", "600", "bash", "-exc"]);
         output(command.arg(format!("cd; umask 022\n{script}")))
     }
 }
@@ -175,12 +197,21 @@ impl Drop for Server {
 }
 
 /// A cgroup below this process's own in each hierarchy that systemd manages: two of them cannot share one.
-fn own_groups(name: &Path) -> Result<Vec<PathBuf>> {
+fn own_groups(name: &Path, cgroups: Cgroups) -> Result<Vec<PathBuf>> {
     let own = fs::read_to_string("/proc/self/cgroup")?;
-    let hierarchies = [("", "0::/"), ("unified", "0::/"), ("systemd", ":name=systemd:/")];
-    let groups = hierarchies.into_iter().filter_map(|(folder, prefix)| {
+    let mut hierarchies = Vec::from([("", ""), ("unified", ""), ("systemd", "name=systemd")]);
+    if let Cgroups::Delegated = cgroups {
+        // On version 2, only the root can both have processes and delegate controllers.
+        if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+            return Ok(vec![Path::new("/sys/fs/cgroup").join(name)]);
+        }
+        hierarchies.extend(own.lines().filter_map(|line| line.split(':').nth(1)).map(|it| (it, it)));
+    }
+    let groups = hierarchies.into_iter().filter_map(|(folder, controllers)| {
         let mount = Path::new("/sys/fs/cgroup").join(folder);
-        let (_, path) = own.lines().find_map(|line| line.split_once(prefix))?;
+        let (_, path) = own
+            .lines()
+            .find_map(|line| line.split_once(&format!(":{controllers}:/")))?;
         mount.join("cgroup.procs").exists().then(|| mount.join(path).join(name))
     });
     Ok(groups.collect())

@@ -8,8 +8,9 @@ use anyhow::{Context, Result};
 
 use crate::{packages, shell};
 
-/// What a server has before mesoraft comes.
-const PACKAGES: &str = "systemd,systemd-sysv,dbus,openssh-server,openssh-client,ca-certificates,man-db";
+/// What a server has before mesoraft comes. The second line is what the manual installs for Kubernetes: the servers are offline.
+const PACKAGES: &str = "systemd,systemd-sysv,dbus,openssh-server,openssh-client,ca-certificates,man-db,\
+                        containerd,curl,iproute2,iptables,kmod,nftables";
 
 /// Builds it, unless it is there already.
 pub(crate) fn build() -> Result<PathBuf> {

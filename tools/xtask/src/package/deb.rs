@@ -27,7 +27,7 @@ pub(super) fn program(release: &Release) -> Result<PathBuf> {
         "Section: admin\n\
          Depends: {}, ca-certificates, systemd | systemd-sysusers\n\
          Recommends: curl, unzip\n\
-         Suggests: containerd, nftables\n\
+         Suggests: containerd, iproute2, iptables, kmod, nftables\n\
          Description: {SUMMARY}\n \
          The masters agree on frameworks, agents and tasks through a Raft log.\n \
          Agents and frameworks written for Apache Mesos connect unchanged.\n",

@@ -10,9 +10,9 @@ use super::Release;
 use crate::shell;
 
 /// The files in `/etc/mesoraft`.
-pub(super) const SETTINGS: [&str; 4] = ["master", "agent", "kubernetes", "acls.json"];
+pub(super) const SETTINGS: [&str; 5] = ["master", "agent", "kubernetes", "kubernetes-manager", "acls.json"];
 /// Each has a unit.
-const ROLES: [&str; 3] = ["master", "agent", "kubernetes"];
+const ROLES: [&str; 4] = ["master", "agent", "kubernetes", "kubernetes-manager"];
 
 /// A file in `tools/packaging/`.
 pub(super) fn source(name: &str) -> PathBuf {

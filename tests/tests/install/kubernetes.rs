@@ -1,0 +1,43 @@
+//! The surroundings of the manual's Kubernetes steps, and the checks after them.
+
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_tests::image::Layer;
+use cluster_tests::kube::fleet::REGISTRY_PORT;
+use cluster_tests::kube::managed::serve_images;
+use cluster_tests::node::Node;
+
+use crate::servers::Server;
+
+/// Starts the registry from which the servers pull all images.
+pub(crate) fn registry(folder: &Path) -> Result<Node> {
+    let registry = serve_images(folder)?;
+    Layer::of_busybox()?.push(REGISTRY_PORT, "library/pause:1", &[], &["sleep", "2147483647"])?;
+    let redis = Layer::of_programs(&[("redis-server", Path::new("/usr/bin/redis-check-rdb"))])?;
+    redis.push(REGISTRY_PORT, "library/redis:7", &[], &["redis-server"])?;
+    Ok(registry)
+}
+
+/// The manual's upgrade has restarted every service by now.
+pub(crate) fn check_and_delete(server: &Server) -> Result<()> {
+    server.eventually(
+        "mesoraft kubernetes list | grep 'prod  *ready .* 3/3 ready'
+         kubectl auth whoami | grep -w ops
+         curl -fm 10 http://$(kubectl get service web -o jsonpath='{.spec.clusterIP}')",
+    )?;
+    server.run(
+        r#"test "$(kubectl get pods -o jsonpath='{..containerStatuses..restartCount}')" = '0 0 0'
+        mesoraft kubernetes kubeconfig prod --credential=pki/manager.credential 2>&1 | grep 'do not grant'
+        mesoraft kubernetes backup prod prod.backup
+        test $(stat -c %a prod.backup) = 600
+        mesoraft kubernetes delete prod 2>&1 | grep 'was not deleted'
+        echo y | mesoraft kubernetes delete prod"#,
+    )?;
+    server.eventually(
+        r#"test -z "$(mesoraft roles | grep kubernetes)"
+        for n in 1 2 3; do ssh 10.0.0.$n cat /var/log/mesoraft/audit.jsonl; done > audit
+        for verb in create kubeconfig backup delete; do grep "\"ops\".*/kubernetes/$verb.*prod" audit; done"#,
+    )?;
+    Ok(())
+}
