@@ -107,7 +107,7 @@ fn a_manager_creates_the_local_cluster() -> Result<()> {
         "{}",
         local.log_text()
     );
-    eventually_says("local is ready", || mesoraft("kubernetes status local"))?;
+    eventually_says("1/1 healthy", || mesoraft("kubernetes status local"))?;
     stop(local)?;
     Ok(fs::remove_dir_all(&installed.home)?)
 }

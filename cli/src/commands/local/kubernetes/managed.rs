@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use client::{Encoding, MasterList, Operator};
 use kubernetes_api::{Phase, Spec, Version};
 use kubernetes_manager::{Client, Error};
+use proto::v1::master::response::GetAgents;
 use tokio::time::sleep;
 
 use super::{free_ports, member, own_binary};
@@ -101,14 +103,16 @@ impl Managed {
 
     /// Creates the cluster, unless an earlier run has, and reports its progress until nothing is left to wait for.
     pub(super) async fn bring_up(&self, plan: &Plan, narrator: &Narrator) -> Result<()> {
-        let masters: client::MasterList = plan.master_list().parse()?;
-        let operator = client::Operator::new(&masters, client::Encoding::Protobuf, masters.seams());
+        let masters: MasterList = plan.master_list().parse()?;
+        let operator = Operator::new(&masters, Encoding::Protobuf, masters.seams());
         let client = Client::new(masters, |step| complain(&format!("{:12}{step}", "")));
-        narrator.tell("waiting for the agents");
-        let is_complete = |listed: proto::v1::master::response::GetAgents| {
+        narrator.tell("waiting for the agents and the manager");
+        let is_complete = |listed: GetAgents| {
             listed.agents.iter().filter(|agent| agent.active).count() >= plan.of_kind(Kind::Agent).count()
         };
-        while !operator.get_agents().await.is_ok_and(is_complete) {
+        while !operator.get_agents().await.is_ok_and(is_complete)
+            || !client.overview().await.is_ok_and(|it| it.active.is_some())
+        {
             sleep(POLL_INTERVAL).await;
         }
         let kubeconfig = match client.kubeconfig(NAME, KUBECONFIG_LIFETIME).await {
