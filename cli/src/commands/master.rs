@@ -419,7 +419,7 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         // Not `--work_dir` itself, which an agent may share.
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
-        let store = args.store.clone().into_settings(&args.detection);
+        let store = args.store.clone().into_settings(&args.detection, &encryption)?;
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
         config.validate()?;

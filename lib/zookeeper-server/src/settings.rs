@@ -1,5 +1,6 @@
 //! The settings of the store, named after the master's flags.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -22,6 +23,8 @@ pub struct Settings {
     pub tls_port: Option<u16>,
     /// `--zk_tls_only`: the plain port serves only leader detection.
     pub tls_only: bool,
+    /// `--zk_require_client_cert`: a network for the TLS port that requires them, in place of the HTTP port's.
+    pub mutual_tls: Option<Arc<dyn seams::Network>>,
     /// `--zk_super_digest`: the `user:hash` that bypasses ACLs.
     pub super_digest: Option<String>,
     /// `--zk_min_session_timeout`.
@@ -55,6 +58,7 @@ impl Settings {
     pub const DEFAULT: Settings = Settings {
         tls_port: None,
         tls_only: false,
+        mutual_tls: None,
         super_digest: None,
         session_timeout_min: Duration::from_secs(4),
         session_timeout_max: Duration::from_secs(40),
@@ -115,6 +119,9 @@ impl Settings {
         }
         if self.tls_only && self.tls_port.is_none() {
             return Err(("zk_tls_only", "needs --zk_tls_port"));
+        }
+        if self.mutual_tls.is_some() && !self.tls_only {
+            return Err(("zk_require_client_cert", "needs --zk_tls_only"));
         }
         if self.super_digest.as_deref().is_some_and(|digest| !is_digest(digest)) {
             return Err((

@@ -78,7 +78,8 @@ impl StoreService {
         let mut tasks = JoinSet::new();
         tasks.spawn_on(store.clone().run(), &runtime);
         if let Some(port) = settings.tls_port {
-            let (address, network) = (SocketAddr::new(config.ip.into(), port), seams.network.clone());
+            let address = SocketAddr::new(config.ip.into(), port);
+            let network = settings.mutual_tls.as_ref().unwrap_or(&seams.network).clone();
             let bound = runtime.spawn(async move { network.listen(address).await }).await;
             let listener = bound.map_err(std::io::Error::other).flatten();
             let listener = listener.map_err(|source| StartError::Listen { address, source })?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use master_server::health::{CertificateSource, Certificates, Port};
 use master_server::{Config, Encryption, Protection};
 use seams::{Network, Seams};
@@ -27,6 +27,21 @@ pub(super) struct EncryptionFlags {
 }
 
 impl EncryptionFlags {
+    /// The TLS of the HTTP port, with mandatory client certificates.
+    pub(super) fn mutual_tls(&self) -> anyhow::Result<Arc<dyn Network>> {
+        // The system's authorities would admit anybody.
+        let settings = self
+            .api
+            .settings(false)?
+            .filter(|it| it.ca_file.is_some() || it.ca_dir.is_some());
+        let settings = Settings {
+            require_client_cert: true,
+            handshake_threads: std::thread::available_parallelism().ok(),
+            ..settings.context("--zk_require_client_cert needs TLS with a CA: set --tls_dir or --ssl_ca_file")?
+        };
+        Ok(tls_flags::secured(crate::patient_network::seams(), Some(settings))?.network)
+    }
+
     /// Sets the encryption of `config`. Returns `seams` with the TLS of the APIs, and the state of the certificates.
     ///
     /// Errors: flags that make no sense, or a file that cannot be used.

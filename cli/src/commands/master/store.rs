@@ -4,6 +4,7 @@ use clap::builder::BoolishValueParser;
 use master_server::StoreSettings;
 
 use super::DetectionFlags;
+use super::encryption::EncryptionFlags;
 use crate::duration::MesosDuration;
 
 static DEFAULT: StoreSettings = StoreSettings::DEFAULT;
@@ -32,6 +33,12 @@ pub(super) struct StoreFlags {
           default_missing_value = "true", default_value = "false", value_parser = BoolishValueParser::new(),
           action = clap::ArgAction::Set)]
     zk_tls_only: bool,
+
+    /// Require a trusted certificate from the store's clients, even if the HTTP port does not; needs --zk_tls_only
+    #[arg(long = "zk_require_client_cert", env = "MESOS_ZK_REQUIRE_CLIENT_CERT", value_name = "BOOL", num_args = 0..=1,
+          require_equals = true, default_missing_value = "true", default_value = "false",
+          value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    zk_require_client_cert: bool,
 
     /// Digest identity that bypasses all znode ACLs; HASH is the Base64 of the SHA-1 of USER:PASSWORD
     #[arg(
@@ -95,10 +102,18 @@ pub(super) struct StoreFlags {
 
 impl StoreFlags {
     /// `None` without `--zk_store`.
-    pub(super) fn into_settings(self, detection: &DetectionFlags) -> Option<StoreSettings> {
+    pub(super) fn into_settings(
+        self,
+        detection: &DetectionFlags,
+        encryption: &EncryptionFlags,
+    ) -> anyhow::Result<Option<StoreSettings>> {
         let mut settings = StoreSettings::default();
         settings.tls_port = self.zk_tls_port;
         settings.tls_only = self.zk_tls_only;
+        settings.mutual_tls = self
+            .zk_require_client_cert
+            .then(|| encryption.mutual_tls())
+            .transpose()?;
         settings.super_digest = self.zk_super_digest;
         settings.session_timeout_min = self.zk_min_session_timeout.0;
         settings.session_timeout_max = self.zk_max_session_timeout.0;
@@ -114,6 +129,6 @@ impl StoreFlags {
         if let Some(watches) = detection.zk_max_watches_per_session {
             settings.watches_per_session_max = watches as u64;
         }
-        self.zk_store.then_some(settings)
+        Ok(self.zk_store.then_some(settings))
     }
 }

@@ -14,6 +14,7 @@ pub(super) fn flags(context: &Context) -> BTreeMap<&'static str, String> {
     if let Some(store) = context.store.as_ref().map(|store| store.settings()) {
         flags.insert("zk_store", true.to_string());
         flags.insert("zk_tls_only", store.tls_only.to_string());
+        flags.insert("zk_require_client_cert", store.mutual_tls.is_some().to_string());
         flags.extend(store.tls_port.map(|port| ("zk_tls_port", port.to_string())));
         flags.extend(store.limit_flags().map(|(flag, limit)| (flag, limit.to_string())));
         flags.extend(store.duration_flags().map(|(flag, value)| (flag, duration(value))));
