@@ -242,7 +242,10 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     let said = follow_manual(&servers, |commands| commands.contains("kubernetes create"))?;
     ensure!(said.contains("hello from server"), "{said}");
     first.eventually(
-        "mesoraft kubernetes list | grep '1:5060.*2:5060.*3:5060'
+        "ruok() { echo ruok | timeout 20 openssl s_client -quiet -connect 10.0.0.1:2281 $@ 2>&1; }
+         ruok | grep 'certificate required'
+         ruok -cert pki/ops/cert.pem -key pki/ops/key.pem | grep imok
+         mesoraft kubernetes list | grep '1:5060.*2:5060.*3:5060'
          mesoraft kubernetes create prod --members=5 2>&1 | grep 'too few agents'",
     )?;
     first.eventually("test $(mesoraft agents list | grep -cw active) = 3")?;

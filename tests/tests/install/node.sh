@@ -23,5 +23,9 @@ for setting in kernel/panic kernel/panic_on_oops vm/overcommit_memory vm/panic_o
   cat /proc/sys/$setting >/run/${setting##*/}
   mount --bind /run/${setting##*/} /proc/sys/$setting
 done
+test "$(stat -fc %T /sys)" = tmpfs
+mount -o remount,bind,rw /sys
+mkdir -p /sys/module/nf_conntrack/parameters
+echo 65536 >/sys/module/nf_conntrack/parameters/hashsize
 ln -sf null /dev/kmsg
 systemctl restart containerd
