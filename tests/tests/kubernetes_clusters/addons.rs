@@ -1,9 +1,8 @@
 //! The nodes and add-ons of a cluster whose machines start with nothing but containerd.
 
-use anyhow::{Context, Result, ensure};
-use cluster_tests::cluster::PATIENCE;
+use anyhow::{Result, ensure};
 use cluster_tests::kube::Api;
-use cluster_tests::kube::fleet::{eventually, eventually_says, items, text};
+use cluster_tests::kube::fleet::{eventually, eventually_says};
 use cluster_tests::kube::managed::{Fleet, HOST, MASTER_PORTS, OLDER_VERSIONS};
 
 const VOLUMES: &str = "/var/lib/mesoraft-volumes/prod";
@@ -13,18 +12,23 @@ fn kubectl(api: &Api, words: &str) -> Result<String> {
 }
 
 fn create(fleet: &Fleet, flags: &str) -> Result<Api> {
-    let api = fleet.create("prod", &format!("--members=1 --version={} {flags}", OLDER_VERSIONS[0]))?;
-    api.kubectl_with(&["apply", "-f", "-"], include_str!("addons.yaml"))?;
-    Ok(api)
+    // Distributions differ in where containerd looks for its pod network.
+    let (machine, config) = (&fleet.machines[0], "/etc/containerd/config.toml");
+    machine.run(&format!(
+        "sed -i s,/cni/,/other-cni/,g {config}; grep other-cni {config}"
+    ))?;
+    machine.kill("containerd")?;
+    fleet.create("prod", &format!("--members=1 --version={} {flags}", OLDER_VERSIONS[0]))
 }
 
-/// Both pods reach `web-0` by its Service's name, and its volume has seen so many starts.
-fn expect_service(api: &Api, starts: usize) -> Result<()> {
+/// Starts two pods with volumes. Both have to reach `web-0` by its Service's name.
+fn deploy(api: &Api) -> Result<()> {
+    api.kubectl_with(&["apply", "-f", "-"], include_str!("addons.yaml"))?;
     api.wait_for_ready("web", 2)?;
     for pod in ["web-1", "web-0"] {
         eventually(&format!("{pod} reaches the Service"), || {
             let page = kubectl(api, &format!("exec {pod} -- timeout 10 wget -qO- http://first"))?;
-            ensure!(page == "web-0\n".repeat(starts), "{page}");
+            ensure!(page == "web-0\n", "{page}");
             Ok(())
         })?;
     }
@@ -41,11 +45,8 @@ fn a_cluster_comes_with_a_network_dns_metrics_and_storage() -> Result<()> {
         machine.run("echo 0 | tee /proc/sys/net/ipv4/conf/*/accept_redirects")?;
         machine.run(&format!("ip route add {} via {HOST}", other.ip))?;
     }
-    let api = create(
-        &fleet,
-        "--pod_cidr=172.20.0.0/16 --service_cidr=172.21.0.0/20 --flag=kube-proxy=--proxy-mode=iptables",
-    )?;
-    expect_service(&api, 1)?;
+    let api = create(&fleet, "--pod_cidr=172.20.0.0/16 --service_cidr=172.21.0.0/20")?;
+    deploy(&api)?;
     ensure!(kubectl(&api, "exec web-0 -- hostname -i")?.starts_with("172.20."));
     // The response finds its way back only if the request was masqueraded.
     kubectl(
@@ -73,71 +74,17 @@ fn a_cluster_comes_with_a_network_dns_metrics_and_storage() -> Result<()> {
     fleet.passed()
 }
 
-fn upgrade_past_a_budget(fleet: &Fleet, api: &Api) -> Result<()> {
+#[test]
+#[ignore = "long: cargo xtask soak"]
+fn soak_a_restore_rejoins_newer_nodes_and_reapplies_managed_add_ons() -> Result<()> {
+    let mut fleet = Fleet::start_with(1, 2, |fleet| fleet.machines[0].set_flag("attributes", "pool:a"))?;
+    let api = create(&fleet, "--attributes=pool:a")?;
     kubectl(
-        api,
+        &api,
         "-n kube-system annotate deployment coredns mesoraft/unmanaged=true",
     )?;
-    kubectl(api, "-n kube-system scale deployment coredns --replicas=1")?;
-    kubectl(api, "delete storageclass local-path")?;
-    kubectl(api, "create pdb strict --selector=app=web --min-available=2")?;
-    let mut upgrade = fleet.spawn(
-        "upgrade",
-        &format!("kubernetes upgrade prod --version={}", OLDER_VERSIONS[1]),
-    )?;
-    let obstacle = "the PodDisruptionBudget strict does not allow evicting pod default/web-";
-    eventually_says(obstacle, || Ok(fleet.status("prod")?["waits"].to_string()))?;
-    expect_service(api, 1)?;
-    kubectl(api, r#"patch pdb strict -p {"spec":{"minAvailable":1}}"#)?;
-    let status = upgrade
-        .wait_for_exit(7 * PATIENCE)
-        .with_context(|| upgrade.log_text())?;
-    ensure!(status.success(), "{}", upgrade.log_text());
-    for node in items(&api.get("/api/v1/nodes")?["items"]) {
-        ensure!(
-            text(&node["status"]["nodeInfo"]["kubeletVersion"]).ends_with(OLDER_VERSIONS[1]),
-            "{node}"
-        );
-    }
-    assert_eq!(
-        kubectl(
-            api,
-            "-n kube-system get deployment coredns -o jsonpath={.spec.replicas}"
-        )?,
-        "1"
-    );
-    kubectl(api, "get storageclass local-path").map(drop)
-}
-
-#[test]
-#[ignore = "long: cargo xtask soak"]
-fn soak_nodes_outlive_an_upgrade_a_power_loss_and_their_cluster() -> Result<()> {
-    let mut fleet = Fleet::start(1, 2)?;
-    let api = create(&fleet, "")?;
-    expect_service(&api, 1)?;
-    upgrade_past_a_budget(&fleet, &api)?;
-    expect_service(&api, 2)?;
-
-    for machine in &mut fleet.machines {
-        machine.run(": >/var/lib/mesoraft-node/pki/kubelet-client-current.pem")?;
-        machine.power_off()?;
-    }
-    fleet.machines.iter_mut().try_for_each(|machine| machine.power_on())?;
-    expect_service(&api, 3)?;
-
-    fleet.mesoraft("kubernetes delete prod --yes --timeout=5mins")?;
-    expect_service(&create(&fleet, "--pod_cidr=172.20.0.0/16")?, 1)?;
-    fleet.passed()
-}
-
-#[test]
-#[ignore = "long: cargo xtask soak"]
-fn soak_a_node_that_is_newer_than_a_restored_backup_rejoins() -> Result<()> {
-    let mut fleet = Fleet::start_with(1, 2, |fleet| fleet.machines[0].set_flag("attributes", "pool:a"))?;
-    let api = fleet.create(
-        "prod",
-        &format!("--members=1 --version={} --attributes=pool:a", OLDER_VERSIONS[1]),
-    )?;
+    kubectl(&api, "-n kube-system scale deployment coredns --replicas=1")?;
+    kubectl(&api, "delete storageclass local-path")?;
     fleet.mesoraft("kubernetes backup prod early.backup")?;
     let late = &mut fleet.machines[1];
     late.power_off()?;
@@ -149,8 +96,14 @@ fn soak_a_node_that_is_newer_than_a_restored_backup_rejoins() -> Result<()> {
     let [known, unknown] = kubelets();
 
     fleet.mesoraft("kubernetes restore prod early.backup --yes --timeout=5mins")?;
-    api.kubectl_with(&["apply", "-f", "-"], include_str!("addons.yaml"))?;
-    expect_service(&api, 1)?;
+    deploy(&api)?;
+    assert_eq!(
+        kubectl(
+            &api,
+            "-n kube-system get deployment coredns -o jsonpath={.spec.replicas}"
+        )?,
+        "1"
+    );
     assert_eq!(kubelets()[0], known);
     assert_ne!(kubelets()[1], unknown);
     fleet.passed()

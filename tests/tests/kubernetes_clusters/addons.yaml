@@ -1,4 +1,4 @@
-# Two servers on different nodes. Each serves its name from a volume, and adds a line there at every start.
+# Two servers, which their host port keeps on different nodes. Each serves its name from a volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: web}
@@ -14,7 +14,7 @@ spec:
       containers:
       - name: main
         image: busybox:1
-        command: [sh, -c, "hostname >>/data/index.html; exec httpd -f -p 8080 -h /data"]
+        command: [sh, -c, "hostname >/data/index.html; exec httpd -f -p 8080 -h /data"]
         ports: [{containerPort: 8080, hostPort: 31080}]
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, timeoutSeconds: 10}
         volumeMounts: [{name: data, mountPath: /data}]

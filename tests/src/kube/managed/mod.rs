@@ -236,7 +236,7 @@ impl Fleet {
     pub fn start_create(&self, name: &str, flags: &str) -> Result<Node> {
         let words = format!(
             "kubernetes create {name} --kubelet_config=kubelet.yaml --flag=kube-proxy=--conntrack-max-per-core=0 \
-             --flag=kube-proxy=--proxy-mode=nftables {flags}"
+             {flags}"
         );
         self.spawn(&format!("create-{name}"), words.trim_end())
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use proto::v1::task_status::Reason;
 use proto::v1::{TaskState, TaskStatus, Unavailability};
 
 use super::pods::Occupancy;
@@ -20,12 +21,14 @@ use crate::pod::demand::{Demand, Wish};
 const RELAUNCH: Duration = Duration::from_secs(10);
 /// How often the same warning is logged.
 pub(super) const WARN_INTERVAL: Duration = Duration::from_secs(600);
+const LABEL_BYTES_MAX: usize = 63;
 const NODE_SIZE: Size = Size {
     millicores: NODE_MILLICORES,
     megabytes: NODE_MEGABYTES,
 };
 const READY: &str = "Ready";
 const NO_NETWORK: &str = "NoPodNetwork";
+const NO_EXECUTOR: &str = "NoExecutor";
 const UNFIT: &str = "MachineUnfit";
 
 /// A Node of the API server.
@@ -92,7 +95,7 @@ impl State {
                     status.message()
                 );
                 let never_ran = node.task.state == TaskState::TaskStaging && task.state == TaskState::TaskFailed;
-                if never_ran && !status.message().contains("fetch") {
+                if never_ran && status.reason() != Reason::ContainerLaunchFailed {
                     why = format!(
                         "{why}: is '{}' installed on the machine? See --executor",
                         self.config.executor
@@ -221,7 +224,7 @@ impl State {
                     self.default_role()
                 ),
             };
-            return Standing::new("NoExecutor", message);
+            return Standing::new(NO_EXECUTOR, message);
         };
         match &report.network_problem {
             _ if !report.problems.is_empty() => Standing::new(UNFIT, report.problems.join("; ")),
@@ -362,9 +365,13 @@ impl State {
         let standing = self.standing(&name);
         let listed = self.agent_ids.get(&name).and_then(|id| self.agents.get(id));
         let node = listed.and_then(|agent| self.nodes.get(&agent.id));
-        let (agent, labels) = match (self.stored_nodes.get(&name), listed) {
+        let (agent, mut labels) = match (self.stored_nodes.get(&name), listed) {
             // After a takeover, what is stored stands until the executor has answered.
-            (Some(NodeFacts::Ours { .. }), _) if node.is_some_and(|node| node.report.is_none()) => return,
+            (Some(NodeFacts::Ours { standing: stored, .. }), _)
+                if stored.reason != NO_EXECUTOR && node.is_some_and(|node| node.report.is_none()) =>
+            {
+                return;
+            }
             (
                 Some(NodeFacts::Ours {
                     agent,
@@ -387,6 +394,12 @@ impl State {
             (_, Some(listed)) => (listed.id.clone(), listed.labels.clone()),
             (_, None) => return,
         };
+        // Ahead of the kubelet, so that CoreDNS's replicas do not all go to the first node that joins.
+        if !matches!(self.programs, Programs::Installed) && name.len() <= LABEL_BYTES_MAX {
+            labels
+                .entry("kubernetes.io/hostname".to_owned())
+                .or_insert(name.clone());
+        }
         if self
             .pauses
             .allow("publish", &format!("{name} {}", standing.reason), self.now + RETRY)
