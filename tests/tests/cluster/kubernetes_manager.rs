@@ -62,6 +62,21 @@ fn expect(cluster: &Cluster, line: &str, code: i32, words: &str) -> Result<()> {
     Ok(())
 }
 
+/// Every principal but `ops` lacks something.
+fn acls() -> Value {
+    let rule = |name: &str, objects: &str, value| json!({"principals": {"values": [name]}, objects: value});
+    let deny = |name, objects| rule(name, objects, json!({"type": "NONE"}));
+    let only = |name, objects, value| [rule(name, objects, json!({"values": [value]})), deny(name, objects)];
+    json!({
+        "get_endpoints": only("guest", "paths", "/kubernetes/backup"),
+        "register_frameworks": only("tenant", "roles", "own"),
+        "view_roles": only("tenant", "roles", "own"),
+        "run_tasks": only("nonroot", "users", "nobody"),
+        "reserve_resources": [deny("dev", "roles")],
+        "teardown_frameworks": [deny("dev", "framework_principals")],
+    })
+}
+
 #[test]
 fn a_manager_admits_only_callers_whom_the_masters_authorize_and_audit() -> Result<()> {
     let mut cluster = zookeeper::store().masters(1).lay_out()?;
@@ -70,24 +85,13 @@ fn a_manager_admits_only_callers_whom_the_masters_authorize_and_audit() -> Resul
         file(&cluster, name, &format!("{name} hunter2"))?;
         credentials += &format!("{name} hunter2\n");
     }
-    let rule = |name: &str, objects: &str, value| json!({"principals": {"values": [name]}, objects: value});
-    let deny = |name, objects| rule(name, objects, json!({"type": "NONE"}));
-    let only = |name, objects, value| [rule(name, objects, json!({"values": [value]})), deny(name, objects)];
-    let acls = json!({
-        "get_endpoints": only("guest", "paths", "/kubernetes/backup"),
-        "register_frameworks": only("tenant", "roles", "own"),
-        "view_roles": only("tenant", "roles", "own"),
-        "run_tasks": only("nonroot", "users", "nobody"),
-        "reserve_resources": [deny("dev", "roles")],
-        "teardown_frameworks": [deny("dev", "framework_principals")],
-    });
     let (credentials, audit_log) = (file(&cluster, "all", &credentials)?, file(&cluster, "audit", "")?);
     // The read-write realm stays open: a cluster must not be a way around the authentication of frameworks.
     for (flag, value) in [
         ("authenticate_http_frameworks", "true"),
         ("authenticate_http_readonly", "true"),
         ("credentials", &credentials),
-        ("acls", &acls.to_string()),
+        ("acls", &acls().to_string()),
         ("audit_log", &audit_log),
     ] {
         cluster.masters[0].set_flag(flag, value);
