@@ -3,11 +3,25 @@
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::kube::fleet::{eventually, eventually_says};
+use cluster_tests::cluster::PATIENCE;
+use cluster_tests::kube::fleet::{eventually, eventually_says, text};
 use serde_json::json;
 
 use crate::failures::kill_active_manager;
 use crate::loaded::Loaded;
+
+fn rotate_secrets_key(cluster: &mut Loaded) -> Result<()> {
+    let (path, new) = (cluster.fleet.folder.join("secrets.key"), format!("{}=", "A".repeat(43)));
+    for keys in [format!("{new}\n{}", std::fs::read_to_string(&path)?), new] {
+        std::fs::write(&path, keys)?;
+        for index in 0..cluster.fleet.managers.len() {
+            ensure!(cluster.fleet.managers[index].terminate(PATIENCE)?.success());
+            cluster.fleet.managers[index].start()?;
+            cluster.fleet.mesoraft("kubernetes kubeconfig prod")?;
+        }
+    }
+    Ok(())
+}
 
 fn set_budget(cluster: &Loaded, available: usize) -> Result<()> {
     let patch = json!({"spec": {"minAvailable": available}}).to_string();
@@ -59,12 +73,16 @@ fn soak_a_backup_restores_a_cluster_that_has_lost_all_members_or_was_deleted() -
     let (written, pods) = (cluster.written(), cluster.pod_processes());
     cluster.fleet.mesoraft("kubernetes backup prod prod.backup")?;
     cluster.api.kubectl(&["create", "secret", "generic", "after"])?;
+    let revision =
+        || anyhow::Ok(text(&cluster.api.get("/api/v1/namespaces")?["metadata"]["resourceVersion"]).parse::<u64>()?);
+    let newest = revision()?;
     let restore = || {
         cluster.operate("restore prod prod.backup --yes")?;
         cluster.rewind(&written);
         cluster.recovers("the restore")?;
         let secrets = cluster.api.kubectl(&["get", "secrets", "-o", "name"])?;
         ensure!(secrets == "secret/before\n", "{secrets}");
+        ensure!(revision()? > newest + 100_000, "the revision was not bumped");
         Ok(())
     };
 
@@ -94,14 +112,28 @@ fn soak_a_backup_restores_a_cluster_that_has_lost_all_members_or_was_deleted() -
 
 #[test]
 #[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
-fn soak_a_single_member_renews_its_certificates_and_moves_off_a_drained_agent() -> Result<()> {
-    let cluster = Loaded::start(2, "--members=1 --certificate_lifetime=5mins")?;
+fn soak_a_single_member_survives_a_drain_teardowns_and_the_rotation_of_keys_and_certificates() -> Result<()> {
+    let mut cluster = Loaded::start(2, "--members=1 --certificate_lifetime=5mins")?;
     let expiry = cluster.fleet.status("prod")?["certificates_expire"]
         .as_u64()
         .context("no expiry")?;
     cluster.fleet.mesoraft("agents drain --wait agent-1")?;
     cluster.recovers("a drain")?;
     ensure!(cluster.voters()?[0]["hostname"] == "agent-2");
+
+    rotate_secrets_key(&mut cluster)?;
+    for framework in ["control_plane_framework", "nodes_framework"] {
+        let id = cluster.fleet.status("prod")?[framework].take();
+        cluster
+            .fleet
+            .ask_leader(&json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}}))?;
+        eventually("the framework gets a new id", || {
+            (cluster.fleet.status("prod")?[framework] != id)
+                .then_some(())
+                .context("not yet")
+        })?;
+        cluster.recovers("a teardown")?;
+    }
 
     eventually("the first certificates and token expire", || {
         (UNIX_EPOCH.elapsed()?.as_secs() > expiry)

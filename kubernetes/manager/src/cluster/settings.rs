@@ -20,6 +20,9 @@ use crate::{API_PORT, Config};
 const PRIVATE_ROOT: &str = "/run/mesoraft-kubernetes";
 /// Where the node executor forwards to the API servers.
 const NODE_PROXY: &str = "127.0.0.1:6445";
+/// More than etcd can write. A restore must exceed every revision that was ever seen, also after earlier restores, or running
+/// kubelets and controllers keep their stale caches.
+const REVISIONS_PER_SECOND: u64 = 100_000;
 const SCHEDULER_CONFIG: &str = include_str!("../../../../docs/kubernetes/scheduler.yaml");
 
 /// Issues new keys on every call.
@@ -131,18 +134,11 @@ impl Builder<'_> {
             format!("{}-{}", record.uid, record.state.seed.unwrap_or(id)),
         );
         let origin = match (role, &record.snapshot) {
-            (Role::Seed, Some(snapshot)) => {
-                // Otherwise revisions go backwards, and running kubelets and controllers keep their stale caches. The bump grows
-                // with time, so that a second restore of the same backup also exceeds the revisions since the first.
-                let bump = [
-                    format!("--bump-revision={}", id * 100_000),
-                    "--mark-compacted".to_owned(),
-                ];
-                Origin::Backup {
-                    key: snapshot.key.clone(),
-                    arguments: [&self.settings.arguments[..], &bump].concat(),
-                }
-            }
+            (Role::Seed, Some(snapshot)) => Origin::Backup {
+                key: snapshot.key.clone(),
+                arguments: self.settings.arguments.clone(),
+                revision: crate::now() * REVISIONS_PER_SECOND,
+            },
             _ if self.member.has_started(membership) => Origin::Existing,
             _ => Origin::New,
         };

@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -47,11 +47,25 @@ pub(super) fn prepare(settings: &Settings) -> Result<()> {
         "the agent has not mounted the persistent volume"
     );
     match &data.origin {
-        Origin::Backup { key, arguments } if !data.exists() => {
-            data.restore(key, arguments).context("cannot restore the backup")
-        }
+        Origin::Backup {
+            key,
+            arguments,
+            revision,
+        } if !data.exists() => data
+            .restore(key, arguments, *revision)
+            .context("cannot restore the backup"),
         _ => Ok(()),
     }
+}
+
+/// Removes the keys, and the large downloads that would otherwise stay in the sandbox for a week.
+pub(super) fn clean_up(settings: &Settings) -> Result<()> {
+    remove_dir(&settings.private_dir)?;
+    settings
+        .checksums
+        .keys()
+        .try_for_each(fs::remove_file)
+        .context("cannot remove the fetched files")
 }
 
 impl Data {
@@ -59,20 +73,36 @@ impl Data {
         self.dir.join("member/wal").exists()
     }
 
-    fn restore(&self, key: &Key, arguments: &[String]) -> Result<()> {
+    fn restore(&self, key: &Key, arguments: &[String], revision: u64) -> Result<()> {
         let staging = self.dir.with_extension("restoring");
         let (snapshot, restored) = (staging.join("snapshot"), staging.join("data"));
         remove_dir(&staging)?;
         DirBuilder::new().mode(0o700).create(&staging)?;
         backup::extract(File::open(BACKUP)?, key, File::create(&snapshot)?)?;
-        let mut etcdutl = Command::new(Path::new(".").join(ETCDUTL));
-        etcdutl
-            .args(["snapshot", "restore"])
-            .arg(snapshot)
-            .arg("--data-dir")
-            .arg(&restored);
-        let status = etcdutl.args(arguments).status()?;
-        ensure!(status.success(), "etcdutl failed ({status}): {}", last_line());
+        let etcdutl = |verb: &str, flags: &[String]| {
+            let mut command = Command::new(Path::new(".").join(ETCDUTL));
+            let output = command
+                .args(["snapshot", verb])
+                .arg(&snapshot)
+                .args(flags)
+                .stderr(Stdio::inherit())
+                .output()?;
+            ensure!(
+                output.status.success(),
+                "etcdutl failed ({}): {}",
+                output.status,
+                last_line()
+            );
+            Ok(output.stdout)
+        };
+        let status: Value = serde_json::from_slice(&etcdutl("status", &["--write-out=json".to_owned()])?)?;
+        let saved = status["revision"].as_u64().context("etcdutl reports no revision")?;
+        let flags = [
+            format!("--data-dir={}", restored.display()),
+            format!("--bump-revision={}", revision.saturating_sub(saved).max(1)),
+            "--mark-compacted".to_owned(),
+        ];
+        etcdutl("restore", &[arguments, &flags].concat())?;
         fs::rename(restored, &self.dir)?;
         Ok(nix::unistd::syncfs(File::open(VOLUME)?)?)
     }

@@ -42,8 +42,12 @@ pub(crate) enum Origin {
     New,
     /// It must exist: a voter that has forgotten its votes endangers the others.
     Existing,
-    /// It is restored from [`BACKUP`], with these arguments for etcdutl.
-    Backup { key: Key, arguments: Vec<String> },
+    /// It is restored from [`BACKUP`], with these arguments for etcdutl, and continues at `revision`.
+    Backup {
+        key: Key,
+        arguments: Vec<String>,
+        revision: u64,
+    },
 }
 
 /// An uploaded backup.

@@ -1,6 +1,5 @@
 //! Keeps a component's program running, and checks its health.
 
-use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -29,7 +28,7 @@ pub(super) struct Supervisor {
     reports: watch::Sender<Report>,
     report: Report,
     child: Option<Child>,
-    private_dir: Option<PathBuf>,
+    settings: Option<Settings>,
     healthy_at: Instant,
     was_healthy: bool,
 }
@@ -40,7 +39,7 @@ impl Supervisor {
             reports,
             report: Report::default(),
             child: None,
-            private_dir: None,
+            settings: None,
             healthy_at: Instant::now(),
             was_healthy: false,
         }
@@ -54,7 +53,7 @@ impl Supervisor {
 
     /// Returns only with an error.
     pub(super) async fn run(&mut self, settings: Settings) -> Result<()> {
-        self.private_dir = Some(settings.private_dir.clone());
+        self.settings = Some(settings.clone());
         self.report.is_configured = true;
         self.publish();
         let settings = spawn_blocking(move || files::prepare(&settings).map(|()| settings)).await??;
@@ -141,7 +140,7 @@ impl Supervisor {
                 child.kill().await?;
             }
         }
-        self.private_dir.as_deref().map_or(Ok(()), crate::remove_dir)
+        self.settings.as_ref().map_or(Ok(()), files::clean_up)
     }
 }
 
@@ -173,6 +172,8 @@ impl Probe {
                 .await?;
             let status = response.status();
             let body = response.into_body().collect_bytes().await?;
+            // Anonymous requests are forbidden until the default roles are loaded.
+            ensure!(status != 403, "the API server is still initializing");
             let body = String::from_utf8_lossy(&body);
             let failed = body.lines().find(|line| !line.starts_with("[+]")).unwrap_or_default();
             ensure!(status.is_success(), "{failed:.200} ({status})");
