@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 
@@ -74,58 +74,28 @@ impl Layer {
         Ok(Self::new(layer.into_inner()?))
     }
 
-    fn configuration(&self, entrypoint: &[&str], command: &[&str]) -> String {
-        let configuration = json!({
-            "os": "linux",
-            "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-            "config": {"Entrypoint": entrypoint, "Cmd": command, "Env": ["PATH=/bin:/usr/bin:/sbin:/usr/sbin"]},
-            "rootfs": {"type": "layers", "diff_ids": [self.digest]},
-        });
-        configuration.to_string()
+    /// Executable files with these paths and contents. A path that ends with a slash is a directory that all may write to.
+    pub fn of_files(files: &[(&str, &str)]) -> Result<Self> {
+        let mut layer = Builder::new(Vec::new());
+        for (path, content) in files {
+            let mut header = header(EntryType::Regular, content.len());
+            if path.ends_with('/') {
+                header.set_entry_type(EntryType::Directory);
+                header.set_mode(0o1777);
+            }
+            layer.append_data(&mut header, path, content.as_bytes())?;
+        }
+        Ok(Self::new(layer.into_inner()?))
     }
 
     /// Uploads an image of this layer as `REPOSITORY:TAG` to the registry at a port of this machine.
     pub fn push(&self, port: u16, name: &str, entrypoint: &[&str], command: &[&str]) -> Result<()> {
-        const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-        let (repository, tag) = name.split_once(':').context("an image without a tag")?;
-        let send = |method: &str, path: &str, kind: &str, body: &[u8]| {
-            let answer = http::request(port, method, path, &[("Content-Type", kind)], body, PATIENCE)?;
-            ensure!(answer.status < 300, "{method} {path}: {}", answer.text());
-            Ok(answer)
-        };
-        let upload = |kind: &str, content: &[u8], digest: &str| {
-            let begun = send("POST", &format!("/v2/{repository}/blobs/uploads/"), kind, b"")?;
-            let (_, place) = begun
-                .header("location")
-                .and_then(|url| url.split_once("/v2/"))
-                .context("no place for the upload")?;
-            send(
-                "PUT",
-                &format!("/v2/{place}&digest={digest}"),
-                "application/octet-stream",
-                content,
-            )?;
-            anyhow::Ok(json!({"mediaType": kind, "digest": digest, "size": content.len()}))
-        };
-        let configuration = self.configuration(entrypoint, command).into_bytes();
-        let manifest = json!({
-            "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": upload("application/vnd.oci.image.config.v1+json", &configuration, &digest(&configuration))?,
-            "layers": [upload("application/vnd.oci.image.layer.v1.tar", &self.archive, &self.digest)?],
-        });
-        send(
-            "PUT",
-            &format!("/v2/{repository}/manifests/{tag}"),
-            MANIFEST,
-            manifest.to_string().as_bytes(),
-        )
-        .map(drop)
+        push(port, &[], name, &[self], &program(entrypoint, command)).map(drop)
     }
 
     /// Writes `NAME.tar` into the folder, an image of this layer with a program of its own.
     pub fn write(&self, folder: &Path, name: &str, entrypoint: &[&str], command: &[&str]) -> Result<()> {
-        let configuration = self.configuration(entrypoint, command);
+        let configuration = configuration(&[self], &program(entrypoint, command));
         let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
         let manifest = manifest.to_string();
         let path = folder.join(format!("{name}.tar"));
@@ -141,6 +111,66 @@ impl Layer {
         archive.finish()?;
         Ok(())
     }
+}
+
+fn program(entrypoint: &[&str], command: &[&str]) -> Value {
+    json!({"Entrypoint": entrypoint, "Cmd": command, "Env": ["PATH=/bin:/usr/bin:/sbin:/usr/sbin"]})
+}
+
+fn configuration(layers: &[&Layer], config: &Value) -> String {
+    let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();
+    let configuration = json!({
+        "os": "linux",
+        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+        "config": config,
+        "rootfs": {"type": "layers", "diff_ids": digests},
+    });
+    configuration.to_string()
+}
+
+/// Uploads an image, and returns the digest of its manifest.
+pub(crate) fn push(
+    port: u16,
+    headers: &[(&str, &str)],
+    name: &str,
+    layers: &[&Layer],
+    config: &Value,
+) -> Result<String> {
+    const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+    let (repository, tag) = name.split_once(':').context("an image without a tag")?;
+    let send = |method: &str, path: &str, kind: &str, body: &[u8]| {
+        let headers = [headers, &[("Content-Type", kind)]].concat();
+        let answer = http::request(port, method, path, &headers, body, PATIENCE)?;
+        ensure!(answer.status < 300, "{method} {path}: {}", answer.text());
+        Ok(answer)
+    };
+    let upload = |kind: &str, content: &[u8], digest: &str| {
+        let begun = send("POST", &format!("/v2/{repository}/blobs/uploads/"), kind, b"")?;
+        let (_, place) = begun
+            .header("location")
+            .and_then(|url| url.split_once("/v2/"))
+            .context("no place for the upload")?;
+        send(
+            "PUT",
+            &format!("/v2/{place}&digest={digest}"),
+            "application/octet-stream",
+            content,
+        )?;
+        anyhow::Ok(json!({"mediaType": kind, "digest": digest, "size": content.len()}))
+    };
+    let configuration = configuration(layers, config).into_bytes();
+    let layers = layers
+        .iter()
+        .map(|layer| upload("application/vnd.oci.image.layer.v1.tar", &layer.archive, &layer.digest));
+    let manifest = json!({
+        "schemaVersion": 2,
+        "mediaType": MANIFEST,
+        "config": upload("application/vnd.oci.image.config.v1+json", &configuration, &digest(&configuration))?,
+        "layers": layers.collect::<Result<Vec<_>>>()?,
+    });
+    let manifest = manifest.to_string().into_bytes();
+    send("PUT", &format!("/v2/{repository}/manifests/{tag}"), MANIFEST, &manifest)?;
+    Ok(digest(&manifest))
 }
 
 /// The files of the host that these programs need, by their paths in an image.

@@ -7,6 +7,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod cluster;
+pub mod containers;
 pub mod failover;
 pub mod framework;
 pub mod http;
