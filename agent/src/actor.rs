@@ -3,6 +3,8 @@
 //! Must never send or answer anything, nor have a process started, before the changes it rests on are on disk ([`Actor::settle`]).
 
 mod authentication;
+mod disk;
+mod drivers;
 mod effects;
 mod master_messages;
 mod senders;
@@ -170,11 +172,14 @@ pub(crate) struct Actor {
     ping_deadline: Option<Instant>,
     streams: HashMap<String, ExecutorStream>,
     stream_number: u64,
+    drivers: drivers::Drivers,
     started: HashMap<String, Instant>,
     answers: Vec<Answer>,
     next_sweep: Instant,
     next_heartbeat: Instant,
     next_garbage: Instant,
+    disk: disk::DiskWatch,
+    unsettled: effects::Unsettled,
     /// The master told the agent to end; until then its processes may end.
     ends_by: Option<Instant>,
 }
@@ -192,6 +197,8 @@ impl Actor {
     ) -> Self {
         let now = Instant::now();
         Actor {
+            disk: disk::DiskWatch::new(&book.options.tasks, &config.work_dir),
+            unsettled: effects::Unsettled::default(),
             supervisors: Supervisors::new(config.supervisor.clone(), config.work_dir.clone(), changed),
             config,
             seams,
@@ -211,6 +218,7 @@ impl Actor {
             ping_deadline: None,
             streams: HashMap::new(),
             stream_number: 0,
+            drivers: drivers::Drivers::default(),
             started: HashMap::new(),
             answers: Vec::new(),
             next_sweep: now + SWEEP_INTERVAL,
@@ -235,7 +243,12 @@ impl Actor {
                 Err(text) => self.book.process_lost(&process, &text),
             }
         }
-        self.settle()
+        self.reconnect_drivers();
+        match self.settle() {
+            // The loop begins by making room.
+            Err(AgentError::Store(error)) if error.is_disk_full() && !rebooted => Ok(()),
+            result => result,
+        }
     }
 
     /// Runs until `shutdown` resolves (processes stay), or the master tells the agent to end (they are killed).
@@ -246,12 +259,24 @@ impl Actor {
         loop {
             tokio::select! {
                 biased;
+                settled = self.settle_when_possible() => settled?,
+                () = &mut shutdown => return self.settle(),
+            }
+            if let Some(by) = self.ends_by
+                && (self.book.live_processes().is_empty() || by <= Instant::now())
+            {
+                return Ok(());
+            }
+            let next_wake = self.next_wake();
+            tokio::select! {
+                biased;
                 () = &mut shutdown => return self.settle(),
                 Some(leader) = inbox.leaders.recv() => self.lead_by(leader),
                 Some(exited) = inbox.exited.recv() => self.link_ended(exited),
                 Some(change) = inbox.changes.recv() => self.process_changed(&change),
                 Some(input) = inbox.inputs.recv() => self.take(input)?,
-                () = sleep_until(self.next_wake()) => self.wake(),
+                Some(Ok(usage)) = self.disk.measurements.join_next() => self.disk_measured(usage),
+                () = sleep_until(next_wake) => self.wake(),
             }
             for _ in 0..BATCH_MAX {
                 if let Ok(change) = inbox.changes.try_recv() {
@@ -261,12 +286,6 @@ impl Actor {
                 } else {
                     break;
                 }
-            }
-            self.settle()?;
-            if let Some(by) = self.ends_by
-                && (self.book.live_processes().is_empty() || by <= Instant::now())
-            {
-                return Ok(());
             }
         }
     }
@@ -292,7 +311,7 @@ impl Actor {
                         "an executor disconnected before its stream opened"
                     );
                 } else if is_open {
-                    self.book.subscribe_executor(&framework, &executor, subscribe);
+                    self.book.subscribe_executor(&framework, &executor, subscribe, None);
                 }
             }
             Input::StreamClosed { container, number } => {
@@ -332,7 +351,7 @@ impl Actor {
                 }
             }
             Input::Metrics { reply } => {
-                if reply.send(self.book.metrics()).is_err() {
+                if reply.send(self.book.metrics(self.disk.cache_bytes())).is_err() {
                     tracing::debug!("the metrics request was cancelled");
                 }
             }
@@ -400,6 +419,12 @@ impl Actor {
     }
 
     fn process_changed(&mut self, change: &Change) {
+        if !self.drivers.defer(change) {
+            self.read_process_status(change);
+        }
+    }
+
+    fn read_process_status(&mut self, change: &Change) {
         if let Some(counter) = Counter::parse(&change.process) {
             return self.book.count(counter);
         }
@@ -433,6 +458,8 @@ impl Actor {
             self.recheck_at,
             self.book.next_timer(),
             self.ends_by,
+            Some(self.disk.next_check),
+            self.drivers.next_due(),
             self.supervisors.spare_due(),
         ];
         others.into_iter().flatten().fold(fixed, Instant::min)
@@ -441,6 +468,9 @@ impl Actor {
     fn wake(&mut self) {
         let now = Instant::now();
         self.book.fire_timers();
+        while let Some(change) = self.drivers.take_due(now) {
+            self.read_process_status(&change);
+        }
         if self
             .registration
             .as_ref()
@@ -464,6 +494,9 @@ impl Actor {
         if self.next_heartbeat <= now {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;
             self.heartbeat_executors();
+        }
+        if self.disk.next_check <= now {
+            self.check_disk(now);
         }
         if self.next_garbage <= now {
             self.next_garbage = now + GARBAGE_INTERVAL;

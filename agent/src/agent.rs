@@ -22,8 +22,11 @@ use crate::actor::{Actor, Inbox};
 use crate::authentication::Authentication;
 use crate::book::Book;
 use crate::config::{Config, ConfigError};
+use crate::containers::sweeper::Sweeper;
 use crate::detector;
+use crate::disk::Reserve;
 use crate::http::Port;
+use crate::options::Options;
 use crate::processes::Listener;
 use crate::reload::CredentialsHandle;
 use crate::store::{Layout, Recovered, StoreError, atomic, create_directories, recover};
@@ -108,6 +111,7 @@ pub struct Agent {
     detector: JoinHandle<()>,
     pid: Upid,
     listener: Listener,
+    sweeper: Sweeper,
     lock: File,
     credentials: CredentialsHandle,
 }
@@ -118,12 +122,18 @@ impl Agent {
     ///
     /// Errors: an unusable setting or work directory, a busy port, or settings that no longer fit what was registered.
     pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
-        // Boxed, so that it is compiled here and not anew in every program that awaits it.
-        Box::pin(Self::open(config, seams))
+        Self::start_with(config, Options::default(), seams)
     }
 
-    async fn open(config: Config, seams: Seams) -> Result<Agent, AgentError> {
+    /// [`Agent::start`] with further settings.
+    pub fn start_with(config: Config, options: Options, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
+        // Boxed, so that it is compiled here and not anew in every program that awaits it.
+        Box::pin(Self::open(config, options, seams))
+    }
+
+    async fn open(config: Config, options: Options, seams: Seams) -> Result<Agent, AgentError> {
         config.validate().map_err(AgentError::Config)?;
+        options.tasks.validate().map_err(AgentError::Config)?;
         let config = Arc::new(config);
         let layout = Layout::new(config.work_dir.clone());
         create_directories(&layout.meta())?;
@@ -134,6 +144,7 @@ impl Agent {
         let recovery_start = tokio::time::Instant::now();
         let mut recovered = recover(&layout)?;
         let boot_id = current_boot_id(&config.boot_id_file);
+        let is_same_boot = recovered.boot_id.as_ref() == Some(&boot_id);
         let rebooted = recovered.boot_id.as_ref().is_some_and(|former| *former != boot_id);
 
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
@@ -160,10 +171,8 @@ impl Agent {
             recovered = Recovered::default();
         }
 
-        let groups = Groups {
-            limits: cgroup_root(&config, listens_on),
-            supervisors: shelter::prepare(),
-        };
+        let groups = cgroups(&config, &options, listens_on);
+        let sweeper = Sweeper::start(layout.containers(), options.containers.clone(), config.gc_delay);
         let mut book = Book::new(
             config.clone(),
             layout.clone(),
@@ -172,6 +181,7 @@ impl Agent {
             info,
             groups,
         );
+        book.options = options;
         book.restore(recovered);
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
@@ -179,11 +189,8 @@ impl Agent {
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
         let listener = Listener::start(layout.notify(), changed.clone())?;
         let links = Links::new(seams.clone(), own, exited_sender);
-        let masters: MasterList = config
-            .masters
-            .join(",")
-            .parse()
-            .map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
+        let masters = config.masters.join(",").parse::<MasterList>();
+        let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
         let authentication = Authentication::new(&config, pid.clone());
         let credentials = CredentialsHandle {
             own: authentication
@@ -204,7 +211,9 @@ impl Agent {
         actor.recover_processes(rebooted)?;
         actor.book.set_recovery_time(recovery_start.elapsed());
         // Only now: until the processes of the former boot are settled, one of this boot may be taken for them.
-        atomic::write(&layout.boot_id(), boot_id.as_bytes()).map_err(StoreError::io("write", &layout.boot_id()))?;
+        if !is_same_boot {
+            record_boot(&layout, &boot_id)?;
+        }
         let detector = tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
         let inbox = Inbox {
             inputs,
@@ -219,6 +228,7 @@ impl Agent {
             detector,
             pid,
             listener,
+            sweeper,
             lock,
             credentials,
         })
@@ -268,6 +278,7 @@ impl Agent {
             server,
             detector,
             listener: _listener,
+            sweeper: _sweeper,
             lock: _lock,
             ..
         } = self;
@@ -312,6 +323,12 @@ fn forget(layout: &Layout) -> Result<(), StoreError> {
     atomic::sync_directory(&layout.meta()).map_err(StoreError::io("sync", &layout.meta()))
 }
 
+fn record_boot(layout: &Layout, boot_id: &str) -> Result<(), StoreError> {
+    let path = layout.boot_id();
+    let written = Reserve::beside(&layout.notify()).retry(|| atomic::write(&path, boot_id.as_bytes()));
+    written.map_err(StoreError::io("write", &path))
+}
+
 /// The kernel's id of this boot; empty where the kernel has none, which then never changes.
 fn current_boot_id(file: &Path) -> String {
     std::fs::read_to_string(file)
@@ -352,9 +369,25 @@ fn incompatible(config: &Config, former: &AgentInfo, present: &AgentInfo, layout
     })
 }
 
-fn cgroup_root(config: &Config, port: u16) -> Option<cgroup::Root> {
+fn cgroups(config: &Config, options: &Options, port: u16) -> Groups {
+    let mut groups = Groups {
+        limits: cgroup_root(config, &options.tasks, port),
+        containers: None,
+        supervisors: shelter::prepare(),
+    };
+    if groups.limits.is_none() && options.containers.containerd.is_some() {
+        match cgroup::prepare_v1(&config.cgroups_hierarchy, &port.to_string()) {
+            Ok(root) => groups.containers = Some(root),
+            Err(reason) => tracing::warn!(reason, "containerd's containers need cgroups, and will fail"),
+        }
+    }
+    groups
+}
+
+fn cgroup_root(config: &Config, tasks: &crate::TaskSettings, port: u16) -> Option<cgroup::Root> {
+    let allows_v1 = config.cgroups_v1 || tasks.cgroups_v1_cpu;
     let (mount, name) = (&config.cgroups_hierarchy, port.to_string());
-    let root = cgroup::prepare(mount, &name).or_else(|reason| match config.cgroups_v1 {
+    let root = cgroup::prepare(mount, &name).or_else(|reason| match allows_v1 {
         true => cgroup::prepare_v1(mount, &name).map_err(|other| format!("{reason}; {other}")),
         false => Err(format!("{reason}; cgroups v1 need --isolation=cgroups/cpu,cgroups/mem")),
     });
@@ -362,6 +395,13 @@ fn cgroup_root(config: &Config, port: u16) -> Option<cgroup::Root> {
         Ok(root) => {
             tracing::info!(path = %root.path.display(), "tasks are limited by cgroups");
             Some(root)
+        }
+        Err(reason) if allows_v1 || tasks.cgroups_enable_cfs || tasks.cgroups_limit_swap => {
+            tracing::warn!(
+                reason,
+                "tasks run without cgroups: the requested limits are not enforced"
+            );
+            None
         }
         Err(reason) => {
             tracing::info!(

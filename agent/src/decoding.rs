@@ -37,7 +37,22 @@ pub(crate) fn check_status(call: &executor::Call) -> Result<(), Rejection> {
 
 /// Decodes a master's message, or logs why it is dropped. Its fields are not limited: the master has accepted them.
 pub(crate) fn message<T: prost::Message + Default + JsonMessage>(message: &Message) -> Option<T> {
-    match Lease::unshared(&message.body).relayed(&message.body, &message.name) {
+    logged(
+        message,
+        Lease::unshared(&message.body).relayed(&message.body, &message.name),
+    )
+}
+
+/// Decodes a v0 executor's message within the limits of a call, or logs why it is dropped.
+pub(crate) fn executor_message<T: prost::Message + Default + JsonMessage>(message: &Message) -> Option<T> {
+    logged(
+        message,
+        Lease::unshared(&message.body).protobuf(&message.body, &message.name),
+    )
+}
+
+fn logged<T>(message: &Message, decoded: Result<T, Rejection>) -> Option<T> {
+    match decoded {
         Ok(decoded) => Some(decoded),
         Err(error) => {
             tracing::warn!(name = message.name, %error, "dropped a message that cannot be decoded");

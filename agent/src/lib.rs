@@ -12,6 +12,7 @@
 //! | `actor/` | the one loop; nothing leaves before it is on disk |
 //! | `store/` | records below `work_dir/meta` |
 //! | `supervisor/` | the process that owns one task process and outlives the agent |
+//! | `containers/` | containers through containerd, and CNI networks |
 //! | `beneath/` | every use of a path that a task or an image controls |
 //! | `sessions/` | commands that somebody runs beside a task while connected, and tasks with a terminal that somebody attaches to |
 //! | `http/` | the port: executor API, operators' reads, sandbox files |
@@ -27,10 +28,13 @@ mod authentication;
 mod beneath;
 mod book;
 mod config;
+mod containers;
 mod decoding;
 mod detector;
+mod disk;
 mod http;
 mod messages;
+mod options;
 mod processes;
 mod reconfiguration;
 mod registration;
@@ -40,14 +44,18 @@ mod sessions;
 mod statistics;
 mod store;
 mod supervisor;
+mod task_settings;
 mod terminal;
 
 pub use agent::{Agent, AgentError};
 pub use config::{Config, ConfigError};
+pub use containers::settings::ContainerSettings;
+pub use options::Options;
 pub use reconfiguration::ReconfigurationPolicy;
 pub use reload::CredentialsHandle;
 pub use store::StoreError;
 pub use supervisor::{LAUNCH, SUBCOMMAND, executor_main};
+pub use task_settings::TaskSettings;
 
 /// Id of the agent's libprocess actor, the one unmodified agents have.
 pub(crate) const ACTOR_ID: &str = "slave(1)";

@@ -19,6 +19,15 @@ pub(crate) const OPEN_EXECUTOR_API: &str = "mesoraft.OpenExecutorApi";
 /// Agent to pinger.
 pub(crate) const PONG: &str = "mesos.internal.PongSlaveMessage";
 
+/// Messages that only the agent and the driver of a v0 executor exchange.
+pub(crate) mod driver {
+    pub(crate) const REGISTER: &str = "mesos.internal.RegisterExecutorMessage";
+    pub(crate) const REGISTERED: &str = "mesos.internal.ExecutorRegisteredMessage";
+    pub(crate) const RECONNECT: &str = "mesos.internal.ReconnectExecutorMessage";
+    pub(crate) const REREGISTER: &str = "mesos.internal.ReregisterExecutorMessage";
+    pub(crate) const REREGISTERED: &str = "mesos.internal.ExecutorReregisteredMessage";
+}
+
 /// Messages of masters.
 pub(crate) mod from_master {
     /// The agent's first registration succeeded.

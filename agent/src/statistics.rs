@@ -15,7 +15,11 @@ pub(crate) fn fill(containers: &mut [ListedContainer], timestamp: f64) {
     // Read once, and only where somebody needs it.
     let mut table = None;
     for listed in containers {
+        let (volumes, sandbox): (Vec<_>, Vec<_>) = listed.disk.drain(..).partition(|disk| disk.persistence.is_some());
         let mut sum = ResourceStatistics {
+            disk_limit_bytes: sandbox.first().and_then(|disk| disk.limit_bytes),
+            disk_used_bytes: sandbox.first().and_then(|disk| disk.used_bytes),
+            disk_statistics: volumes,
             timestamp,
             cpus_limit: listed.limits.0,
             // Exact: far below 2^53.

@@ -254,6 +254,56 @@ async fn an_agent_follows_to_the_next_leader_and_a_ping_that_says_disconnected_m
     second.until("t", TaskState::TaskKilled).await;
 }
 
+#[tokio::test]
+async fn a_custom_executor_has_the_persistent_volume_of_a_task_while_that_runs() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let mut master = Master::start().await;
+    let _agent = AgentProcess::start(work_dir.path(), master.address);
+    master.register().await;
+    let volume = |mode: &str| {
+        let resource = serde_json::json!({
+            "name": "disk", "type": "SCALAR", "scalar": {"value": 1}, "reservations": [{"type": "DYNAMIC", "role": "db"}],
+            "disk": {"persistence": {"id": "v"}, "volume": {"container_path": "data", "mode": mode}},
+        });
+        vec![proto::json::from_slice(resource.to_string().as_bytes(), "Resource").unwrap()]
+    };
+    master.send(
+        "CheckpointResourcesMessage",
+        &proto::internal::CheckpointResourcesMessage {
+            resources: volume("RW"),
+        },
+    );
+    let launch = |master: &Master, id, mode| {
+        let mut message = master.run_message(TaskInfo {
+            resources: volume(mode),
+            ..custom(id)
+        });
+        message.resource_version_uuids.clear();
+        message.launch_executor = None;
+        master.send("RunTaskMessage", &message);
+    };
+    launch(&master, "reader", "RO");
+    assert!(
+        master
+            .update()
+            .await
+            .update
+            .status
+            .message()
+            .contains("must be a resource of the executor")
+    );
+    for id in ["first", "second"] {
+        launch(&master, id, "RW");
+        master.until(id, TaskState::TaskRunning).await;
+        let link = support::sandbox_of(work_dir.path(), "custom").join("data");
+        std::fs::write(link.join(id), "").unwrap();
+        master.kill(id);
+        master.until(id, TaskState::TaskKilled).await;
+        assert!(!link.exists());
+        assert!(work_dir.path().join("volumes/roles/db/v").join(id).exists());
+    }
+}
+
 /// The control group that limits the memory of a process, and the file with that limit; `None` if the agent has made none.
 fn memory_group(pid: u32) -> Option<(PathBuf, &'static str)> {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();

@@ -13,7 +13,7 @@ use crate::AgentError;
 use crate::book::Effect;
 use crate::processes::{self, Held};
 use crate::store::layout::SANDBOX_LEVELS;
-use crate::store::{create_directories, remove_with_empty_parents};
+use crate::store::{Changes, create_directories, remove_with_empty_parents};
 use crate::supervisor::cgroup::Cgroup;
 use crate::supervisor::spec::ProcessStatus;
 
@@ -23,21 +23,42 @@ const STREAM_EVENTS_MAX: usize = 1_024;
 /// Rounds of effects that cause changes that cause effects; a start that fails takes two.
 const ROUNDS_MAX: usize = 64;
 
+/// Effects that wait for a commit, and a supervisor for each start among them.
+#[derive(Debug, Default)]
+pub(super) struct Unsettled {
+    effects: Vec<Effect>,
+    supervisors: VecDeque<Result<Held, String>>,
+}
+
+impl Unsettled {
+    pub(super) fn sandbox_removals(&self) -> impl Iterator<Item = std::path::PathBuf> {
+        self.effects.iter().filter_map(|effect| match effect {
+            Effect::RemoveSandbox { path } => Some(path.clone()),
+            _ => None,
+        })
+    }
+}
+
 impl Actor {
-    /// Makes every change durable, then acts on it and answers.
+    /// Makes every change durable, then acts on it and answers. Can be repeated after an error.
     pub(super) fn settle(&mut self) -> Result<(), AgentError> {
         for _ in 0..ROUNDS_MAX {
-            self.book.changes().make_way()?;
+            self.persist(Changes::make_way)?;
             let effects = self.book.take_effects();
             // They get ready during the syncs.
             let hold = |effect: &Effect| match effect {
                 Effect::Start(order) => Some(self.supervisors.hold(order)),
                 _ => None,
             };
-            let mut supervisors: VecDeque<_> = effects.iter().filter_map(hold).collect();
+            self.unsettled.supervisors.extend(effects.iter().filter_map(hold));
+            self.unsettled.effects.extend(effects);
             if !self.book.changes().is_empty() {
-                self.book.changes().commit()?;
+                self.persist(Changes::commit)?;
             }
+            let Unsettled {
+                effects,
+                mut supervisors,
+            } = std::mem::take(&mut self.unsettled);
             if effects.is_empty() {
                 break;
             }
@@ -86,10 +107,17 @@ impl Actor {
                     tracing::warn!(%error, path = %limits.path.display(), "cannot change the limits of an executor");
                 }
             }
+            Effect::LinkVolumes(links) => {
+                if let Err(text) = processes::link_volumes(&links, &self.config.work_dir).map_err(processes::chain) {
+                    tracing::error!("{text}");
+                    self.book.linking_failed(&links, &text);
+                }
+            }
             Effect::Kill { directory, grace_ms } => processes::kill(&directory, grace_ms),
             Effect::ToExecutor { container_id, event } => self.send_event(&container_id, &event),
             Effect::CloseExecutor { container_id } => {
                 self.streams.remove(&container_id);
+                self.close_driver(&container_id);
             }
             Effect::CreateVolume { path } => {
                 if let Err(error) = create_directories(&path) {
@@ -115,6 +143,7 @@ impl Actor {
 
     /// Opens the stream of a run; a former stream of it ends.
     pub(super) fn open_stream(&mut self, container: String, encoding: Encoding) -> OpenStream {
+        self.close_driver(&container);
         let (sender, records) = mpsc::channel(STREAM_EVENTS_MAX);
         self.stream_number += 1;
         let number = self.stream_number;
@@ -132,6 +161,9 @@ impl Actor {
     }
 
     fn send_event(&mut self, container: &str, event: &Event) {
+        if self.drivers.send(&self.links, container, event) {
+            return;
+        }
         let Some(stream) = self.streams.get(container) else {
             tracing::debug!(
                 container_id = container,

@@ -28,7 +28,7 @@ impl Actor {
         if message.to != crate::ACTOR_ID {
             return self.authentication_message(&message, token);
         }
-        if !self.check_sender(&message, token) {
+        if self.driver_message(&message).is_some() || !self.check_sender(&message, token) {
             return Ok(());
         }
         let is_leader = message.from.is_some() && message.from == self.leader.as_ref().map(|leader| leader.pid.clone());

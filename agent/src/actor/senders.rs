@@ -1,5 +1,6 @@
 //! The gate that every libprocess message passes at an agent with a credential: it has to come from the master that the agent
-//! authenticated with. An agent without one believes everybody, as those of Apache Mesos do.
+//! authenticated with. An agent without one believes everybody, as those of Apache Mesos do. Messages of v0
+//! executors are checked in `drivers.rs` instead.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -220,6 +220,13 @@ impl Book {
             self.update_task(framework, task, status);
         }
         if found.killed_as_unhealthy {
+            let reason = found.health_failure.as_deref();
+            tracing::warn!(
+                framework_id = framework,
+                task_id = task,
+                reason,
+                "killing an unhealthy task"
+            );
             self.kill_built_in(framework, task, None, KillCause::Asked);
         }
     }
@@ -234,6 +241,7 @@ fn news(entry: &TaskEntry, found: &ProcessStatus) -> Vec<TaskStatus> {
         let mut verdict = Verdict::executor(TaskState::TaskRunning, None);
         verdict.reason = Some(reason);
         verdict.healthy = healthy;
+        verdict.message = found.health_failure.clone().filter(|_| healthy == Some(false));
         let mut status = status_of(&entry.info.task_id.value, verdict);
         status.check_status = check;
         news.push(status);

@@ -28,6 +28,8 @@ pub(crate) struct ListedContainer {
     pub(crate) processes: Vec<(i32, Option<PathBuf>)>,
     /// What it may use: whole and partial cpus, bytes of memory.
     pub(crate) limits: (Option<f64>, Option<f64>),
+    /// The latest measurements of its sandbox and volumes.
+    pub(crate) disk: Vec<proto::v1::DiskStatistics>,
 }
 
 impl Book {
@@ -67,7 +69,9 @@ impl Book {
                 let top = self.top_container(known.info.id.clone(), run);
                 let nested: Vec<ListedContainer> = if show_nested && run.kind == ExecutorKind::Default {
                     let entries = run.tasks.values().filter(|entry| !entry.is_terminal());
-                    entries.filter_map(|entry| self.nested_container(&top, entry)).collect()
+                    entries
+                        .filter_map(|entry| self.nested_container(&top, run, entry))
+                        .collect()
                 } else {
                     Vec::new()
                 };
@@ -91,7 +95,7 @@ impl Book {
         let processes: Vec<_> = own
             .into_iter()
             .chain(tasks)
-            .map(|(pid, process)| (pid, self.cgroup_of(process)))
+            .map(|(pid, process)| (pid, self.cgroup_of(run, process)))
             .collect();
         let resources = live.flat_map(|entry| &entry.info.resources).chain(&run.info.resources);
         ListedContainer {
@@ -99,17 +103,18 @@ impl Book {
                 framework_id: framework,
                 executor_id: Some(run.info.executor_id.clone()),
                 executor_name: run.info.name.clone(),
-                container_status: Some(status(id.clone(), processes.first().map(|(pid, _)| *pid))),
+                container_status: Some(status(run, id.clone(), processes.first().map(|(pid, _)| *pid))),
                 container_id: id,
                 resource_statistics: None,
             },
             source: run.info.source.clone(),
+            disk: self.disk.usage.get(&run.container_id).cloned().unwrap_or_default(),
             processes,
             limits: limits(&resources.collect::<Vec<_>>()),
         }
     }
 
-    fn nested_container(&self, top: &ListedContainer, entry: &TaskEntry) -> Option<ListedContainer> {
+    fn nested_container(&self, top: &ListedContainer, run: &Executor, entry: &TaskEntry) -> Option<ListedContainer> {
         let process = entry.process.clone()?;
         let id = ContainerId {
             value: process.clone(),
@@ -120,29 +125,35 @@ impl Book {
                 framework_id: top.container.framework_id.clone(),
                 executor_id: top.container.executor_id.clone(),
                 executor_name: None,
-                container_status: Some(status(id.clone(), entry.pid)),
+                container_status: Some(status(run, id.clone(), entry.pid)),
                 container_id: id,
                 resource_statistics: None,
             },
             source: None,
+            disk: Vec::new(),
             processes: entry
                 .pid
-                .map(|pid| (pid, self.cgroup_of(&process)))
+                .map(|pid| (pid, self.cgroup_of(run, &process)))
                 .into_iter()
                 .collect(),
             limits: limits(&entry.info.resources.iter().collect::<Vec<_>>()),
         })
     }
 
-    fn cgroup_of(&self, process: &str) -> Option<PathBuf> {
+    fn cgroup_of(&self, run: &Executor, process: &str) -> Option<PathBuf> {
+        let process = match super::limits::shares_cgroups(run) {
+            true => format!("{}/{process}", run.container_id),
+            false => process.to_owned(),
+        };
         Some(self.groups.limits.as_ref()?.path.join(process))
     }
 }
 
-fn status(id: ContainerId, pid: Option<i32>) -> ContainerStatus {
+fn status(run: &Executor, id: ContainerId, pid: Option<i32>) -> ContainerStatus {
     ContainerStatus {
         executor_pid: pid.and_then(|pid| u32::try_from(pid).ok()),
         container_id: Some(id),
+        network_infos: run.networks.clone(),
         ..Default::default()
     }
 }

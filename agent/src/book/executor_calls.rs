@@ -3,11 +3,12 @@
 //! Source: Mesos `docs/executor-http-api.md`.
 
 use bytes::Bytes;
-use libprocess::Token;
+use libprocess::{Token, Upid};
 use proto::v1::executor::{Call, Event, call, event};
-use proto::v1::task_status::Source;
+use proto::v1::task_status::{Reason, Source};
 use proto::v1::{ContainerId, ExecutorInfo, TaskGroupInfo, TaskState, TaskStatus};
 
+use super::model::Verdict;
 use super::updates::is_uuid;
 use super::{Book, Effect, ExecutorKind, ExecutorState};
 
@@ -73,8 +74,33 @@ impl Book {
         }
     }
 
-    /// An executor opened its stream. The stream must be in place: events follow as effects.
-    pub(crate) fn subscribe_executor(&mut self, framework: &str, executor: &str, subscribe: call::Subscribe) {
+    /// The container of an executor that has yet to subscribe, and whose recorded v0 address is `driver`.
+    pub(crate) fn awaited_container(&self, framework: &str, executor: &str, driver: Option<&Upid>) -> Option<String> {
+        let container = self.executor_container(framework, executor).ok()?;
+        let run = self.frameworks.get(framework)?.executors.get(executor)?;
+        (!run.is_subscribed && run.driver.as_ref() == driver).then_some(container)
+    }
+
+    /// The address of a v0 executor.
+    pub(crate) fn executor_driver(&self, framework: &str, executor: &str) -> Option<&Upid> {
+        self.frameworks.get(framework)?.executors.get(executor)?.driver.as_ref()
+    }
+
+    /// The addresses of all v0 executors that are not terminating.
+    pub(crate) fn running_drivers(&self) -> impl Iterator<Item = &Upid> {
+        let runs = self.frameworks.values().flat_map(|known| known.executors.values());
+        runs.filter(|run| run.state == ExecutorState::Running)
+            .filter_map(|run| run.driver.as_ref())
+    }
+
+    /// An executor opened its stream, or its v0 `driver` registered. Either must be in place: events follow as effects.
+    pub(crate) fn subscribe_executor(
+        &mut self,
+        framework: &str,
+        executor: &str,
+        subscribe: call::Subscribe,
+        driver: Option<Upid>,
+    ) {
         let mut agent_info = self.info.clone();
         agent_info.checkpoint = None;
         let Some(known) = self.frameworks.get_mut(framework) else {
@@ -85,6 +111,7 @@ impl Book {
             return;
         };
         run.is_subscribed = true;
+        run.driver = driver;
         run.state = ExecutorState::Running;
         let container_id = run.container_id.clone();
         let executor_info: ExecutorInfo = run.info.clone();
@@ -242,6 +269,7 @@ impl Book {
     /// Hands queued tasks to a subscribed executor, groups as groups.
     pub(super) fn deliver_tasks(&mut self, framework: &str, executor: &str) {
         self.resize_executor(framework, executor);
+        self.link_task_volumes(framework, executor);
         let Some(run) = self.executor_mut(framework, executor) else {
             return;
         };
@@ -249,6 +277,7 @@ impl Book {
             return;
         }
         let container_id = run.container_id.clone();
+        let is_v0 = run.driver.is_some();
         let mut single = Vec::new();
         let mut groups: std::collections::BTreeMap<u32, Vec<proto::v1::TaskInfo>> = Default::default();
         let mut delivered = Vec::new();
@@ -277,6 +306,14 @@ impl Book {
             });
         }
         for tasks in groups.into_values() {
+            if is_v0 {
+                let text = "A v0 executor cannot run task groups";
+                let verdict = Verdict::agent(TaskState::TaskFailed, Reason::TaskGroupInvalid, text);
+                for task in tasks {
+                    self.judge(framework, &task.task_id.value, verdict.clone());
+                }
+                continue;
+            }
             let launch_group = Some(event::LaunchGroup {
                 task_group: TaskGroupInfo { tasks },
             });

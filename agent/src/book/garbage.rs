@@ -1,14 +1,44 @@
 //! What is forgotten of frameworks and executors that are over, and when. Must never touch what still runs, or what a
 //! framework has not acknowledged.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use super::repeated::Past;
 use super::{Book, Effect};
 
 impl Book {
     /// Forgets what is over for too long, or too much of it: records, and then the sandboxes.
     pub(crate) fn collect_garbage(&mut self) {
+        self.collect_older_than(self.config.gc_delay);
+    }
+
+    /// Applies the maximum age that the disk usage allows; returns the number of sandboxes removed.
+    pub(crate) fn prune_sandboxes(&mut self, age: Duration) -> usize {
+        let count = |book: &Book| {
+            book.frameworks
+                .values()
+                .map(|known| known.completed.len())
+                .sum::<usize>()
+        };
+        let before = count(self);
+        self.disk.sandbox_age_max = Some(age);
+        self.collect_older_than(age);
+        before - count(self)
+    }
+
+    pub(crate) fn completed_sandboxes(&self) -> Vec<PathBuf> {
+        let runs = self
+            .frameworks
+            .iter()
+            .flat_map(|(id, known)| known.completed.iter().map(move |run| (id, run)));
+        runs.map(|(id, run)| self.layout.sandbox(&run.agent_id, id, run.id(), &run.container_id))
+            .collect()
+    }
+
+    fn collect_older_than(&mut self, age: Duration) {
         let now = self.seams.clock.now_micros();
-        let delay = u64::try_from(self.config.gc_delay.as_micros()).unwrap_or(u64::MAX);
+        let delay = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let per_framework = self.config.max_completed_executors_per_framework;
         let mut idle: Vec<(u64, String)> = Vec::new();
         let mut surplus: Vec<(String, usize)> = Vec::new();

@@ -258,6 +258,11 @@ impl Book {
                 format!("executor '{}' has no command", launch.executor.executor_id.value),
             ));
         }
+        if launch.kind == ExecutorKind::Custom
+            && let Some(text) = super::task_volumes::unsupported(&launch.executor, &launch.tasks)
+        {
+            return Some((invalid, text));
+        }
         if let Some(drain) = &self.drain {
             tracing::debug!(?drain, "rejecting a launch");
             return Some((Reason::AgentDraining, "Agent is draining".into()));
@@ -408,9 +413,11 @@ impl Book {
             token: (kind == ExecutorKind::Custom).then(|| libprocess::Token::random(&self.seams)),
             state,
             tasks: Default::default(),
+            driver: None,
             is_subscribed: false,
             pid: None,
             exit_status: None,
+            networks: Vec::new(),
             next_group: 0,
             completed_micros: None,
         };
@@ -435,6 +442,7 @@ impl Book {
         if let Some(entry) = self.task_mut(framework, task) {
             entry.delivered = true;
         }
+        self.apply_stop_timeout(framework, task);
         let started = self.start_task_process(framework, executor, task);
         if let Some(entry) = self.task_mut(framework, task) {
             secrets::forget_in_task(&mut entry.info);

@@ -18,41 +18,62 @@ const PIDS_MAX: u64 = 32_768;
 /// The kernel takes no larger `pids.max`.
 const KERNEL_PIDS_MAX: u64 = 1 << 22;
 
+/// Mesos sets no lower memory limit, whatever a task requests.
+const MEMORY_BYTES_MIN: u64 = 32 << 20;
+
 impl Book {
     /// The control group of a task that the agent runs itself.
-    pub(super) fn task_cgroup(&self, process: &str, task: &TaskInfo) -> Option<CgroupSpec> {
-        let cpu_max = limit(task, "cpus").filter(|limit| limit.is_finite() && *limit > 0.0);
+    pub(super) fn task_cgroup(&self, process: &str, run: &Executor, task: &TaskInfo) -> Option<CgroupSpec> {
+        if !shares_cgroups(run) {
+            return self.cgroup(run, process, &[], &[task]);
+        }
+        // A member still has a group of its own, to be killed and measured separately.
+        let parent = self.executor_cgroup(run)?;
         Some(CgroupSpec {
-            cpu_max_micros: cpu_max.map(|cpus| (cpus * CPU_PERIOD_MICROS as f64).max(CPU_MAX_MICROS_MIN) as u64),
-            ..self.cgroup(process, &[], &[task])?
+            path: parent.path.join(process),
+            v1_paths: parent.v1_paths.iter().map(|path| path.join(process)).collect(),
+            parent: Some(Box::new(parent)),
+            ..CgroupSpec::default()
         })
     }
 
-    /// The control group of a custom executor with the tasks it has now.
+    /// The control group of an executor with the tasks it has now.
     pub(super) fn executor_cgroup(&self, run: &Executor) -> Option<CgroupSpec> {
         let live = run.tasks.values().filter(|entry| !entry.is_terminal());
         let tasks: Vec<&TaskInfo> = live.map(|entry| &entry.info).collect();
-        self.cgroup(&run.container_id, &run.info.resources, &tasks)
+        self.cgroup(run, &run.container_id, &run.info.resources, &tasks)
     }
 
-    /// Lets the limits of a custom executor follow its tasks. Until it has subscribed, its group may not exist.
+    /// Lets the limits of an executor follow its tasks. Until a custom one has subscribed, its group may not exist.
     pub(super) fn resize_executor(&mut self, framework: &str, executor: &str) {
         let run = self
             .frameworks
             .get(framework)
             .and_then(|known| known.executors.get(executor));
         // Without tasks it may have no resources at all, which would lift its limits.
-        let run = run.filter(|run| run.kind == ExecutorKind::Custom && run.is_subscribed && !run.all_terminal());
+        let run = run.filter(|run| {
+            ((run.kind == ExecutorKind::Custom && run.is_subscribed) || shares_cgroups(run)) && !run.all_terminal()
+        });
         let limits = run.and_then(|run| self.executor_cgroup(run));
         self.effects.extend(limits.map(Effect::Resize));
     }
 
-    fn cgroup(&self, process: &str, own: &[Resource], tasks: &[&TaskInfo]) -> Option<CgroupSpec> {
-        let root = self.groups.limits.as_ref()?;
-        let megabytes = tasks
-            .iter()
-            .filter_map(|task| limit(task, "mem").or_else(|| amount(&task.resources, "mem")));
-        let megabytes: f64 = megabytes.chain(amount(own, "mem")).sum();
+    fn cgroup(&self, run: &Executor, process: &str, own: &[Resource], tasks: &[&TaskInfo]) -> Option<CgroupSpec> {
+        let has_containers = self.has_containers(run);
+        let for_containers = self.groups.containers.as_ref().filter(|_| has_containers);
+        let root = self.groups.limits.as_ref().or(for_containers)?;
+        let settings = &self.options.tasks;
+        let total_limit = |name| -> f64 {
+            let of_tasks = tasks
+                .iter()
+                .filter_map(|task| limit(task, name).or_else(|| amount(&task.resources, name)));
+            of_tasks.chain(amount(own, name)).sum()
+        };
+        let is_capped = settings.cgroups_enable_cfs || tasks.iter().any(|task| limit(task, "cpus").is_some());
+        let cpu_max = Some(total_limit("cpus")).filter(|cpus| is_capped && cpus.is_finite() && *cpus > 0.0);
+        let is_cpu_only =
+            !root.v1_paths.is_empty() && settings.cgroups_v1_cpu && !self.config.cgroups_v1 && !has_containers;
+        let megabytes = if is_cpu_only { f64::INFINITY } else { total_limit("mem") };
         let memory_bytes = megabytes.is_finite().then_some((megabytes * 1024.0 * 1024.0) as u64);
         let allocated = |name| amount(tasks.iter().flat_map(|task| &task.resources).chain(own), name);
         let cpus = allocated("cpus");
@@ -63,13 +84,25 @@ impl Book {
         Some(CgroupSpec {
             path: root.path.join(process),
             v1_paths: root.v1_paths.iter().map(|root| root.join(process)).collect(),
-            memory_bytes: memory_bytes.filter(|bytes| *bytes > 0),
+            memory_bytes: memory_bytes
+                .filter(|bytes| *bytes > 0)
+                .map(|bytes| bytes.max(MEMORY_BYTES_MIN)),
             cpu_weight: cpus.map(|cpus| (cpus * CPU_WEIGHT_PER_CPU as f64).clamp(min, max) as u64),
-            cpu_max_micros: None,
+            cpu_max_micros: cpu_max
+                .map(|cpus| (cpus * CPU_PERIOD_MICROS as f64).round().max(CPU_MAX_MICROS_MIN) as u64),
+            limits_swap: settings.cgroups_limit_swap,
+            parent: None,
             pids_max: Some((PIDS_MAX * tasks.len().max(1) as u64).min(KERNEL_PIDS_MAX)),
             oom_score_adj: allocated("mem").filter(|_| bursts).and_then(oom_score_adj),
         })
     }
+}
+
+/// Masters make sure that the tasks of an executor agree on `share_cgroups`.
+pub(super) fn shares_cgroups(run: &Executor) -> bool {
+    let setting = |task: &TaskInfo| task.container.as_ref()?.linux_info.as_ref()?.share_cgroups;
+    let mut live = run.tasks.values().filter(|entry| !entry.is_terminal());
+    run.kind == ExecutorKind::Default && live.all(|entry| setting(&entry.info) != Some(false))
 }
 
 /// When the host runs out of memory, this ranks a process above its allocation before any that is within its own.

@@ -130,7 +130,7 @@ impl Book {
     }
 
     /// Everything measured, except the machine itself.
-    pub(crate) fn metrics(&self) -> Vec<Sample> {
+    pub(crate) fn metrics(&self, fetcher_cache_bytes: u64) -> Vec<Sample> {
         let runs = || self.frameworks.values().flat_map(|known| known.executors.values());
         let tasks: Vec<&TaskEntry> = runs().flat_map(|run| run.tasks.values()).collect();
         let tasks_in = |state: TaskState| tasks.iter().filter(|entry| entry.task.state == state as i32).count();
@@ -161,7 +161,7 @@ impl Book {
             let name = ["slave", state.as_str_name(), source.as_str_name(), reason.as_str_name()].join("/");
             all.push(Sample::counter(name.to_ascii_lowercase(), *count));
         }
-        all.extend(self.containerizer_samples());
+        all.extend(self.containerizer_samples(fetcher_cache_bytes));
         all.extend(self.gc_samples());
         all.extend(metrics::tls::samples(&*self.seams.network));
         let live = tasks.iter().filter(|entry| !entry.is_terminal());
@@ -172,7 +172,7 @@ impl Book {
         all
     }
 
-    fn containerizer_samples(&self) -> Vec<Sample> {
+    fn containerizer_samples(&self, fetcher_cache_bytes: u64) -> Vec<Sample> {
         let image = |owner: &ProcessOwner| {
             let run = self.frameworks.get(&owner.framework)?.executors.get(&owner.executor)?;
             let container = match &owner.task {
@@ -187,9 +187,15 @@ impl Book {
                 "containerizer/mesos/filesystem/containers_new_rootfs",
                 with_image as f64,
             ),
-            // This agent has no fetcher cache, XFS quotas or bind backend.
-            Sample::gauge("containerizer/fetcher/cache_size_total_bytes", 0.0),
-            Sample::gauge("containerizer/fetcher/cache_size_used_bytes", 0.0),
+            Sample::gauge(
+                "containerizer/fetcher/cache_size_total_bytes",
+                self.options.tasks.fetcher_cache_size as f64,
+            ),
+            Sample::gauge(
+                "containerizer/fetcher/cache_size_used_bytes",
+                fetcher_cache_bytes as f64,
+            ),
+            // This agent has no XFS quotas or bind backend.
             Sample::gauge("containerizer/mesos/disk/project_ids_free", 0.0),
             Sample::gauge("containerizer/mesos/disk/project_ids_total", 0.0),
             Sample::counter("containerizer/mesos/provisioner/bind/remove_rootfs_errors", 0),
@@ -208,7 +214,7 @@ impl Book {
             Sample::counter("gc/path_removals_failed", removals.failed.load(Ordering::Relaxed)),
             Sample::gauge(
                 "slave/executor_directory_max_allowed_age_secs",
-                self.config.gc_delay.as_secs_f64(),
+                self.disk.sandbox_age_max.unwrap_or(self.config.gc_delay).as_secs_f64(),
             ),
         ]
     }

@@ -6,8 +6,10 @@
 
 mod authorization;
 mod checks;
+mod containerd;
 mod containers;
 mod denied;
+mod disk;
 mod executor_calls;
 mod garbage;
 mod kill;
@@ -23,7 +25,9 @@ mod repeated;
 mod report;
 mod restore;
 mod secrets;
+mod setup;
 pub(crate) mod stream;
+mod task_volumes;
 mod updates;
 pub(crate) mod view;
 mod volumes;
@@ -40,14 +44,17 @@ use tokio::time::Instant;
 pub(crate) use authorization::Ownership;
 pub(crate) use containers::{ListedContainer, TaskContainer};
 use denied::Denied;
+pub(crate) use disk::DiskQuota;
 pub(crate) use executor_calls::Refusal;
 use model::LooseStream;
 pub(crate) use model::{
     Effect, Executor, ExecutorKind, ExecutorState, Framework, StartProcess, TaskEntry, Timer, is_terminal,
 };
 pub(crate) use process_spec::environment_of;
+pub(crate) use task_volumes::VolumeLinks;
 
 use crate::config::Config;
+use crate::options::Options;
 use crate::store::{Changes, Layout, record};
 use crate::supervisor::cgroup::Groups;
 
@@ -63,6 +70,7 @@ struct ProcessOwner {
 #[derive(Debug)]
 pub(crate) struct Book {
     config: Arc<Config>,
+    pub(crate) options: Options,
     layout: Layout,
     seams: Seams,
     /// Own address as text, e.g. `slave(1)@10.0.0.7:5051`.
@@ -86,6 +94,7 @@ pub(crate) struct Book {
     completed_tasks: HashMap<(String, String), repeated::Past>,
     loose: BTreeMap<(String, String), LooseStream>,
     denied: Denied,
+    disk: disk::DiskState,
     processes: HashMap<String, ProcessOwner>,
     timers: BTreeSet<(Instant, Timer)>,
     changes: Changes,
@@ -113,6 +122,7 @@ impl Book {
         let may_switch_user = config.switch_user && nix::unistd::Uid::effective().is_root();
         Book {
             config,
+            options: Options::default(),
             layout,
             seams,
             pid,
@@ -128,6 +138,7 @@ impl Book {
             completed_tasks: HashMap::new(),
             loose: BTreeMap::new(),
             denied: Denied::default(),
+            disk: disk::DiskState::default(),
             processes: HashMap::new(),
             timers: BTreeSet::new(),
             changes: Changes::default(),

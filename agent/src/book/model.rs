@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use libprocess::Token;
+use libprocess::{Token, Upid};
 use proto::v1::executor::Event;
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
 use proto::v1::task_status::Reason;
@@ -117,6 +117,8 @@ pub(crate) struct Executor {
     pub(crate) agent_id: String,
     /// What a custom executor authenticates with; `None` for one that an earlier release started.
     pub(crate) token: Option<Token>,
+    /// The address of a v0 executor that has registered.
+    pub(crate) driver: Option<Upid>,
     /// How far it has come.
     pub(crate) state: ExecutorState,
     /// Its tasks by id, completed ones included.
@@ -127,6 +129,8 @@ pub(crate) struct Executor {
     pub(crate) pid: Option<i32>,
     /// How it ended, as `waitpid` says it.
     pub(crate) exit_status: Option<i32>,
+    /// Its addresses, as its supervisors report them; empty on the host's network.
+    pub(crate) networks: Vec<proto::v1::NetworkInfo>,
     /// Number for the next task group.
     pub(crate) next_group: u32,
     /// Microseconds since 1970 when everything was over and acknowledged.
@@ -204,6 +208,8 @@ pub(crate) struct Verdict {
     pub(crate) by_executor: bool,
     /// What a health check says, if this is about it.
     pub(crate) healthy: Option<bool>,
+    /// The allocation that the task exceeded.
+    pub(crate) limitation: Vec<proto::v1::Resource>,
 }
 
 impl Verdict {
@@ -215,6 +221,7 @@ impl Verdict {
             message,
             by_executor: true,
             healthy: None,
+            limitation: Vec::new(),
         }
     }
 
@@ -226,6 +233,7 @@ impl Verdict {
             message: Some(message.into()),
             by_executor: false,
             healthy: None,
+            limitation: Vec::new(),
         }
     }
 }
@@ -264,6 +272,8 @@ pub(crate) enum Effect {
     Start(Box<StartProcess>),
     /// Change the limits of a process that runs.
     Resize(CgroupSpec),
+    /// Update the links to persistent volumes in a custom executor's sandbox.
+    LinkVolumes(super::VolumeLinks),
     /// Order a supervisor to end its process.
     Kill {
         /// The supervisor's directory.

@@ -14,6 +14,11 @@ impl Book {
         let Some(owner) = self.processes.get(process).cloned() else {
             return;
         };
+        if !status.networks.is_empty()
+            && let Some(run) = self.executor_mut(&owner.framework, &owner.executor)
+        {
+            run.networks = status.networks.iter().map(super::containerd::network_info).collect();
+        }
         match &owner.task {
             Some(task) => {
                 let task = task.clone();
@@ -62,17 +67,35 @@ impl Book {
             entry.pid = status.pid;
         }
         let kill = entry.kill;
+        let process = entry.process.clone().unwrap_or_default();
+        let memory = entry
+            .info
+            .resources
+            .iter()
+            .filter(|resource| resource.name == "mem")
+            .cloned()
+            .collect();
         let is_new = matches!(
             TaskState::try_from(entry.task.state),
             Ok(TaskState::TaskStaging | TaskState::TaskStarting)
         );
         if is_new && status.pid.is_some() {
             self.judge(&owner.framework, task, Verdict::executor(TaskState::TaskRunning, None));
+            // Other members may have come or gone since this one's limits were computed.
+            self.resize_executor(&owner.framework, &owner.executor);
         }
         self.report_findings(&owner.framework, task, status);
         if status.phase == Phase::Exited {
             let cause = kill.map(|(_, cause)| cause);
-            self.task_ended(&owner.framework, &owner.executor, task, verdict(status, cause));
+            let mut verdict = self
+                .disk
+                .exceeded
+                .remove(&process)
+                .unwrap_or_else(|| verdict(status, cause));
+            if verdict.reason == Some(Reason::ContainerLimitationMemory) {
+                verdict.limitation = memory;
+            }
+            self.task_ended(&owner.framework, &owner.executor, task, verdict);
         }
     }
 
@@ -85,6 +108,12 @@ impl Book {
         }
         if status.phase != Phase::Exited {
             return;
+        }
+        let container = self
+            .executor_mut(framework, executor)
+            .map(|run| run.container_id.clone());
+        if let Some(verdict) = container.and_then(|container| self.disk.exceeded.remove(&container)) {
+            self.end_tasks(framework, executor, &verdict);
         }
         let (reason, text) = match &status.failure {
             Some(failure) => (
@@ -164,6 +193,11 @@ fn verdict(status: &ProcessStatus, kill: Option<KillCause>) -> Verdict {
         Some(Exit::Code(code)) => format!("Command exited with status {code}"),
         Some(Exit::Signal(signal)) => format!("Command terminated with signal {}", signal_text(signal)),
         None => "Command ended".to_owned(),
+    };
+    // Frameworks parse the exit status from the end of the message.
+    let text = match status.health_failure.as_ref().filter(|_| status.killed_as_unhealthy) {
+        Some(failure) => format!("Killed as unhealthy: {failure}. {text}"),
+        None => text,
     };
     let mut verdict = Verdict::executor(TaskState::TaskFailed, Some(text));
     if status.completion_time_reached {

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use proto::v1::tty_info::WindowSize;
-use proto::v1::{CommandInfo, ContainerInfo, container_info, environment};
+use proto::v1::{CommandInfo, ContainerInfo, environment};
 
 use super::volumes::{self, Sandboxes};
 use super::{Book, Effect, Executor, Framework, ProcessOwner, StartProcess, checks};
 use crate::config::PROCESS_PATH;
 use crate::store::layout::file_name;
+use crate::supervisor::fetch::FetcherSpec;
 use crate::supervisor::spec::{FILE_VERSION, Fetch, ImageSpec, ProcessSpec};
 
 /// Terminal of a task that does not say.
@@ -33,19 +34,17 @@ impl Book {
         let is_group = entry.group.is_some();
         let process_id = if is_group { process_id } else { run.container_id.clone() };
         let command = entry.info.command.clone().unwrap_or_default();
-        if is_group {
-            // All members of the group have that of their executor.
-            check_networks(run.info.container.as_ref())?;
-        }
         let image = self.image(entry.info.container.as_ref(), &command)?;
         let sandboxes = self.sandboxes(known, run, agent, is_group.then_some(task));
-        let mut volumes = volumes::read(entry.info.container.as_ref(), &sandboxes)?;
+        let mut volumes = self.container_volumes(entry.info.container.as_ref(), &sandboxes)?;
         if is_group {
             // A member has no link to its executor's volumes, but their mode applies to it.
             volumes.mount_persistent(&run.info.resources, &self.layout, false);
         }
-        volumes.mount_persistent(&entry.info.resources, &self.layout, image.is_some());
+        let has_image = image.is_some() || self.uses_containerd(entry.info.container.as_ref());
+        volumes.mount_persistent(&entry.info.resources, &self.layout, has_image);
         let checks = checks::read(&entry.info)?;
+        let setup = self.setup(run, Some(&entry.info))?;
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox);
         variables.push(("MESOS_TASK_ID".into(), task.to_owned()));
@@ -61,9 +60,13 @@ impl Book {
             variables.push(("TERM".into(), "xterm".into()));
         }
         variables.extend(environment_of(&command)?);
-        let limits = self.task_cgroup(&process_id, &entry.info);
+        let limits = self.task_cgroup(&process_id, run, &entry.info);
         let links = volumes::persistent(&entry.info.resources, &self.layout);
-        let limit = entry.info.max_completion_time.map(|limit| millis(limit.nanoseconds));
+        let limit = entry
+            .info
+            .max_completion_time
+            .map(|limit| millis(limit.nanoseconds))
+            .filter(|limit| *limit > 0);
         let grace = entry
             .info
             .kill_policy
@@ -79,8 +82,12 @@ impl Book {
             user: self.user(&command, &known.info.user),
             sandbox,
             fetch: fetches(&command),
+            fetcher: FetcherSpec::new(&self.options.tasks, self.layout.work_dir()),
+            setup,
             links,
             image,
+            container: None,
+            network: None,
             root: None,
             terminal,
             volumes: volumes.volumes,
@@ -93,6 +100,7 @@ impl Book {
             session: None,
             notify: self.layout.notify(),
         };
+        let spec = self.containerized(spec, run, Some(&entry.info))?;
         let directory = self.layout.process(framework, &run.container_id, &process_id);
         self.processes.insert(
             process_id.clone(),
@@ -127,8 +135,12 @@ impl Book {
         let command = run.info.command.clone().unwrap_or_default();
         let image = self.image(run.info.container.as_ref(), &command)?;
         let sandboxes = self.sandboxes(known, run, agent, None);
-        let mut volumes = volumes::read(run.info.container.as_ref(), &sandboxes)?;
-        volumes.mount_persistent(&run.info.resources, &self.layout, image.is_some());
+        let mut volumes = self.container_volumes(run.info.container.as_ref(), &sandboxes)?;
+        volumes.mount_persistent(
+            &run.info.resources,
+            &self.layout,
+            image.is_some() || self.has_containers(run),
+        );
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox);
         let grace = run.info.shutdown_grace_period.map(|grace| grace.nanoseconds);
@@ -143,7 +155,6 @@ impl Book {
         set("MESOS_LOCAL", String::new());
         set("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", proto::duration::format(grace));
         if known.info.checkpoint.unwrap_or(false) {
-            set("MESOS_CHECKPOINT", "1".into());
             set(
                 "MESOS_RECOVERY_TIMEOUT",
                 proto::duration::format(self.config.recovery_timeout),
@@ -154,6 +165,7 @@ impl Book {
         variables.retain(|(name, value)| name != "MESOS_LOCAL" || !value.is_empty());
         variables.extend(environment_of(&command)?);
         let limits = self.executor_cgroup(run);
+        let setup = self.setup(run, None)?;
         let links = volumes::persistent(&run.info.resources, &self.layout);
         let spec = ProcessSpec {
             version: FILE_VERSION,
@@ -165,8 +177,12 @@ impl Book {
             user: self.user(&command, &known.info.user),
             sandbox,
             fetch: fetches(&command),
+            fetcher: FetcherSpec::new(&self.options.tasks, self.layout.work_dir()),
+            setup,
             links,
             image,
+            container: None,
+            network: None,
             root: None,
             terminal: terminal_of(run.info.container.as_ref()),
             volumes: volumes.volumes,
@@ -179,6 +195,7 @@ impl Book {
             session: None,
             notify: self.layout.notify(),
         };
+        let spec = self.containerized(spec, run, None)?;
         let directory = self.layout.process(framework, &container_id, &container_id);
         self.processes.insert(
             container_id.clone(),
@@ -204,8 +221,18 @@ impl Book {
         let agent = self.agent_id().unwrap_or_default();
         let endpoint = self.pid.split_once('@').map(|(_, address)| address).unwrap_or_default();
         let sandbox = sandbox.display().to_string();
-        [
-            ("PATH", PROCESS_PATH.to_owned()),
+        let checkpoints = self
+            .frameworks
+            .get(framework)
+            .is_some_and(|known| known.info.checkpoint());
+        let mut variables = vec![("PATH".to_owned(), PROCESS_PATH.to_owned())];
+        if !self.config.ip.is_unspecified() {
+            // Otherwise libprocess resolves the host name, and aborts if that fails.
+            variables.push(("LIBPROCESS_IP".to_owned(), self.config.ip.to_string()));
+        }
+        variables.extend(self.options.tasks.executor_environment_variables.clone());
+        let own = [
+            ("MESOS_CHECKPOINT", u8::from(checkpoints).to_string()),
             ("MESOS_SANDBOX", sandbox.clone()),
             ("MESOS_DIRECTORY", sandbox),
             ("MESOS_FRAMEWORK_ID", framework.to_owned()),
@@ -214,10 +241,9 @@ impl Book {
             ("MESOS_SLAVE_PID", self.pid.clone()),
             ("MESOS_AGENT_ENDPOINT", endpoint.to_owned()),
             ("LIBPROCESS_PORT", "0".to_owned()),
-        ]
-        .into_iter()
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
+        ];
+        variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        variables
     }
 
     fn user(&self, command: &CommandInfo, framework_user: &str) -> Option<String> {
@@ -225,16 +251,17 @@ impl Book {
         (self.may_switch_user && !user.is_empty()).then(|| user.to_owned())
     }
 
-    /// The image of a container, if it has one.
+    /// The image of a container, if it comes from `--image_dir`.
     ///
     /// Errors: it asks for something that this agent does not have.
     fn image(&self, container: Option<&ContainerInfo>, command: &CommandInfo) -> Result<Option<ImageSpec>, String> {
         let refuse = |text: &str| Err(format!("Failed to launch container: {text}"));
-        let Some(container) = container else { return Ok(None) };
-        if container.r#type == container_info::Type::Docker as i32 || container.docker.is_some() {
-            return refuse("Docker containers are not supported: use a container of type MESOS");
+        let Some(container) = container.filter(|_| !self.uses_containerd(container)) else {
+            return Ok(None);
+        };
+        if container.docker.is_some() {
+            return refuse("'docker' needs a container of type DOCKER");
         }
-        check_networks(Some(container))?;
         let Some(image) = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()) else {
             return Ok(None);
         };
@@ -242,7 +269,7 @@ impl Book {
             return refuse("this agent supports only images of type DOCKER");
         };
         let Some(directory) = self.config.image_dir.clone() else {
-            return refuse("this agent has no images: it was started without --image_dir");
+            return refuse("this agent has no images: it was started without --image_dir or --containerd");
         };
         let mut variables = command
             .environment
@@ -278,17 +305,6 @@ impl Book {
             persistent: volumes::persistent(&run.info.resources, &self.layout),
             has_many_users: users.len() > 1,
         }
-    }
-}
-
-/// Refuses networks by name, which need plugins that this agent does not have.
-fn check_networks(container: Option<&ContainerInfo>) -> Result<(), String> {
-    let networks = container.iter().flat_map(|container| &container.network_infos);
-    match networks.filter_map(|network| network.name.as_deref()).next() {
-        Some(name) => Err(format!(
-            "Failed to launch container: this agent has no network '{name}': containers use the host network"
-        )),
-        None => Ok(()),
     }
 }
 
@@ -334,6 +350,7 @@ fn fetches(command: &CommandInfo) -> Vec<Fetch> {
         executable: uri.executable.unwrap_or(false),
         extract: uri.extract.unwrap_or(true),
         output_file: uri.output_file.clone(),
+        cache: uri.cache(),
     };
     command.uris.iter().map(fetch).collect()
 }

@@ -76,6 +76,7 @@ pub(super) fn executor_record(executor: &Executor) -> ExecutorRecord {
         exit_status: executor.exit_status,
         completed: executor.completed_micros.is_some(),
         completed_micros: executor.completed_micros.unwrap_or(0),
+        driver: executor.driver.as_ref().map(ToString::to_string),
         token: executor.token.map(libprocess::Token::expose),
     }
 }

@@ -154,6 +154,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         kind,
         container_id: record.container_id,
         agent_id: record.agent_id,
+        driver: record.driver.as_deref().and_then(libprocess::Upid::parse),
         token: record.token.as_deref().and_then(libprocess::Token::parse),
         state: if record.exit_status.is_some() {
             ExecutorState::Terminated
@@ -164,6 +165,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         is_subscribed: false,
         pid: None,
         exit_status: record.exit_status,
+        networks: Vec::new(),
         next_group,
         completed_micros: record.completed.then_some(record.completed_micros),
     })

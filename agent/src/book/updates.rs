@@ -70,6 +70,19 @@ impl Book {
             let process = entry.process.clone().filter(|_| is_group);
             status.container_status = Some(container_status(&ip, entry.pid, &container_id, process));
         }
+        if !executor.networks.is_empty()
+            && let Some(container) = &mut status.container_status
+        {
+            container.network_infos.clone_from(&executor.networks);
+        }
+        if status.reason == Some(Reason::ContainerLaunchFailed as i32) {
+            tracing::warn!(
+                framework_id = framework,
+                task_id = task,
+                cause = status.message(),
+                "a task failed to start"
+            );
+        }
         entry.task.state = status.state;
         let new_state = status.state;
         let cause = status
@@ -102,6 +115,7 @@ impl Book {
         }
         if is_terminal(new_state) {
             self.resize_executor(framework, &executor_id);
+            self.link_task_volumes(framework, &executor_id);
         }
         self.save_task(framework, task);
         if is_oldest {
@@ -417,6 +431,9 @@ pub(super) fn status_of(task: &str, verdict: Verdict) -> TaskStatus {
         } as i32),
         reason: verdict.reason.map(|reason| reason as i32),
         healthy: verdict.healthy,
+        limitation: (!verdict.limitation.is_empty()).then_some(proto::v1::TaskResourceLimitation {
+            resources: verdict.limitation,
+        }),
         ..Default::default()
     }
 }

@@ -161,7 +161,7 @@ impl Held {
 }
 
 /// A task of another user has to get to its directory, also where the agent runs with a strict umask.
-fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
+pub(super) fn let_others_pass(path: &Path, work_dir: &Path) -> Result<(), StoreError> {
     const PASS: u32 = 0o111;
     let above = path
         .ancestors()

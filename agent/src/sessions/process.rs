@@ -248,12 +248,20 @@ fn work_order(request: &Request, directory: &Path, has_terminal: bool) -> Result
         user: command.user.clone().filter(|_| request.may_switch_user).or(task.user),
         sandbox: task.sandbox,
         fetch: Vec::new(),
+        fetcher: Default::default(),
+        // The task must not choose which program an operator's command name refers to.
+        setup: crate::supervisor::setup::Setup {
+            searches_working_directory: false,
+            ..task.setup
+        },
         links: Vec::new(),
         session: Some(SessionSpec {
             task: request.task.clone(),
             join,
             has_terminal,
         }),
+        container: task.container,
+        network: task.network,
         image: None,
         root: task.root,
         terminal: None,

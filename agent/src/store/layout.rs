@@ -143,6 +143,16 @@ impl Layout {
         self.work_dir.join("images")
     }
 
+    /// Leases and image records; see [`crate::containers`].
+    pub(crate) fn containers(&self) -> PathBuf {
+        self.meta().join("runtime")
+    }
+
+    /// Docker's named volumes.
+    pub(crate) fn named_volumes(&self) -> PathBuf {
+        self.work_dir.join("volumes/docker")
+    }
+
     /// Directory of a persistent volume.
     pub(crate) fn volume(&self, resource: &proto::v1::Resource) -> Option<PathBuf> {
         let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;

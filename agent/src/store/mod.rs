@@ -7,6 +7,7 @@
 //! meta/lock                                   held by the one agent of this work_dir
 //! meta/notify                                 named pipe: supervisors tell which process changed
 //! meta/boot_id                                the kernel's boot id of the last start
+//! meta/reserve                                holds space for records on a full disk
 //! meta/agent                                  AgentRecord
 //! meta/denied                                 DeniedRecord
 //! meta/sessions/<n>/...                       supervisor files of sessions; nothing that a next agent needs
@@ -63,6 +64,10 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if crate::disk::is_full(source))
+    }
+
     pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| StoreError::Io {
@@ -107,29 +112,35 @@ impl Changes {
     /// Prepares the directories of the records. Others may make their own in them only afterwards: those would be removed, or
     /// make a new directory pass for one that is durable.
     pub(crate) fn make_way(&mut self) -> Result<(), StoreError> {
-        std::mem::take(&mut self.renewed)
-            .iter()
-            .try_for_each(|path| remove(path))?;
+        self.renewed.iter().try_for_each(|path| remove(path))?;
+        self.renewed.clear();
         for directory in self.writes.keys().filter_map(|path| path.parent()) {
-            let parents = create_volatile(directory)?;
-            self.unsynced.extend(parents.into_iter().map(Path::to_path_buf));
+            // Noted first: a failed attempt may create some of them.
+            let missing = directory.ancestors().take_while(|it| !it.is_dir());
+            self.unsynced
+                .extend(missing.filter_map(Path::parent).map(Path::to_path_buf));
+            create_volatile(directory)?;
         }
         Ok(())
     }
 
     /// Makes every change durable, removals last: what they hold may be needed until its successor is there.
+    /// Can be repeated after an error.
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         self.make_way()?;
-        for (path, content) in std::mem::take(&mut self.writes) {
-            atomic::write(&path, &content).map_err(StoreError::io("write", &path))?;
+        while let Some(record) = self.writes.first_entry() {
+            let path = record.key();
+            atomic::write(path, record.get()).map_err(StoreError::io("write", path))?;
             if let Some(synced) = path.parent() {
                 self.unsynced.remove(synced);
             }
+            record.remove();
         }
-        sync_directories(std::mem::take(&mut self.unsynced).iter().map(PathBuf::as_path))?;
-        std::mem::take(&mut self.removals)
-            .iter()
-            .try_for_each(|path| remove(path))
+        sync_directories(self.unsynced.iter().map(PathBuf::as_path))?;
+        self.unsynced.clear();
+        self.removals.iter().try_for_each(|path| remove(path))?;
+        self.removals.clear();
+        Ok(())
     }
 }
 

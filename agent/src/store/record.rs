@@ -101,6 +101,9 @@ pub(crate) struct ExecutorRecord {
     /// What a custom executor authenticates with.
     #[prost(string, optional, tag = "8")]
     pub(crate) token: Option<String>,
+    /// The libprocess address of a v0 executor.
+    #[prost(string, optional, tag = "9")]
+    pub(crate) driver: Option<String>,
 }
 
 /// One task.

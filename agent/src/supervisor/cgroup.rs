@@ -33,6 +33,8 @@ const LINK_PREFIX: &str = "linked-";
 pub(crate) struct Groups {
     /// Below it each process has a group with limits; `None` where the host allows none.
     pub(crate) limits: Option<Root>,
+    /// Without `limits`, the same for containers that containerd runs: Docker limits them whatever `--isolation` says.
+    pub(crate) containers: Option<Root>,
     /// Where supervisors go; see [`super::shelter`].
     pub(crate) supervisors: Vec<PathBuf>,
 }
@@ -87,14 +89,44 @@ impl<'a> Cgroup<'a> {
     /// Creates the group and sets its limits.
     pub(crate) fn create(spec: &'a CgroupSpec) -> io::Result<Self> {
         let group = Cgroup(spec);
+        let _lock = spec.parent.as_deref().map(lock).transpose()?;
+        if let Some(parent) = &spec.parent {
+            Cgroup(parent).prepare_for_members()?;
+        }
         group.directories().try_for_each(fs::create_dir_all)?;
         group.set_limits(spec.memory_bytes)?;
         Ok(group)
     }
 
+    /// The first member of a task group creates the shared group, and the last one removes it.
+    fn prepare_for_members(&self) -> io::Result<()> {
+        // runc removes a member's group by itself, so the shared one may be left in only some hierarchies.
+        if self.0.path.exists() {
+            self.directories().try_for_each(fs::create_dir_all)?;
+            self.update_limits()?;
+        } else {
+            Cgroup::create(self.0)?;
+        }
+        if self.is_v1() {
+            // Not the default before Linux 5.11.
+            return write_where_known(self.directories(), "memory.use_hierarchy", "1");
+        }
+        let offered = unless_gone(fs::read_to_string(self.0.path.join("cgroup.controllers")))?;
+        let enable = |name| fs::write(self.0.path.join("cgroup.subtree_control"), format!("+{name}"));
+        offered
+            .split_whitespace()
+            .filter(|name| CONTROLLERS.contains(name))
+            .try_for_each(enable)
+    }
+
     /// Gives a group in use these limits. That of memory is never lowered, as in Mesos: the kernel would kill for it, and an
     /// executor does not free the memory of a task the moment that ends.
     pub(crate) fn resize(&self) -> io::Result<()> {
+        let _lock = lock(self.0)?;
+        self.update_limits()
+    }
+
+    fn update_limits(&self) -> io::Result<()> {
         let file = if self.is_v1() { v1::MEMORY_LIMIT } else { "memory.max" };
         let present = unless_gone(fs::read_to_string(self.0.path.join(file)))?;
         let present = present.trim().parse::<u64>().ok();
@@ -124,10 +156,13 @@ impl<'a> Cgroup<'a> {
         let text = |value: Option<u64>| value.map(|value| value.to_string());
         set("memory.max", text(memory_bytes).or_else(|| Some("max".to_owned())))?;
         set("cpu.weight", text(spec.cpu_weight))?;
-        let cpu_max = spec
-            .cpu_max_micros
-            .map(|micros| format!("{micros} {CPU_PERIOD_MICROS}"));
-        set("cpu.max", cpu_max)?;
+        let quota = text(spec.cpu_max_micros).unwrap_or_else(|| "max".to_owned());
+        // A kernel may lack CPU bandwidth control, which matters only if there is a cap.
+        let has_cap = spec.cpu_max_micros.is_some() || spec.path.join("cpu.max").exists();
+        set("cpu.max", has_cap.then(|| format!("{quota} {CPU_PERIOD_MICROS}")))?;
+        if spec.limits_swap {
+            write_where_known([&spec.path], "memory.swap.max", memory_bytes.map_or("max", |_| "0"))?;
+        }
         set("pids.max", text(spec.pids_max))
     }
 
@@ -148,7 +183,8 @@ impl<'a> Cgroup<'a> {
 
     /// Moves the calling process out again, into a neighbour that has no limits.
     pub(crate) fn leave(&self) -> io::Result<()> {
-        self.directories().try_for_each(|directory| {
+        let top = Cgroup(self.0.parent.as_deref().unwrap_or(self.0));
+        top.directories().try_for_each(|directory| {
             let neighbour = directory.with_file_name("supervisors");
             fs::create_dir_all(&neighbour)?;
             fs::write(neighbour.join("cgroup.procs"), "0")
@@ -194,7 +230,7 @@ impl<'a> Cgroup<'a> {
         }
     }
 
-    fn processes(&self) -> io::Result<Vec<Pid>> {
+    pub(crate) fn processes(&self) -> io::Result<Vec<Pid>> {
         let mut processes = Vec::new();
         let mut groups = deepest_first(&self.0.path)?;
         for target in linked(&self.0.path)? {
@@ -227,13 +263,27 @@ impl<'a> Cgroup<'a> {
 
     /// Removes the group and those below it; fails while something still lives in them.
     pub(crate) fn remove(&self) -> io::Result<()> {
+        let _lock = self.0.parent.as_deref().map(lock).transpose()?;
         for directory in self.directories() {
             for group in deepest_first(directory)? {
                 unless_gone(fs::remove_dir(group))?;
             }
         }
-        Ok(())
+        let Some(parent) = &self.0.parent else { return Ok(()) };
+        Cgroup(parent)
+            .directories()
+            .try_for_each(|directory| match unless_gone(fs::remove_dir(directory)) {
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),
+                removed => removed,
+            })
     }
+}
+
+/// Serializes changes to a group that the agent and several supervisors use.
+fn lock(group: &CgroupSpec) -> io::Result<fs::File> {
+    let root = fs::File::open(group.path.parent().unwrap_or(&group.path))?;
+    root.lock()?;
+    Ok(root)
 }
 
 /// The systemd slices that belong to a container, although systemd cannot place them inside it. The container claims the
@@ -342,7 +392,7 @@ mod tests {
             cpu_weight: None,
             cpu_max_micros: Some(150_000),
             pids_max: Some(100),
-            oom_score_adj: None,
+            ..Default::default()
         };
         let cgroup = Cgroup::create(&spec).unwrap();
         let read = |name: &str| fs::read_to_string(spec.path.join(name)).ok();

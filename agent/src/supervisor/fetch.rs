@@ -1,243 +1,160 @@
 //! Copies the files a command asks for (`CommandInfo.uris`) into the sandbox.
 //!
-//! Local files (`file://` and absolute paths), and what `curl` fetches. It runs as the task's user, so that a task can never get at a
-//! file its user may not read. Must never follow a name out of the sandbox.
+//! Every tool runs as the task's user, so that a task never reads or writes a file that its user may not.
+//! Source: Mesos `src/launcher/fetcher.cpp`.
 
-use std::os::unix::process::CommandExt;
+pub(crate) mod cache;
+mod source;
+mod tools;
+
+use std::fs::{File, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
-use std::process::Command;
+use std::process::Stdio;
 
-use super::spec::Fetch;
-use super::user::Identity;
+use serde::{Deserialize, Serialize};
 
-/// Archives that are unpacked, by the end of their name, with the command that does it.
-const ARCHIVES: [(&str, &[&str]); 8] = [
-    (".tar", &["tar", "-xf"]),
-    (".tar.gz", &["tar", "-xzf"]),
-    (".tgz", &["tar", "-xzf"]),
-    (".tar.bz2", &["tar", "-xjf"]),
-    (".tbz2", &["tar", "-xjf"]),
-    (".tar.xz", &["tar", "-xJf"]),
-    (".txz", &["tar", "-xJf"]),
-    (".zip", &["unzip", "-o", "-q"]),
-];
+use self::cache::Cache;
+use self::source::Source;
+use self::tools::Tools;
+use super::spec::{Fetch, ProcessSpec};
+use crate::TaskSettings;
 
-/// How `curl` fetches: errors of the server are errors, redirects are followed, and a server that sends nothing for a minute is given
-/// up, as by an unmodified agent.
-const CURL: [&str; 14] = [
-    // First, or the user's own settings are read.
-    "-q",
-    "--fail",
-    "--silent",
-    "--show-error",
-    "--location",
-    "--globoff",
-    "--proto-redir",
-    "=http,https,ftp,ftps",
-    "--connect-timeout",
-    "30",
-    "--speed-limit",
-    "1",
-    "--speed-time",
-    "60",
-];
+/// The error of a fetch whose task was killed.
+pub(super) const CANCELLED: &str = "killed while fetching";
 
-/// Where a file comes from.
-#[derive(Debug, PartialEq, Eq)]
-enum Source {
-    Local(PathBuf),
-    /// The name behind the last slash.
-    Remote(String),
+const TAR_SUFFIXES: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
+
+/// The agent's fetcher flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FetcherSpec {
+    cache: Cache,
+    /// 0 for no limit.
+    stall_seconds: u64,
+    frameworks_home: Option<PathBuf>,
+    hadoop_home: Option<PathBuf>,
 }
 
-/// Places one file into `sandbox`.
+impl FetcherSpec {
+    pub(crate) fn new(settings: &TaskSettings, work_dir: &Path) -> Self {
+        FetcherSpec {
+            cache: Cache::new(settings, work_dir),
+            stall_seconds: settings.fetcher_stall_timeout.as_secs_f64().ceil() as u64,
+            frameworks_home: settings.frameworks_home.clone(),
+            hadoop_home: settings.hadoop_home.clone(),
+        }
+    }
+}
+
+/// Fetches all URIs of the process whose supervisor owns `directory`.
 ///
-/// Errors: a sentence for the task's status: the URI cannot be fetched, the name leaves the sandbox, or a command failed.
-pub(crate) fn fetch(item: &Fetch, sandbox: &Path, identity: Option<&Identity>) -> Result<(), String> {
-    let source = source(&item.uri)?;
-    let own_name = match &source {
-        Source::Local(path) => path.file_name().map(PathBuf::from),
-        Source::Remote(name) => Some(PathBuf::from(name)),
-    };
-    let name = match &item.output_file {
-        Some(name) => PathBuf::from(name),
-        None => own_name.ok_or_else(|| format!("URI '{}' does not name a file", item.uri))?,
-    };
-    if name.components().any(|part| !matches!(part, Component::Normal(_))) {
-        return Err(format!(
-            "output file '{}' of URI '{}' is not inside the sandbox",
-            name.display(),
-            item.uri
-        ));
+/// Errors: [`CANCELLED`], or a message for the task's status.
+pub(super) fn fetch_all(
+    spec: &ProcessSpec,
+    identity: Option<&super::user::Identity>,
+    directory: &Path,
+) -> Result<(), String> {
+    let tools = Tools::new(spec, identity, directory);
+    spec.fetch.iter().try_for_each(|item| {
+        fetch(item, spec, &tools).map_err(|error| match error == CANCELLED {
+            true => error,
+            false => format!("cannot fetch URI '{}': {error}", source::redacted(&item.uri)),
+        })
+    })
+}
+
+fn fetch(item: &Fetch, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<(), String> {
+    let source = Source::parse(&item.uri, &spec.fetcher)?;
+    let name = item.output_file.as_deref().or(source.file_name());
+    let name = name.ok_or("it does not name a file")?;
+    let is_inside = |part| matches!(part, Component::Normal(_) | Component::CurDir);
+    let base_name = name.rsplit('/').next().unwrap_or(name);
+    if matches!(base_name, "" | ".") || !Path::new(name).components().all(is_inside) {
+        return Err(format!("output file '{name}' is not inside the sandbox"));
     }
-    let target = sandbox.join(&name);
-    if let Some(parent) = name.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        run(
-            Command::new("mkdir").arg("-p").arg("--").arg(sandbox.join(parent)),
-            sandbox,
-            identity,
-        )?;
+    // The prefix keeps tools from taking the name for an option or a remote file.
+    let target = format!("./{name}");
+    if let Some((parent, _)) = name.rsplit_once('/') {
+        tools.run(&["mkdir", "-p", "--", parent], Stdio::null())?;
     }
-    let mut copy = match &source {
-        Source::Local(path) => {
-            let mut copy = Command::new("cp");
-            copy.arg("-L").arg("--").arg(path).arg(&target);
-            copy
+    let cached = match item.cache {
+        true => from_cache(&source, &item.uri, spec, tools)?,
+        false => None,
+    };
+    let is_cached = cached.is_some();
+    let mut is_executable = item.executable;
+    match cached {
+        Some(file) => {
+            is_executable |= file.metadata().is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
+            tools.run(&["sh", "-c", "exec cat > \"$0\"", &target], file.into())?;
         }
-        Source::Remote(_) => {
-            let mut copy = Command::new("curl");
-            copy.args(CURL).arg("--output").arg(&target).arg("--url").arg(&item.uri);
-            copy
-        }
-    };
-    run(&mut copy, sandbox, identity)?;
-    if item.executable {
-        return run(
-            Command::new("chmod").arg("a+x").arg("--").arg(&target),
-            sandbox,
-            identity,
-        );
+        None => tools.download(source.command(Some(&target), &spec.fetcher), Stdio::null())?,
     }
-    if item.extract
-        && let Some(command) = unpacker(&name)
+    if is_executable {
+        tools.run(&["chmod", "755", &target], Stdio::null())?;
+    }
+    if item.executable || !item.extract {
+        return Ok(());
+    }
+    // Mesos recognizes a cached archive by its URI, and leaves only its contents in the sandbox.
+    for name in [Some(base_name), source.file_name().filter(|_| item.cache)]
+        .into_iter()
+        .flatten()
     {
-        return run(
-            Command::new(command[0]).args(&command[1..]).arg(&target),
-            sandbox,
-            identity,
-        );
+        if name
+            .strip_suffix(".gz")
+            .is_some_and(|plain| Path::new(&target) == Path::new(".").join(plain))
+        {
+            // `output_file` is the name of the decompressed file.
+            return tools.run(
+                &["sh", "-c", "exec < \"$0\" && rm \"$0\" && gzip -dc > \"$0\"", &target],
+                Stdio::null(),
+            );
+        }
+        if extract(&target, name, tools)? {
+            if is_cached {
+                tools.run(&["rm", "-f", &target], Stdio::null())?;
+            }
+            break;
+        }
     }
     Ok(())
 }
 
-fn source(uri: &str) -> Result<Source, String> {
-    let path = match uri.split_once("://") {
-        Some(("file", rest)) => rest.strip_prefix("localhost").unwrap_or(rest),
-        Some(("http" | "https" | "ftp" | "ftps", rest)) => {
-            let name = rest.split_once('/').and_then(|(_, path)| path.rsplit('/').next());
-            let name = name.filter(|name| !name.is_empty());
-            let name = name.ok_or_else(|| format!("URI '{uri}' does not name a file"))?;
-            return Ok(Source::Remote(name.to_owned()));
+fn from_cache(source: &Source, uri: &str, spec: &ProcessSpec, tools: &Tools<'_>) -> Result<Option<File>, String> {
+    let download = |entry: &File| {
+        let failed = |error| format!("cannot write to the fetcher cache: {error}");
+        tools.download(
+            source.command(None, &spec.fetcher),
+            entry.try_clone().map_err(failed)?.into(),
+        )?;
+        if source.is_executable() {
+            entry.set_permissions(Permissions::from_mode(0o700)).map_err(failed)?;
         }
-        Some((scheme, _)) => {
-            return Err(format!(
-                "cannot fetch URI '{uri}': this agent supports paths, file, http, https, ftp and ftps, not {scheme}"
-            ));
-        }
-        None => uri,
+        Ok(())
     };
-    if !path.starts_with('/') {
-        return Err(format!("cannot fetch URI '{uri}': the path is not absolute"));
-    }
-    Ok(Source::Local(PathBuf::from(path)))
+    let user = spec.user.as_deref().unwrap_or_default();
+    spec.fetcher.cache.get(user, uri, download, || tools.check_cancelled())
 }
 
-fn unpacker(name: &Path) -> Option<&'static [&'static str]> {
-    let name = name.file_name()?.to_str()?;
-    ARCHIVES
-        .iter()
-        .find(|(end, _)| name.ends_with(end))
-        .map(|(_, command)| *command)
-}
-
-fn run(command: &mut Command, sandbox: &Path, identity: Option<&Identity>) -> Result<(), String> {
-    command.current_dir(sandbox);
-    if let Some(identity) = identity {
-        command.uid(identity.uid).gid(identity.gid);
+/// Extracts `archive` into the sandbox if `name` is that of an archive; returns whether it is.
+fn extract(archive: &str, name: &str, tools: &Tools<'_>) -> Result<bool, String> {
+    // Without `-o`, root would restore the archive's owners.
+    let tar = || tools.run(&["tar", "-xof", archive], Stdio::null());
+    // Exit status 1 is a warning.
+    let unzip = || tools.run(&["sh", "-c", "unzip -oq \"$0\" || [ $? = 1 ]", archive], Stdio::null());
+    // In Mesos the content determines the format, whatever the suffix says.
+    if TAR_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
+        tar().or_else(|error| unzip().map_err(|_| error))?;
+    } else if name.ends_with(".zip") {
+        unzip().or_else(|error| tar().map_err(|_| error))?;
+    } else if let Some(plain) = name.strip_suffix(".gz") {
+        tools.run(
+            &["sh", "-c", "gzip -dc < \"$0\" > \"$1\"", archive, plain],
+            Stdio::null(),
+        )?;
+    } else {
+        return Ok(false);
     }
-    let output = command
-        .process_group(0)
-        .output()
-        .map_err(|error| format!("cannot run {:?}: {error}", command.get_program()))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{:?} failed: {}", command.get_program(), said.trim()))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Read, Write};
-
-    use super::*;
-
-    fn item(uri: &str) -> Fetch {
-        Fetch {
-            uri: uri.into(),
-            executable: false,
-            extract: true,
-            output_file: None,
-        }
-    }
-
-    #[test]
-    fn paths_are_absolute_and_other_sources_have_a_name() {
-        let local = Ok(Source::Local("/etc/hosts".into()));
-        assert_eq!(source("file:///etc/hosts"), local);
-        assert_eq!(source("/etc/hosts"), local);
-        assert_eq!(source("http://h:1/a/x.tgz"), Ok(Source::Remote("x.tgz".to_owned())));
-        for (uri, refusal) in [
-            ("hdfs://h/x", "not hdfs"),
-            ("relative/x", "not absolute"),
-            ("https://h", "does not name a file"),
-            ("https://h/a/", "does not name a file"),
-        ] {
-            assert!(source(uri).unwrap_err().contains(refusal), "{uri}");
-        }
-    }
-
-    #[test]
-    #[ignore = "needs curl"]
-    fn a_file_comes_from_a_web_server_or_the_refusal_is_told() {
-        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let uri = format!("http://{}/a/program", server.local_addr().unwrap());
-        let answers = std::thread::spawn(move || {
-            for answer in ["200 OK\r\nContent-Length: 7", "404 Not Found\r\nContent-Length: 0"] {
-                let (mut client, _) = server.accept().unwrap();
-                let mut request = [0; 1024];
-                assert!(client.read(&mut request).unwrap() > 0);
-                let body = if answer.starts_with("200") { "content" } else { "" };
-                write!(client, "HTTP/1.1 {answer}\r\nConnection: close\r\n\r\n{body}").unwrap();
-            }
-        });
-        let sandbox = tempfile::tempdir().unwrap();
-        fetch(&item(&uri), sandbox.path(), None).unwrap();
-        let copy = std::fs::read_to_string(sandbox.path().join("program")).unwrap();
-        assert_eq!(copy, "content");
-        assert!(fetch(&item(&uri), sandbox.path(), None).unwrap_err().contains("404"));
-        answers.join().unwrap();
-    }
-
-    #[test]
-    fn a_file_is_copied_under_its_own_or_the_given_name_and_never_outside() {
-        let sandbox = tempfile::tempdir().unwrap();
-        let source = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(source.path(), "content").unwrap();
-        let uri = source.path().to_str().unwrap();
-        fetch(&item(uri), sandbox.path(), None).unwrap();
-        let copy = sandbox.path().join(source.path().file_name().unwrap());
-        assert_eq!(std::fs::read_to_string(copy).unwrap(), "content");
-
-        let named = Fetch {
-            output_file: Some("in/side".into()),
-            executable: true,
-            ..item(uri)
-        };
-        fetch(&named, sandbox.path(), None).unwrap();
-        assert_eq!(
-            std::fs::read_to_string(sandbox.path().join("in/side")).unwrap(),
-            "content"
-        );
-
-        let outside = Fetch {
-            output_file: Some("../out".into()),
-            ..item(uri)
-        };
-        assert!(
-            fetch(&outside, sandbox.path(), None)
-                .unwrap_err()
-                .contains("not inside the sandbox")
-        );
-    }
+    Ok(true)
 }

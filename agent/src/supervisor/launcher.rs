@@ -8,6 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
 use super::SUBCOMMAND;
+use super::init::Init;
 use super::mounts::{self, Plan};
 use super::spec::{ProcessSpec, VolumeSource};
 use super::user::{self, Identity};
@@ -83,9 +85,13 @@ pub(super) fn start(
     outputs: Outputs,
 ) -> Result<Child, String> {
     let is_direct = surroundings.join.is_none() && !spec.has_own_files() && surroundings.input != Input::Terminal;
-    if is_direct {
-        let identity = identity_of(spec)?;
-        let mut command = program(spec, identity.as_ref())?;
+    let identity = identity_of(spec)?;
+    // `Command` cannot set supplementary groups.
+    if is_direct && !spec.setup.needs_launcher() && groups_of(spec, identity.as_ref())?.len() <= 1 {
+        let mut command = program(spec)?;
+        if let Some(identity) = identity {
+            command.uid(identity.uid).gid(identity.gid);
+        }
         let input = match surroundings.input {
             Input::Null => Stdio::null(),
             _ => Stdio::inherit(),
@@ -108,7 +114,7 @@ pub(super) fn start(
     if surroundings.input != Input::Terminal {
         launcher.process_group(0);
     }
-    let mut child = spawn(&mut launcher, spec, surroundings)?;
+    let (mut child, init) = spawn(&mut launcher, spec, surroundings)?;
     // With its end of the socket, which must not be held here.
     drop(launcher);
     let order = Order {
@@ -117,7 +123,12 @@ pub(super) fn start(
         mask: MASK.get().map(Mode::bits),
     };
     match converse(own, &order, secrets) {
-        Ok(()) => Ok(child),
+        Ok(()) => {
+            if let Some(init) = init {
+                init.detach();
+            }
+            Ok(child)
+        }
         Err(reason) => {
             // It ends by itself after an error; whatever else is wrong with it must not go on.
             child.kill().and_then(|()| child.wait()).map_err(failed)?;
@@ -148,24 +159,30 @@ fn as_inherited<T>(start: impl FnOnce() -> T) -> T {
 }
 
 /// Starts a launcher. With the files of an image it sees no processes but those of its container, where root may arrange that.
-fn spawn(launcher: &mut Command, spec: &ProcessSpec, surroundings: &Surroundings) -> Result<Child, String> {
+fn spawn(
+    launcher: &mut Command,
+    spec: &ProcessSpec,
+    surroundings: &Surroundings,
+) -> Result<(Child, Option<Init>), String> {
     let failed = |error: std::io::Error| format!("cannot start a launcher: {error}");
-    if spec.root.is_none() || !geteuid().is_root() {
-        return launcher.spawn().map_err(failed);
+    if (spec.root.is_none() && !spec.setup.has_private_pids) || !geteuid().is_root() {
+        return Ok((launcher.spawn().map_err(failed)?, None));
     }
     let separate = || match surroundings.join {
         Some(pid) => {
             let path = format!("/proc/{pid}/ns/pid");
             let other = File::open(&path).map_err(|error| format!("cannot open {path}: {error}"))?;
             setns(other, CloneFlags::CLONE_NEWPID)
+                .map(|()| None)
                 .map_err(|error| format!("cannot enter the PID namespace of process {pid}: {error}"))
         }
         None => unshare(CloneFlags::CLONE_NEWPID)
-            .map_err(|error| format!("this agent may not create a PID namespace: {error}")),
+            .map_err(|error| format!("this agent may not create a PID namespace: {error}"))
+            .and_then(|()| Init::start(&surroundings.scratch).map(Some)),
     };
     // Who has chosen where its processes are born cannot start threads any more: a thread that does nothing else.
     std::thread::scope(|scope| {
-        let born = scope.spawn(|| separate().and_then(|()| launcher.spawn().map_err(failed)));
+        let born = scope.spawn(|| separate().and_then(|init| Ok((launcher.spawn().map_err(failed)?, init))));
         born.join()
             .unwrap_or_else(|_| Err("starting a launcher panicked".into()))
     })
@@ -233,19 +250,29 @@ fn prepare(supervisor: &UnixStream) -> Result<Command, String> {
     // Before the files of the host are covered by volumes.
     let identity = identity_of(&spec)?;
     let input = input_of_parent(surroundings.input, identity.as_ref())?;
+    let groups = groups_of(&spec, identity.as_ref())?;
+    spec.setup.enter_namespaces(surroundings.join)?;
     match surroundings.join {
         Some(pid) => mounts::join(pid)?,
-        // Only a terminal to take.
         None if !spec.has_own_files() => {}
-        None => mounts::enter_own(Plan {
-            scratch: &surroundings.scratch,
-            sandbox: &spec.sandbox,
-            root: spec.root.as_ref(),
-            volumes: spec.volumes.iter().zip(secrets).collect(),
-            owner: identity.as_ref(),
-        })?,
+        None => {
+            let (files, contents): (Vec<_>, Vec<_>) = spec.setup.hostname_files()?.into_iter().unzip();
+            mounts::enter_own(Plan {
+                scratch: &surroundings.scratch,
+                sandbox: &spec.sandbox,
+                root: spec.root.as_ref(),
+                volumes: files
+                    .iter()
+                    .zip(contents)
+                    .chain(spec.volumes.iter().zip(secrets))
+                    .collect(),
+                owner: identity.as_ref(),
+            })?;
+            spec.setup.mount_proc_and_shm()?;
+        }
     }
-    let mut command = program(&spec, identity.as_ref())?;
+    spec.setup.drop_privileges(identity.as_ref(), &groups)?;
+    let mut command = program(&spec)?;
     command.stdin(input);
     Ok(command)
 }
@@ -301,27 +328,40 @@ pub(super) fn identity_of(spec: &ProcessSpec) -> Result<Option<Identity>, String
     spec.user.as_deref().map_or(Ok(None), user::switch_to)
 }
 
-fn program(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Command, String> {
+fn groups_of(spec: &ProcessSpec, identity: Option<&Identity>) -> Result<Vec<nix::unistd::Gid>, String> {
+    // The host's groups mean nothing in an image.
+    let user = spec.user.as_deref().zip(identity).filter(|_| spec.root.is_none());
+    user.map_or(Ok(Vec::new()), |(name, identity)| user::groups(name, identity))
+}
+
+fn program(spec: &ProcessSpec) -> Result<Command, String> {
+    let directory = spec.root.as_ref().map_or(&spec.sandbox, |root| &root.directory);
     let value = spec.value.as_deref();
     let mut command = if spec.shell {
         let mut command = Command::new("/bin/sh");
-        command.arg("-c").arg(value.ok_or("Shell command is not specified")?);
+        command
+            .arg0("sh")
+            .arg("-c")
+            .arg(value.ok_or("Shell command is not specified")?);
         command
     } else {
-        let mut command = Command::new(value.ok_or("Executable is not specified")?);
+        let value = value.ok_or("Executable is not specified")?;
+        let local = directory.join(value);
+        let is_local = spec.setup.searches_working_directory
+            && !value.contains('/')
+            && local
+                .metadata()
+                .is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0);
+        let mut command = Command::new(if is_local { local } else { value.into() });
         if let Some((name, rest)) = spec.arguments.split_first() {
             command.arg0(name).args(rest);
         }
         command
     };
-    let directory = spec.root.as_ref().map_or(&spec.sandbox, |root| &root.directory);
     command
         .current_dir(directory)
         .env_clear()
         .envs(spec.environment.iter().map(|(name, value)| (name, value)));
-    if let Some(identity) = identity {
-        command.uid(identity.uid).gid(identity.gid);
-    }
     Ok(command)
 }
 

@@ -8,14 +8,17 @@
 
 pub(crate) mod cgroup;
 mod checks;
+mod container;
 pub(crate) mod counter;
-mod fetch;
+pub(crate) mod fetch;
 mod images;
+mod init;
 mod launcher;
 mod mounts;
 mod reaper;
 mod run;
 mod session;
+pub(crate) mod setup;
 pub(crate) mod shelter;
 pub(crate) mod spec;
 pub(crate) mod terminal;
@@ -29,6 +32,7 @@ use std::process::ExitCode;
 
 pub use launcher::LAUNCH;
 
+use crate::disk::Reserve;
 use crate::store::atomic;
 use counter::Counter;
 use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
@@ -56,7 +60,10 @@ pub fn executor_main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode 
         return ExitCode::from(2);
     };
     if directory.as_os_str() == LAUNCH {
-        return launcher::main();
+        return match arguments.next() {
+            Some(word) if word == init::INIT => init::main(),
+            _ => launcher::main(),
+        };
     }
     let supervised = match arguments.next() {
         Some(word) if word == UNASSIGNED => supervise_assigned(),
@@ -86,11 +93,21 @@ fn supervise_assigned() -> Result<(), String> {
     supervise(directory)
 }
 
+/// Leaves the agent's session, so that a task has neither its terminal nor the signals from that.
+fn detach() -> std::io::Result<()> {
+    use nix::unistd::{Pid, getpgid, getpgrp, setpgid, setsid};
+    setup::close_inherited_descriptors()?;
+    if getpgrp() == Pid::this() {
+        // The leader of a process group cannot create a session.
+        setpgid(Pid::this(), getpgid(Some(Pid::parent()))?)?;
+    }
+    setsid()?;
+    Ok(())
+}
+
 fn supervise(directory: &Path) -> Result<(), String> {
-    // Out of the agent's session and process group: a signal to those must not reach the task. Fails only when this
-    // process leads a group already, which is as good.
-    if let Err(error) = nix::unistd::setsid() {
-        eprintln!("setsid: {error}");
+    if let Err(error) = detach() {
+        eprintln!("cannot detach from the agent: {error}");
     }
     let lock_path = directory.join(names::LOCK);
     let lock = atomic::create(&lock_path).map_err(|error| format!("cannot create {}: {error}", lock_path.display()))?;
@@ -126,6 +143,7 @@ fn supervise(directory: &Path) -> Result<(), String> {
     };
     let result = match result {
         Ok(()) => Ok(()),
+        Err(failure) if failure == fetch::CANCELLED => reporter.report(&run::killed_before_start()),
         Err(failure) => reporter.report(&ProcessStatus::failed(failure)),
     };
     // Its environment may hold secrets.
@@ -149,10 +167,10 @@ impl Reporter<'_> {
         let text = serde_json::to_vec(status).map_err(|error| format!("cannot encode the status: {error}"))?;
         let path = self.directory.join(names::STATUS);
         // Only the end of a process outlives its host.
-        let written = match status.phase == Phase::Exited {
+        let written = Reserve::beside(&self.spec.notify).retry(|| match status.phase == Phase::Exited {
             true => self.sync_parents().and_then(|()| atomic::write(&path, &text)),
             false => atomic::write_volatile(&path, &text),
-        };
+        });
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         self.poke(&self.spec.container_id);
         Ok(())

@@ -77,6 +77,12 @@ impl Reaper {
         }
     }
 
+    /// Reaps one process, in a supervisor whose task is not its child.
+    pub(super) fn reap(&self, pid: Pid) {
+        while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {}
+        self.take(pid);
+    }
+
     fn take(&self, pid: Pid) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let awaited = state.awaited.remove(&pid.as_raw());

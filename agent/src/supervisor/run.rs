@@ -1,7 +1,7 @@
 //! The life of one process: prepare the sandbox, start, wait, kill on order or when its time is up, clean up.
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use proto::v1::tty_info::WindowSize;
 use super::Reporter;
 use super::cgroup::Cgroup;
 use super::checks::{self, Finding, Subject};
+use super::container::Supervisor;
 use super::counter::Counter;
 use super::images;
 use super::launcher::{self, Input, Outputs, Surroundings};
@@ -26,6 +27,7 @@ use super::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use super::terminal::{self, Terminal};
 use super::user::Identity;
 use crate::beneath;
+use crate::containers::network::Network;
 use crate::store::atomic;
 
 /// Rounds of killing what a task left behind; each round kills what the one before brought to light.
@@ -48,6 +50,14 @@ pub(super) enum Event {
     Ended,
     /// A check of the process has news.
     Found(Finding),
+}
+
+/// What [`watch`] wants done to the process.
+pub(super) enum Order {
+    /// Begin the grace period.
+    Terminate,
+    Signal(Signal),
+    Kill,
 }
 
 /// Runs the process of `spec` to its end.
@@ -82,6 +92,31 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     let spec = with_image.as_ref().unwrap_or(spec);
     let identity = launcher::identity_of(spec)?;
     let logs = prepare_sandbox(spec, identity.as_ref(), reporter)?;
+    let status = match &spec.container {
+        Some(container) => Supervisor {
+            spec,
+            container,
+            inbox,
+            events,
+            reporter,
+        }
+        .run(logs, secrets),
+        None => run_child(spec, logs, secrets, &inbox, events, reporter),
+    };
+    reporter.report(&status?)
+}
+
+/// Runs a process whose sandbox is prepared as a child of this one, and cleans up after it.
+fn run_child(
+    spec: &ProcessSpec,
+    logs: Logs,
+    secrets: Vec<Vec<u8>>,
+    inbox: &Receiver<Event>,
+    events: SyncSender<Event>,
+    reporter: &Reporter<'_>,
+) -> Result<ProcessStatus, String> {
+    let (spec, network) = Network::for_process(spec)?;
+    let (spec, directory) = (spec.as_ref(), &reporter.directory);
     // What the task leaves behind when it ends becomes a child of this process instead of vanishing to init.
     nix::sys::prctl::set_child_subreaper(true).map_err(|error| format!("cannot adopt orphans: {error}"))?;
     let cgroup = match &spec.cgroup {
@@ -89,23 +124,25 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
         None => None,
     };
     if matches!(inbox.try_recv(), Ok(Event::Kill(_))) {
-        let killed = ProcessStatus {
-            killed: true,
-            exit: Some(Exit::Signal(Signal::SIGTERM as i32)),
-            ..not_started()
-        };
-        return reporter.report(&killed);
+        if let Some(Err(error)) = cgroup.as_ref().map(Cgroup::remove) {
+            eprintln!("cannot remove the cgroup: {error}");
+        }
+        return Ok(killed_before_start());
     }
     let (child, terminal) = start(spec, directory, cgroup.as_ref(), &secrets, logs)?;
     drop(secrets);
     let pid = i32::try_from(child.id()).map_err(|_| format!("process id {} is out of range", child.id()))?;
-    if let Err(error) = reporter.report(&ProcessStatus::running(pid)) {
+    let running = ProcessStatus {
+        networks: network.iter().flat_map(|network| network.attached.clone()).collect(),
+        ..ProcessStatus::running(pid)
+    };
+    if let Err(error) = reporter.report(&running) {
         // Nobody would know of it.
         kill_hard(Pid::from_raw(pid));
         clean_up(pid, cgroup.as_ref());
         return Err(error);
     }
-    let mut status = supervise(spec, pid, child, &inbox, events, reporter)?;
+    let mut status = supervise(spec, pid, child, running, inbox, events, reporter)?;
     let mut is_destroyed = clean_up(pid, cgroup.as_ref());
     if let Some(terminal) = terminal {
         terminal.finish();
@@ -120,7 +157,7 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     if !is_destroyed {
         reporter.count(Counter::DestroyFailed);
     }
-    reporter.report(&status)
+    Ok(status)
 }
 
 /// A process that the agent has no record of would never be reported, nor killed.
@@ -146,8 +183,10 @@ impl Drop for Layer<'_> {
     }
 }
 
-fn not_started() -> ProcessStatus {
+pub(super) fn killed_before_start() -> ProcessStatus {
     ProcessStatus {
+        killed: true,
+        exit: Some(Exit::Signal(Signal::SIGTERM as i32)),
         phase: Phase::Exited,
         pid: None,
         ..ProcessStatus::running(0)
@@ -190,9 +229,9 @@ fn order(line: &str) -> Option<Event> {
 }
 
 /// The files that hold the output of a process.
-struct Logs {
-    stdout: File,
-    stderr: File,
+pub(super) struct Logs {
+    pub(super) stdout: File,
+    pub(super) stderr: File,
 }
 
 impl Logs {
@@ -217,6 +256,9 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &R
     }
     // They are there also when a fetch fails.
     let logs = Logs::open(sandbox, identity)?;
+    for warning in &spec.setup.warnings {
+        writeln!(&logs.stderr, "mesoraft: {warning}").map_err(|error| format!("cannot write to stderr: {error}"))?;
+    }
     for (name, target) in &spec.links {
         // A reader must not take a shared volume away from the user who writes to it.
         let mut mounts = spec.volumes.iter();
@@ -231,9 +273,8 @@ fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &R
     if spec.fetch.is_empty() {
         return Ok(logs);
     }
-    for item in &spec.fetch {
-        super::fetch::fetch(item, sandbox, identity).inspect_err(|_| reporter.count(Counter::FetchFailed))?;
-    }
+    super::fetch::fetch_all(spec, identity, &reporter.directory)
+        .inspect_err(|_| reporter.count(Counter::FetchFailed))?;
     reporter.count(Counter::FetchSucceeded);
     // An archive may have replaced them.
     Logs::open(sandbox, identity)
@@ -309,7 +350,7 @@ fn with_oom_score<T>(score: Option<u16>, start: impl FnOnce() -> Result<T, Strin
 }
 
 /// Looks after the process with a thread for each check.
-fn begin_checks(spec: &ProcessSpec, pid: i32, reaper: &Arc<Reaper>, events: &SyncSender<Event>) {
+pub(super) fn begin_checks(spec: &ProcessSpec, pid: i32, reaper: &Arc<Reaper>, events: &SyncSender<Event>) {
     if spec.checks.is_empty() {
         return;
     }
@@ -331,6 +372,7 @@ pub(super) fn supervise(
     spec: &ProcessSpec,
     pid: i32,
     mut child: Child,
+    mut status: ProcessStatus,
     inbox: &Receiver<Event>,
     events: SyncSender<Event>,
     reporter: &Reporter<'_>,
@@ -344,7 +386,33 @@ pub(super) fn supervise(
         // The receiver outlives this thread except when the supervisor is on its way out already.
         events.send(Event::Ended).ok();
     });
-    let mut status = ProcessStatus::running(pid);
+    watch(spec, &mut status, inbox, reporter, |order| match order {
+        Order::Terminate => terminate(process),
+        Order::Signal(signal) => send(process, signal),
+        Order::Kill => kill_hard(process),
+    });
+    reaper.close();
+    kill_group(process);
+    let exit = child
+        .wait()
+        .map_err(|error| format!("cannot wait for process {pid}: {error}"))?;
+    status.phase = Phase::Exited;
+    status.exit = Some(match (exit.code(), exit.signal()) {
+        (Some(code), _) => Exit::Code(code),
+        (None, Some(signal)) => Exit::Signal(signal),
+        (None, None) => Exit::Code(exit.into_raw()),
+    });
+    Ok(status)
+}
+
+/// Handles events and deadlines until [`Event::Ended`].
+pub(super) fn watch(
+    spec: &ProcessSpec,
+    status: &mut ProcessStatus,
+    inbox: &Receiver<Event>,
+    reporter: &Reporter<'_>,
+    deliver: impl Fn(Order),
+) {
     let mut time_up = spec
         .max_completion_ms
         .map(|limit| Instant::now() + Duration::from_millis(limit));
@@ -360,20 +428,20 @@ pub(super) fn supervise(
             Ok(Event::Ended) | Err(RecvTimeoutError::Disconnected) => break,
             Ok(Event::Kill(grace)) => {
                 status.killed = true;
-                terminate(process);
+                deliver(Order::Terminate);
                 kill_at = Some(kill_at.map_or(now + grace, |at| at.min(now + grace)));
             }
-            Ok(Event::Signal(signal)) => send(process, signal),
+            Ok(Event::Signal(signal)) => deliver(Order::Signal(signal)),
             // What is found while the process is being ended says nothing.
             Ok(Event::Found(_)) if status.killed || status.completion_time_reached => {}
             Ok(Event::Found(finding)) => {
-                if note(&mut status, &finding)
-                    && let Err(error) = reporter.report(&status)
+                if note(status, &finding)
+                    && let Err(error) = reporter.report(status)
                 {
                     eprintln!("{error}");
                 }
                 if status.killed_as_unhealthy {
-                    terminate(process);
+                    deliver(Order::Terminate);
                     kill_at = Some(now + Duration::from_millis(spec.kill_grace_ms));
                 }
             }
@@ -381,28 +449,16 @@ pub(super) fn supervise(
                 if time_up.is_some_and(|at| at <= now) {
                     time_up = None;
                     status.completion_time_reached = !status.killed;
-                    terminate(process);
+                    deliver(Order::Terminate);
                     kill_at.get_or_insert(now + Duration::from_millis(spec.kill_grace_ms));
                 }
                 if kill_at.is_some_and(|at| at <= now) {
                     kill_at = None;
-                    kill_hard(process);
+                    deliver(Order::Kill);
                 }
             }
         }
     }
-    reaper.close();
-    kill_group(process);
-    let exit = child
-        .wait()
-        .map_err(|error| format!("cannot wait for process {pid}: {error}"))?;
-    status.phase = Phase::Exited;
-    status.exit = Some(match (exit.code(), exit.signal()) {
-        (Some(code), _) => Exit::Code(code),
-        (None, Some(signal)) => Exit::Signal(signal),
-        (None, None) => Exit::Code(exit.into_raw()),
-    });
-    Ok(status)
 }
 
 /// Takes a finding into the status; false if it is no news.
@@ -414,6 +470,7 @@ fn note(status: &mut ProcessStatus, finding: &Finding) -> bool {
             status.killed = is_last;
             status.killed_as_unhealthy = is_last;
         }
+        Finding::Failure(ref failure) => status.health_failure = Some(failure.clone()),
         Finding::Result(result) => status.check = Some(result),
     }
     before != (status.healthy, status.check) || status.killed

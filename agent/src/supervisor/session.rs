@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 
 use super::Reporter;
 use super::cgroup::Cgroup;
+use super::container::Supervisor;
 use super::launcher::{self, Input, Outputs, Surroundings};
 use super::run::{EVENTS_MAX, Event, clean_up, kill_hard, pass_orders_on, supervise};
 use super::spec::{ProcessSpec, ProcessStatus, SessionSpec, names};
@@ -51,6 +52,19 @@ pub(super) fn run(
             events.send(at_once()).ok();
         }
     });
+    if let Some(container) = &spec.container {
+        let supervisor = Supervisor {
+            spec,
+            container,
+            inbox,
+            events,
+            reporter,
+        };
+        return reporter.report(&supervisor.run_session(session)?);
+    }
+    spec.network
+        .as_ref()
+        .map_or(Ok(()), crate::containers::network::enter)?;
     nix::sys::prctl::set_child_subreaper(true).map_err(|error| format!("cannot adopt orphans: {error}"))?;
     let surroundings = Surroundings {
         join: session.join,
@@ -77,7 +91,7 @@ pub(super) fn run(
         clean_up(pid, None);
         return Err(error);
     }
-    let status = supervise(spec, pid, child, &inbox, events, reporter)?;
+    let status = supervise(spec, pid, child, ProcessStatus::running(pid), &inbox, events, reporter)?;
     clean_up(pid, None);
     reporter.report(&status)
 }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::containers::spec::{Attached, ContainerSpec, NetworkSpec};
+
 /// Version of [`ProcessSpec`] and [`ProcessStatus`]; a file of another version is refused.
 pub(crate) const FILE_VERSION: u32 = 1;
 
@@ -36,7 +38,7 @@ pub(crate) mod names {
 /// One file to place into the sandbox before the process starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fetch {
-    /// A `file://` URI or an absolute path; anything else is refused.
+    /// A URI or a path.
     pub(crate) uri: String,
     /// Make the copy executable (and do not unpack it).
     pub(crate) executable: bool,
@@ -44,6 +46,9 @@ pub(crate) struct Fetch {
     pub(crate) extract: bool,
     /// Name in the sandbox; the source's own name when absent.
     pub(crate) output_file: Option<String>,
+    /// Use the fetcher cache.
+    #[serde(default)]
+    pub(crate) cache: bool,
 }
 
 /// Period over which processor time is limited, the kernel's default.
@@ -72,6 +77,12 @@ pub(crate) struct CgroupSpec {
     /// The `oom_score_adj` of a process that may use more memory than it was allocated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) oom_score_adj: Option<u16>,
+    /// Swap does not extend `memory_bytes`.
+    #[serde(default)]
+    pub(crate) limits_swap: bool,
+    /// The group directly above, with the limits that the members of a task group share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) parent: Option<Box<CgroupSpec>>,
 }
 
 /// An image by name.
@@ -261,7 +272,7 @@ impl CheckResult {
 }
 
 /// The work order of one supervisor: one process, its sandbox and its limits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessSpec {
     /// [`FILE_VERSION`].
     pub(crate) version: u32,
@@ -281,8 +292,20 @@ pub(crate) struct ProcessSpec {
     pub(crate) sandbox: PathBuf,
     /// Files to copy first.
     pub(crate) fetch: Vec<Fetch>,
+    /// How they are fetched.
+    #[serde(default)]
+    pub(crate) fetcher: super::fetch::FetcherSpec,
+    /// What the launcher applies before it starts the program.
+    #[serde(default)]
+    pub(crate) setup: super::setup::Setup,
     /// Symbolic links to make in the sandbox: (name relative to it, absolute target).
     pub(crate) links: Vec<(String, PathBuf)>,
+    /// Present if containerd runs the process.
+    #[serde(default)]
+    pub(crate) container: Option<Box<ContainerSpec>>,
+    /// Its network namespace; the host's when absent.
+    #[serde(default)]
+    pub(crate) network: Option<NetworkSpec>,
     /// Whose files the process sees instead of the host's.
     #[serde(default)]
     pub(crate) image: Option<ImageSpec>,
@@ -320,7 +343,10 @@ pub(crate) struct ProcessSpec {
 impl ProcessSpec {
     /// Whether the process has a mount namespace of its own.
     pub(crate) fn has_own_files(&self) -> bool {
-        self.root.is_some() || !self.volumes.is_empty()
+        self.container.is_some()
+            || self.root.is_some()
+            || !self.volumes.is_empty()
+            || self.setup.needs_mount_namespace()
     }
 
     /// An order for nothing in particular.
@@ -389,6 +415,12 @@ pub(crate) struct ProcessStatus {
     /// It is or was killed because it was not healthy.
     #[serde(default)]
     pub(crate) killed_as_unhealthy: bool,
+    /// Why its health check failed last.
+    #[serde(default)]
+    pub(crate) health_failure: Option<String>,
+    /// Its addresses, unless it is on the host's network.
+    #[serde(default)]
+    pub(crate) networks: Vec<Attached>,
     /// What came of its check last.
     #[serde(default)]
     pub(crate) check: Option<CheckResult>,
@@ -420,6 +452,8 @@ impl ProcessStatus {
             memory_limit_reached: false,
             healthy: None,
             killed_as_unhealthy: false,
+            health_failure: None,
+            networks: Vec::new(),
             check: None,
         }
     }

@@ -31,6 +31,13 @@ pub(crate) fn switch_to(user: &str) -> Result<Option<Identity>, String> {
     Ok(Some(known))
 }
 
+/// The user's own group and supplementary groups. A user given by number has no others.
+pub(crate) fn groups(user: &str, identity: &Identity) -> Result<Vec<Gid>, String> {
+    let failed = |error: &dyn std::error::Error| format!("cannot look up the groups of user '{user}': {error}");
+    let name = std::ffi::CString::new(user).map_err(|error| failed(&error))?;
+    nix::unistd::getgrouplist(&name, identity.gid.into()).map_err(|error| failed(&error))
+}
+
 fn look_up(user: &str) -> nix::Result<Option<Identity>> {
     let of = |known: User| Identity {
         uid: known.uid.as_raw(),

@@ -142,9 +142,9 @@ async fn a_container_with_an_image_has_its_files_and_changes_them_for_itself() {
         let mut session = client.launch_session(container, sh(counts), None).await.unwrap();
         let (said, ..) = outcome(&mut session).await;
         let (first, count) = said.trim().split_once('\n').unwrap();
-        assert_eq!(first.trim(), "sleep 1000");
-        // Itself, the shell of this session, and what that starts.
-        assert!(count.parse::<u32>().unwrap() <= 4, "it sees {count} processes");
+        assert!(first.trim().ends_with(" init"), "{first}");
+        // Init, the task, the shell of this session, and what that starts.
+        assert!(count.parse::<u32>().unwrap() <= 5, "it sees {count} processes");
 
         let mut unprivileged = with_image("unprivileged", "demo:1", "grep marker /etc/of-image && ls /app");
         unprivileged.command.as_mut().unwrap().user = Some("nobody".into());

@@ -266,13 +266,10 @@ async fn an_image_reaches_nothing_of_the_host() {
     let manifest = archive(&[(LINK, "manifest.json", &file)]);
     let (out, reserved) = ((LINK, "out", private.as_str()), Err("is reserved"));
     let cases = vec![
-        (
-            unpacking("file", &[out, (FILE, "out/file", "")]),
-            Err("is a symbolic link"),
-        ),
+        (unpacking("file", &[out, (FILE, "out/file", "")]), Err("escapes")),
         (
             unpacking("directory", &[out, (DIRECTORY, "out/open", "")]),
-            Err("cannot unpack"),
+            Err("escapes"),
         ),
         (
             unpacking("hard-link", &[(EntryType::Link, "file", &file)]),
@@ -280,11 +277,11 @@ async fn an_image_reaches_nothing_of_the_host() {
         ),
         (
             unpacking("whiteout", &[out, (FILE, "out/.wh.file", "")]),
-            Err("is a symbolic link"),
+            Err("escapes"),
         ),
         (
             unpacking("opaque", &[out, (FILE, "out/.wh..wh..opq", "")]),
-            Err("is a symbolic link"),
+            Err("escapes"),
         ),
         (
             unpacking("whiteout-parent", &[(FILE, ".wh...", "")]),

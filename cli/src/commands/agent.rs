@@ -1,12 +1,14 @@
 //! `mesoraft agent`: one agent. Its flags are the fields of [`agent::Config`].
 
+mod containers;
 mod isolation;
+mod tasks;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::{Agent, Config, CredentialsHandle, ReconfigurationPolicy};
+use agent::{Agent, Config, CredentialsHandle, Options, ReconfigurationPolicy};
 use anyhow::Context;
 use clap::builder::BoolishValueParser;
 use client::MasterList;
@@ -131,6 +133,9 @@ pub(crate) struct Args {
     #[command(flatten)]
     history: HistoryFlags,
 
+    #[command(flatten)]
+    tasks: tasks::TaskFlags,
+
     /// Run tasks as the user that their framework specifies; applies only if the agent runs as root
     #[arg(long = "switch_user", env = "MESOS_SWITCH_USER", value_name = "BOOL", default_value_t = true,
           action = clap::ArgAction::Set)]
@@ -145,14 +150,17 @@ pub(crate) struct Args {
     )]
     cgroups_hierarchy: PathBuf,
     /// Comma-separated Apache Mesos isolators. cgroups/mem or cgroups/all enables resource limits on hosts with cgroups
-    /// v1; other accepted names have no effect
+    /// v1, disk/du measures disk usage, and linux/nnp sets no_new_privs. Unsupported ones are logged or rejected
     #[arg(long = "isolation", env = "MESOS_ISOLATION", value_name = "LIST", value_parser = isolation::parse)]
     isolation: Option<isolation::Isolation>,
 
-    /// Directory of container images: NAME:TAG.tar (from `docker save`) or NAME:TAG/ (an OCI image layout). Without it,
-    /// containers with an image are rejected
+    /// Directory of container images: NAME:TAG.tar (from `docker save`) or NAME:TAG/ (an OCI image layout). Containers
+    /// of type MESOS then take their images from it, and do not use containerd
     #[arg(long = "image_dir", env = "MESOS_IMAGE_DIR", value_name = "DIR")]
     image_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    containers: containers::ContainerFlags,
 
     #[command(flatten)]
     tls: ServerTlsFlags,
@@ -297,11 +305,12 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
             own: args.credential.clone(),
             http: args.http_credentials.clone(),
         };
+        let options = args.options()?;
         let config = args.into_config()?;
         config.validate()?;
         Ok(with_last_lines(
             config.audit_log.clone(),
-            serve(config, authenticates_executors, files, seams),
+            serve(config, options, authenticates_executors, files, seams),
         ))
     })
 }
@@ -328,13 +337,16 @@ impl CredentialFiles {
 
 async fn serve(
     config: Config,
+    options: Options,
     authenticates_executors: bool,
     files: CredentialFiles,
     seams: Seams,
 ) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
-    let mut agent = Agent::start(config, seams).await.context("cannot start the agent")?;
+    let mut agent = Agent::start_with(config, options, seams)
+        .await
+        .context("cannot start the agent")?;
     if authenticates_executors {
         agent = agent.authenticating_executors();
     }
@@ -358,6 +370,15 @@ impl Args {
             settings.plain_from = own.map(Into::into).collect();
         }
         tls_flags::secured(patient_network::seams(), settings)
+    }
+
+    fn options(&self) -> anyhow::Result<Options> {
+        let mut options = Options::default();
+        let isolation = self.isolation.clone().unwrap_or_default();
+        isolation.warnings().for_each(|warning| tracing::warn!("{warning}"));
+        options.tasks = self.tasks.clone().into_settings(&isolation);
+        options.containers = self.containers.clone().into_settings()?;
+        Ok(options)
     }
 
     fn into_config(self) -> anyhow::Result<Config> {
@@ -396,7 +417,7 @@ impl Args {
             max_completed_tasks_per_executor: self.history.max_completed_tasks_per_executor,
             switch_user: self.switch_user,
             cgroups_hierarchy: self.cgroups_hierarchy,
-            cgroups_v1: self.isolation.is_some_and(|isolation| isolation.limits_memory),
+            cgroups_v1: self.isolation.is_some_and(|isolation| isolation.limits_memory()),
             image_dir: self
                 .image_dir
                 .map(std::path::absolute)

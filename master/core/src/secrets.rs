@@ -13,10 +13,18 @@ pub fn forget_in_command(command: &mut CommandInfo) {
         .for_each(forget);
 }
 
-/// Empties secrets among the volumes of a container.
+/// Empties secrets among the volumes of a container, and the registry credentials of its images.
 pub fn forget_in_container(container: &mut ContainerInfo) {
     let sources = container.volumes.iter_mut().filter_map(|volume| volume.source.as_mut());
     sources.filter_map(|source| source.secret.as_mut()).for_each(forget);
+    let of_volumes = container.volumes.iter_mut().map(|volume| &mut volume.image);
+    let images = of_volumes.chain(container.mesos.as_mut().map(|mesos| &mut mesos.image));
+    for docker in images.filter_map(|image| image.as_mut()?.docker.as_mut()) {
+        docker.config.iter_mut().for_each(forget);
+        #[allow(deprecated)]
+        let password = docker.credential.as_mut().and_then(|it| it.secret.as_mut());
+        password.into_iter().for_each(String::clear);
+    }
 }
 
 fn forget(secret: &mut Secret) {

@@ -8,6 +8,9 @@ use crate::supervisor::spec::CPU_WEIGHT_PER_CPU;
 
 pub(super) const MEMORY_LIMIT: &str = "memory.limit_in_bytes";
 
+/// Limits the sum of memory and swap. Old kernels without swap accounting have the file, but reject writes.
+const SWAP_LIMIT: &str = "memory.memsw.limit_in_bytes";
+
 /// Used where the host has them, beside that of memory.
 const OTHER_CONTROLLERS: [&str; 3] = ["cpu", "cpuacct", "pids"];
 
@@ -37,7 +40,16 @@ pub(crate) fn prepare(mounts: &Path, name: &str) -> Result<Root, String> {
 
 pub(super) fn set_limits(spec: &CgroupSpec, memory_bytes: Option<u64>) -> io::Result<()> {
     let memory = memory_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
-    write_where_known(&spec.v1_paths, MEMORY_LIMIT, &memory)?;
+    let write = |file, value: &str| write_where_known(&spec.v1_paths, file, value);
+    // The kernel rejects a memory limit above this one.
+    write(SWAP_LIMIT, "-1").or_else(|error| if spec.limits_swap { Err(error) } else { Ok(()) })?;
+    write(MEMORY_LIMIT, &memory)?;
+    if spec.limits_swap {
+        write(SWAP_LIMIT, &memory)?;
+    }
+    if spec.cpu_max_micros.is_none() {
+        write("cpu.cfs_quota_us", "-1")?;
+    }
     let shares = spec
         .cpu_weight
         .map(|weight| weight * CPU_SHARES_PER_CPU / CPU_WEIGHT_PER_CPU);
@@ -47,7 +59,7 @@ pub(super) fn set_limits(spec: &CgroupSpec, memory_bytes: Option<u64>) -> io::Re
         ("pids.max", spec.pids_max),
     ] {
         if let Some(value) = value {
-            write_where_known(&spec.v1_paths, file, &value.to_string())?;
+            write(file, &value.to_string())?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::Finding;
-use crate::supervisor::spec::HealthRule;
+use crate::supervisor::spec::{CheckResult, HealthRule};
 
 /// The history of one health check, as far as it matters.
 #[derive(Debug)]
@@ -24,6 +24,22 @@ impl HealthRecord {
             has_succeeded: false,
             failures: 0,
         }
+    }
+
+    /// Describes the result that was noted last, if it counted as a failure.
+    pub(super) fn describe_failure(&self, result: CheckResult) -> Option<String> {
+        let times = match self.failures {
+            0 => return None,
+            1 => String::new(),
+            count => format!(" {count} times in a row"),
+        };
+        let cause = match result {
+            CheckResult::Failed => "timeout or no response".to_owned(),
+            CheckResult::ExitCode(code) => format!("exit code {code}"),
+            CheckResult::HttpStatus(status) => format!("HTTP status {status}"),
+            CheckResult::Connected(_) => "cannot connect".to_owned(),
+        };
+        Some(format!("the health check failed{times} ({cause})"))
     }
 
     /// Notes a result. Answers what has changed: the first success and the first after failures; each failure, unless the

@@ -19,7 +19,10 @@ pub(super) fn status(address: SocketAddr, path: &str, deadline: Instant) -> Opti
     let mut buffer = [0; 1024];
     while received.len() < HEAD_BYTES_MAX {
         connection.set_read_timeout(left(deadline)).ok()?;
-        let count = connection.read(&mut buffer).ok()?;
+        let count = match connection.read(&mut buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+            count => count.ok()?,
+        };
         received.extend_from_slice(&buffer[..count]);
         if let Some(status) = find_status(&received) {
             return status;

@@ -36,6 +36,8 @@ pub(super) enum Finding {
         /// It has been unhealthy for too long.
         is_last: bool,
     },
+    /// Why the health check failed; precedes its [`Finding::Health`].
+    Failure(String),
     /// What came of a check that says nothing about health.
     Result(CheckResult),
 }
@@ -88,6 +90,11 @@ pub(super) fn repeat(subject: &Subject, check: &Check, mut tell: impl FnMut(Find
                 .then_some(Finding::Result(result)),
         };
         last = Some(result);
+        if let Some(failure) = health.as_ref().and_then(|health| health.describe_failure(result))
+            && !tell(Finding::Failure(failure))
+        {
+            return;
+        }
         if let Some(finding) = finding
             && !tell(finding)
         {
@@ -144,6 +151,8 @@ impl Subject {
                 let spec = ProcessSpec {
                     environment: vec![("PATH".into(), crate::config::PROCESS_PATH.into())],
                     root: None,
+                    container: None,
+                    setup: Default::default(),
                     volumes: Vec::new(),
                     shell: false,
                     value: Some("curl".into()),
@@ -165,6 +174,9 @@ impl Subject {
 
     /// Runs a command where the task runs.
     fn run(&self, spec: ProcessSpec, timeout: Duration) -> Result<Option<CheckResult>, String> {
+        if let Some(container) = &spec.container {
+            return crate::containers::exec::check(&spec, container, self.pid, timeout);
+        }
         let surroundings = Surroundings {
             join: spec.has_own_files().then_some(self.pid),
             ..Surroundings::default()
@@ -187,6 +199,10 @@ impl Subject {
             && let Err(error) = Cgroup(cgroup).adopt(started.pid)
         {
             eprintln!("cannot move a check into the cgroup of its task: {error}");
+        }
+        if self.spec.container.is_some() {
+            let reaper = self.reaper.clone();
+            std::thread::spawn(move || reaper.reap(started.pid));
         }
         let exit = started.end.recv_timeout(timeout);
         // Whatever it started ends with it.

@@ -4,19 +4,20 @@
 //! earlier layer has made. Source: OCI image specification, `layer.md`.
 
 use std::collections::HashSet;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
-use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use flate2::read::MultiGzDecoder;
+use rustix::fs::{XattrFlags, lsetxattr};
+use rustix::io::Errno;
 use sha2::{Digest, Sha256};
-use tar::{Archive, EntryType};
+use tar::{Archive, Entry, EntryType};
 
 use super::hex;
-use crate::beneath::{self, Links};
+use crate::beneath::{self, Found, Links};
 
 /// Begins the name of something that a layer takes away.
 const WHITEOUT: &[u8] = b".wh.";
@@ -76,24 +77,33 @@ pub(super) fn unpack_layer(layer: File, digest: &str, root: &Path) -> Result<(),
                 .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
                 .collect()
         };
-        let name = path.file_name().unwrap_or_default().as_bytes();
-        let parent = path.parent().unwrap_or(Path::new(""));
-        if name == OPAQUE {
-            clear(root, parent, &made)?;
-        } else if let Some(hidden) = name.strip_prefix(WHITEOUT) {
-            remove(root, parent, OsStr::from_bytes(hidden))?;
-        } else if !matches!(
-            entry.header().entry_type(),
-            EntryType::Block | EntryType::Char | EntryType::Fifo
-        ) {
-            // Devices are the host's. A directory stays when it comes again, anything else is replaced.
-            let is_directory = entry.header().entry_type() == EntryType::Directory;
-            if !is_directory && let Some(name) = path.file_name() {
-                remove(root, parent, name)?;
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            continue;
+        };
+        let parent = find(root, parent)?;
+        if name.as_bytes() == OPAQUE {
+            hide(root, children(&parent)?, &made)?;
+        } else if let Some(hidden) = name.as_bytes().strip_prefix(WHITEOUT) {
+            hide(
+                root,
+                vec![(parent.path.join(parent.missing), OsStr::from_bytes(hidden).to_owned())],
+                &made,
+            )?;
+        } else {
+            let real = parent.path.join(&parent.missing).join(name);
+            let kind = entry.header().entry_type();
+            // Two directories are merged. In any other case the new entry replaces the old one.
+            if !(kind.is_dir() && is_directory(&real)) {
+                remove(&parent, name)?;
             }
-            // It rejects links that lead out, by name. That is enough where nobody else can write.
-            entry.unpack_in(root).map_err(failed)?;
-            made.extend(path.ancestors().map(Path::to_path_buf));
+            // `unpack_in` rejects links that lead out, by name. That is enough where nobody else can write.
+            let is_special = matches!(kind, EntryType::Block | EntryType::Char | EntryType::Fifo);
+            if !is_special && entry.unpack_in(root).map_err(failed)? {
+                made.extend(real.ancestors().map(Path::to_path_buf));
+                if kind.is_file() || kind.is_dir() {
+                    set_attributes(&mut entry, &real).map_err(failed)?;
+                }
+            }
         }
     }
     // What follows the end of the archive belongs to the digest, too.
@@ -106,26 +116,65 @@ pub(super) fn unpack_layer(layer: File, digest: &str, root: &Path) -> Result<(),
     }
 }
 
-/// Removes what a directory has from earlier layers.
-fn clear(root: &Path, directory: &Path, made: &HashSet<PathBuf>) -> Result<(), String> {
-    let Some(open) = find(root, directory)? else {
-        return Ok(());
-    };
-    let names = beneath::names_in(&open).map_err(|error| format!("cannot unpack a layer: {error}"))?;
-    let mut earlier = names.iter().filter(|name| !made.contains(&directory.join(name)));
-    earlier.try_for_each(|name| remove(root, directory, name))
+/// Sets file capabilities and `user` attributes. Other namespaces, and those of overlayfs, would configure the host.
+fn set_attributes(entry: &mut Entry<'_, impl Read>, path: &Path) -> std::io::Result<()> {
+    for record in entry.pax_extensions()?.into_iter().flatten() {
+        let Ok(record) = record else {
+            // The tar crate cannot parse a value that contains a newline.
+            eprintln!("skipped an unreadable attribute of {}", path.display());
+            continue;
+        };
+        let name = record.key_bytes().strip_prefix(b"SCHILY.xattr.").unwrap_or_default();
+        if name == b"security.capability" || name.starts_with(b"user.") && !name.starts_with(b"user.overlay.") {
+            match lsetxattr(path, name, record.value_bytes(), XattrFlags::empty()) {
+                // The agent is not root, or the file system has no attributes. Most images work without them.
+                Err(error @ (Errno::PERM | Errno::ACCESS | Errno::NOTSUP)) => {
+                    eprintln!("cannot set {} of {}: {error}", name.escape_ascii(), path.display());
+                }
+                result => result?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes what lower layers have at and below these entries. Whiteouts never apply to what their own layer has `made`.
+fn hide(root: &Path, mut entries: Vec<(PathBuf, OsString)>, made: &HashSet<PathBuf>) -> Result<(), String> {
+    while let Some((directory, name)) = entries.pop() {
+        let path = directory.join(&name);
+        if !made.contains(&path) {
+            remove(&find(root, &directory)?, &name)?;
+        } else if is_directory(&path) {
+            entries.extend(children(&find(root, &path)?)?);
+        }
+    }
+    Ok(())
+}
+
+fn children(directory: &Found) -> Result<Vec<(PathBuf, OsString)>, String> {
+    if !directory.exists() || !directory.is_directory() {
+        return Ok(Vec::new());
+    }
+    let names = beneath::names_in(&directory.handle).map_err(|error| format!("cannot unpack a layer: {error}"))?;
+    Ok(names.into_iter().map(|name| (directory.path.clone(), name)).collect())
+}
+
+fn is_directory(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 
 /// Removes an entry of a directory, if it is there.
-fn remove(root: &Path, directory: &Path, name: &OsStr) -> Result<(), String> {
-    let removed = find(root, directory)?.map_or(Ok(()), |open| beneath::remove_in(&open, name));
-    removed.map_err(|error| format!("cannot replace '{}': {error}", directory.join(name).display()))
+fn remove(directory: &Found, name: &OsStr) -> Result<(), String> {
+    if !directory.exists() || !directory.is_directory() {
+        return Ok(());
+    }
+    beneath::remove_in(&directory.handle, name).map_err(|error| format!("cannot replace '{}': {error}", name.display()))
 }
 
-fn find(root: &Path, directory: &Path) -> Result<Option<OwnedFd>, String> {
-    let found = beneath::resolve(root, directory, Links::Never);
-    let found = found.map_err(|error| format!("cannot open '{}' of a layer: {error}", directory.display()))?;
-    Ok(found.exists().then_some(found.handle))
+/// Follows relative links that stay in the image, such as `lib` to `usr/lib`.
+fn find(root: &Path, directory: &Path) -> Result<Found, String> {
+    let found = beneath::resolve(root, directory, Links::All);
+    found.map_err(|error| format!("cannot open '{}' of a layer: {error}", directory.display()))
 }
 
 #[cfg(test)]
@@ -137,13 +186,29 @@ mod tests {
 
     use super::*;
 
-    /// A layer of files with their content, and its digest.
+    /// `cap_net_bind_service=ep`.
+    const CAPABILITY: &[u8] = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+
+    /// A layer and its digest. `name/` is a directory, the content `-> target` a link, and `server` has attributes.
     fn layer(directory: &Path, name: &str, files: &[(&str, &str)]) -> (File, String) {
         let mut builder = Builder::new(Vec::new());
-        for (path, content) in files {
+        for (path, mut content) in files.iter().copied() {
             let mut header = Header::new_gnu();
+            if let Some(target) = content.strip_prefix("-> ") {
+                header.set_entry_type(EntryType::Symlink);
+                header.set_link_name(target).unwrap();
+                content = "";
+            } else if path.ends_with('/') {
+                header.set_entry_type(EntryType::Directory);
+            } else if path == "server" {
+                let attributes = [
+                    ("SCHILY.xattr.security.capability", CAPABILITY),
+                    ("SCHILY.xattr.trusted.overlay.redirect", b"/x"),
+                ];
+                builder.append_pax_extensions(attributes).unwrap();
+            }
             header.set_size(content.len() as u64);
-            header.set_mode(0o644);
+            header.set_mode(0o755);
             header.set_uid(0);
             header.set_gid(0);
             header.set_mtime(0);
@@ -156,6 +221,58 @@ mod tests {
             File::open(path).unwrap(),
             format!("sha256:{}", hex(&Sha256::digest(&bytes))),
         )
+    }
+
+    fn unpacked(layers: &[&[(&str, &str)]]) -> tempfile::TempDir {
+        let (archives, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for files in layers {
+            let (file, digest) = layer(archives.path(), "layer", files);
+            unpack_layer(file, &digest, root.path()).unwrap();
+        }
+        root
+    }
+
+    #[test]
+    fn a_directory_replaces_a_link_or_file_and_other_links_are_followed() {
+        let lower = [("usr/old", ""), ("lib", "-> usr"), ("bin", "-> usr"), ("file", "")];
+        let upper = [
+            ("lib/", ""),
+            ("lib/x", ""),
+            ("file/", ""),
+            ("bin/y", ""),
+            ("usr/.wh..wh..opq", ""),
+        ];
+        let root = unpacked(&[&lower, &upper]);
+        let has = |path: &str| root.path().join(path).exists();
+        assert!(has("lib/x") && has("file/.") && has("usr/y"));
+        assert!(!has("usr/x") && !has("usr/old"));
+    }
+
+    #[test]
+    fn whiteouts_hide_only_lower_layers_in_any_order() {
+        for whiteout in ["a/.wh..wh..opq", "a/.wh.b", ".wh.a"] {
+            let mut upper = [("a/b/c/new", ""), (whiteout, ""), ("f", "new"), (".wh.f", "")];
+            for _ in 0..2 {
+                let root = unpacked(&[&[("a/b/c/old", ""), ("f", "old")], &upper]);
+                let has = |path: &str| root.path().join(path).exists();
+                assert!(has("a/b/c/new") && !has("a/b/c/old"), "{upper:?}");
+                assert_eq!(fs::read_to_string(root.path().join("f")).unwrap(), "new");
+                upper.reverse();
+            }
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn file_capabilities_are_kept_and_overlay_attributes_are_not() {
+        let root = unpacked(&[&[("server", "")]]);
+        let (path, mut value) = (root.path().join("server"), [0; 20]);
+        rustix::fs::getxattr(&path, "security.capability", &mut value).unwrap();
+        assert_eq!(value, CAPABILITY);
+        assert_eq!(
+            rustix::fs::getxattr(&path, "trusted.overlay.redirect", &mut value),
+            Err(Errno::NODATA)
+        );
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod manifest;
 
 use std::fs::{self, File, Permissions};
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use serde::Deserialize;
@@ -22,6 +22,13 @@ use sha2::{Digest, Sha256};
 use self::manifest::Parts;
 use super::spec::{ImageSpec, ProcessSpec, RootSpec};
 use crate::beneath::remove;
+use crate::store::atomic;
+
+/// The store's directory of unpacked images. Those of 0.2.0 are beside it, and are not reused: they were never synced.
+const ROOTS: &str = "roots";
+
+/// The store's directory with the configuration of each archive that has been unpacked.
+const ARCHIVES: &str = "archives";
 
 /// Where the sandbox is in a container with an image, as in Mesos.
 pub(super) const SANDBOX: &str = "/mnt/mesos/sandbox";
@@ -113,50 +120,95 @@ fn with_defaults(mut spec: ProcessSpec, defaults: &Defaults, image: &ImageSpec) 
 /// The root directory of an image, and its defaults.
 fn unpacked(image: &ImageSpec) -> Result<(PathBuf, Defaults), String> {
     let source = find(&image.directory, &image.name)?;
+    let record = record_of(&source, &image.store)?;
+    // Without the lock, so that no launch waits for another image.
+    if let Some(found) = cached(&source, record.as_deref(), &image.store) {
+        return Ok(found);
+    }
     let failed = |error: std::io::Error| format!("cannot write to {}: {error}", image.store.display());
-    fs::create_dir_all(&image.store).map_err(failed)?;
+    for name in [ROOTS, ARCHIVES] {
+        fs::create_dir_all(image.store.join(name)).map_err(failed)?;
+    }
     // Programs of images that run as their owner are not for the users of this host.
     fs::set_permissions(&image.store, Permissions::from_mode(0o700)).map_err(failed)?;
     // One at a time: containers of a group want the same image at the same moment.
     let lock = File::create(image.store.join("lock")).map_err(failed)?;
     lock.lock().map_err(failed)?;
+    if let Some(found) = cached(&source, record.as_deref(), &image.store) {
+        return Ok(found);
+    }
     let temporary = image.store.join("unpacking");
     remove(&temporary).map_err(failed)?;
     let result = unpack(&source, &image.store, &temporary);
     remove(&temporary).map_err(failed)?;
-    result
+    let text = result?;
+    if let Some(record) = record {
+        atomic::write(&record, &text).map_err(failed)?;
+    }
+    Ok((root_of(&image.store, &text), decode(&text)?.config.unwrap_or_default()))
 }
 
-fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<(PathBuf, Defaults), String> {
+/// The file for the configuration of an archive; its name changes with the archive. A directory needs none.
+fn record_of(source: &Path, store: &Path) -> Result<Option<PathBuf>, String> {
+    let file = fs::metadata(source).map_err(|error| format!("cannot read {}: {error}", source.display()))?;
+    let version = (source, file.ino(), file.size(), file.ctime(), file.ctime_nsec());
+    let name = hex(&Sha256::digest(format!("{version:?}")));
+    Ok((!file.is_dir()).then(|| store.join(ARCHIVES).join(name)))
+}
+
+/// The image, if it is unpacked already. Errors are left to [`unpack`], which repairs or reports them.
+fn cached(source: &Path, record: Option<&Path>, store: &Path) -> Option<(PathBuf, Defaults)> {
+    let mut file = match record {
+        Some(record) => File::open(record).ok()?,
+        None => Parts::read(source).ok()?.configuration,
+    };
+    let mut text = Vec::new();
+    file.read_to_end(&mut text).ok()?;
+    let root = Some(root_of(store, &text)).filter(|root| root.is_dir())?;
+    Some((root, decode(&text).ok()?.config.unwrap_or_default()))
+}
+
+fn root_of(store: &Path, configuration: &[u8]) -> PathBuf {
+    store.join(ROOTS).join(hex(&Sha256::digest(configuration)))
+}
+
+fn decode(text: &[u8]) -> Result<Configuration, String> {
+    serde_json::from_slice(text).map_err(|error| format!("cannot decode its configuration: {error}"))
+}
+
+/// Unpacks an image into the store, and returns its configuration.
+fn unpack(source: &Path, store: &Path, temporary: &Path) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("cannot unpack it: {error}");
+    let archive = temporary.join("archive");
     let mut parts = if source.is_dir() {
         Parts::read(source)?
     } else {
-        let archive = temporary.join("archive");
         fs::create_dir_all(&archive).map_err(failed)?;
         layers::unpack_archive(source, &archive)?;
         Parts::read(&archive)?
     };
     let mut text = Vec::new();
     parts.configuration.read_to_end(&mut text).map_err(failed)?;
-    let configuration: Configuration =
-        serde_json::from_slice(&text).map_err(|error| format!("cannot decode its configuration: {error}"))?;
-    let diff_ids = &configuration.rootfs.diff_ids;
+    let diff_ids = decode(&text)?.rootfs.diff_ids;
     if diff_ids.len() != parts.layers.len() {
         return Err(format!("{} layers, expected {}", parts.layers.len(), diff_ids.len()));
     }
-    let defaults = configuration.config.unwrap_or_default();
-    let root = store.join(hex(&Sha256::digest(&text)));
+    let root = root_of(store, &text);
     if root.is_dir() {
-        return Ok((root, defaults));
+        return Ok(text);
     }
     let unfinished = temporary.join("root");
     fs::create_dir_all(&unfinished).map_err(failed)?;
-    for (layer, digest) in parts.layers.into_iter().zip(diff_ids) {
+    // Opened first: `syncfs` reports the write errors since then.
+    let file_system = File::open(&unfinished).map_err(failed)?;
+    for (layer, digest) in parts.layers.into_iter().zip(&diff_ids) {
         layers::unpack_layer(layer, digest, &unfinished)?;
     }
+    remove(&archive).map_err(failed)?;
+    // Otherwise a power loss could keep the name and lose the contents. One call costs less than a sync of each file.
+    nix::unistd::syncfs(file_system).map_err(|error| failed(error.into()))?;
     fs::rename(&unfinished, &root).map_err(failed)?;
-    Ok((root, defaults))
+    Ok(text)
 }
 
 /// Where the image of this name is.

@@ -6,19 +6,12 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use nix::unistd::{geteuid, pivot_root};
 
-use super::bind;
-use crate::beneath::{self, Leaf, path_of};
 use crate::supervisor::spec::RootSpec;
 
 /// Where the host's files are until the namespace is complete.
 const FORMER: &str = ".former-root";
 
-/// What a container has of its host besides the image, as directories.
-const OF_HOST: [&str; 2] = ["sys", "dev"];
-/// Where processes are files.
-const PROCESSES: &str = "proc";
-
-/// The same as files: containers share the host's network.
+/// Files of the host that a container gets, because it shares the host's network.
 pub(super) const NETWORK_FILES: [&str; 3] = ["/etc/resolv.conf", "/etc/hosts", "/etc/hostname"];
 
 /// Changes the root to that of an image; `at` is an empty directory that nobody else uses. Answers where the host's files are.
@@ -53,19 +46,7 @@ pub(super) fn enter(root: &RootSpec, at: &Path) -> Result<PathBuf, String> {
         Some(options.as_str()),
     )
     .map_err(|error| format!("this host cannot mount an image: {error}"))?;
-    for name in OF_HOST {
-        let place = beneath::make(at, Path::new(name), Leaf::Directory, None)?;
-        bind(&Path::new("/").join(name), &path_of(&place))?;
-    }
-    let place = beneath::make(at, Path::new(PROCESSES), Leaf::Directory, None)?;
-    if geteuid().is_root() {
-        // Only those of the container, in whose namespace this process was born.
-        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-        mount(Some("proc"), &path_of(&place), Some("proc"), flags, super::NONE)
-            .map_err(|error| format!("cannot mount /proc: {error}"))?;
-    } else {
-        bind(&Path::new("/").join(PROCESSES), &path_of(&place))?;
-    }
+    super::kernel::mount_below(at)?;
     fs::create_dir(at.join(FORMER)).map_err(failed)?;
     pivot_root(at, &at.join(FORMER)).map_err(|error| format!("cannot change the root: {error}"))?;
     std::env::set_current_dir("/").map_err(failed)?;

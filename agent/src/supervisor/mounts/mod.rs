@@ -7,6 +7,7 @@
 //! are resolved by [`beneath`] ([`places`]).
 
 mod image;
+mod kernel;
 mod mirror;
 mod places;
 mod table;
@@ -83,6 +84,17 @@ pub(super) fn enter_own(mut plan: Plan<'_>) -> Result<(), String> {
         view.place(&root.directory, Leaf::Directory)?;
     }
     view.finish()
+}
+
+/// Moves the calling process into a mount namespace without any files. Its working directory serves as a mount point.
+pub(super) fn enter_empty() -> Result<(), String> {
+    let scratch = std::env::current_dir().map_err(|error| format!("no working directory: {error}"))?;
+    separate()?;
+    mount_memory(&scratch, 1)?;
+    nix::unistd::chdir(&scratch)
+        .and_then(|()| nix::unistd::pivot_root(".", "."))
+        .and_then(|()| umount2(".", MntFlags::MNT_DETACH))
+        .map_err(|error| format!("cannot change the root: {error}"))
 }
 
 /// Moves the calling process into the mount namespace of another one, if it has another one.
@@ -203,6 +215,7 @@ impl<'a> View<'a> {
         self.scratch = former.join(self.scratch.strip_prefix("/").unwrap_or(&self.scratch));
         self.former_root = Some(former);
         self.note_device(Path::new("/"))?;
+        self.note_device(Path::new("/dev"))?;
         self.mounted.clear();
         self.real_sandbox = self.mount(Path::new(images::SANDBOX), &sandbox, false)?;
         let sandbox = Mounted::new(self.real_sandbox.clone(), &sandbox, Missing::Make)?;

@@ -1,10 +1,12 @@
 //! The kernel's table of mounts, as far as telling them apart and making some of them read-only takes.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 
 use super::NONE;
@@ -35,18 +37,32 @@ pub(super) fn mount_id(handle: &OwnedFd) -> Result<u64, String> {
 
 /// Forbids writing through the mount at `path` and everything mounted below it.
 pub(super) fn make_read_only(path: &Path) -> Result<(), String> {
+    remount(path, &[])
+}
+
+/// The same without the mounts that are covered or inaccessible. Only for trees in which a task cannot rename anything.
+pub(super) fn make_reachable_read_only(path: &Path) -> Result<(), String> {
+    remount(path, &[Errno::ENOENT, Errno::EINVAL, Errno::EACCES])
+}
+
+fn remount(path: &Path, tolerated_below: &[Errno]) -> Result<(), String> {
     // The table has real paths.
     let table = path
         .canonicalize()
         .and_then(|path| Ok((path, std::fs::read("/proc/self/mountinfo")?)));
     let (path, text) = table.map_err(|error| format!("cannot read the mounts: {error}"))?;
-    let mounts = below(&text, &path);
+    // Of several mounts at one path, the last is on top.
+    let mounts: BTreeMap<_, _> = below(&text, &path).into_iter().collect();
     if mounts.is_empty() {
         return Err("cannot make it read-only: it is not in the mount table".into());
     }
     for (at, flags) in mounts {
         let flags = flags | MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-        mount(NONE, &at, NONE, flags, NONE).map_err(|error| format!("cannot make it read-only: {error}"))?;
+        if let Err(error) = mount(NONE, &at, NONE, flags, NONE)
+            && (at == path || !tolerated_below.contains(&error))
+        {
+            return Err(format!("cannot make it read-only: {error}"));
+        }
     }
     Ok(())
 }

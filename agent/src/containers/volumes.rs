@@ -1,0 +1,151 @@
+//! The sources of a container's mounts.
+//!
+//! runc takes paths, and a task could replace one in its sandbox with a link before runc uses it. So such sources are
+//! opened by [`beneath`] and mounted in a staging tmpfs, which also holds the secrets. It is unmounted once runc has
+//! made its own mounts.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use super::images::ImageConfig;
+use super::oci::Mount;
+use super::spec::ContainerSpec;
+use super::{cannot, namespace};
+use crate::beneath::{self, Leaf, Links, path_of};
+use crate::supervisor::spec::{ProcessSpec, Volume, VolumeSource};
+use crate::supervisor::user::Identity;
+
+pub(super) struct Volumes<'a> {
+    pub(super) spec: &'a ProcessSpec,
+    pub(super) container: &'a ContainerSpec,
+    /// The container's user.
+    pub(super) owner: Identity,
+    pub(super) staging: &'a Path,
+}
+
+impl Volumes<'_> {
+    /// `secrets` has an entry for each volume of the spec.
+    pub(super) fn prepare(&self, image: &ImageConfig, secrets: &[Vec<u8>]) -> Result<Vec<Mount>, String> {
+        self.hand_over_sandbox()?;
+        // The `VOLUME`s of an image are part of the writable layer, if there is one.
+        let declared = image
+            .volumes
+            .keys()
+            .filter(|_| self.container.confinement.is_read_only)
+            .enumerate();
+        let declared = declared.map(|(index, path)| Volume {
+            container_path: Path::new("/").join(path),
+            source: VolumeSource::Directory {
+                root: self.spec.sandbox.clone(),
+                path: format!(".volumes/image-{index}").into(),
+                is_open: false,
+            },
+            is_read_only: false,
+        });
+        let own = self.spec.volumes.iter().cloned().zip(secrets.iter().map(Vec::as_slice));
+        let volumes: Vec<_> = declared.map(|volume| (volume, &[][..])).chain(own).collect();
+        if !volumes.is_empty() {
+            namespace::mount_tmpfs(self.staging, "mode=700")?;
+        }
+        let sandbox = &self.container.sandbox_directory;
+        let mut mounts = vec![Mount::bind(&self.spec.sandbox, sandbox, false)];
+        for (index, (volume, secret)) in volumes.iter().enumerate() {
+            let source = self.source(&volume.source, secret, self.staging.join(index.to_string()));
+            let (source, is_read_only) = source.map_err(|error| {
+                format!(
+                    "cannot mount the volume at '{}': {error}",
+                    volume.container_path.display()
+                )
+            })?;
+            mounts.push(Mount::bind(
+                &source,
+                sandbox.join(&volume.container_path),
+                volume.is_read_only || is_read_only,
+            ));
+        }
+        Ok(mounts)
+    }
+
+    /// The image's user has to be able to write to the sandbox and to persistent volumes.
+    fn hand_over_sandbox(&self) -> Result<(), String> {
+        let persistent = self
+            .spec
+            .links
+            .iter()
+            .map(|(_, target)| target)
+            .filter(|target| !self.is_read_only(target));
+        let mut paths = persistent.chain([&self.spec.sandbox]).filter(|_| self.owner.uid != 0);
+        paths.try_for_each(|path| self.hand_over(path))
+    }
+
+    fn hand_over(&self, path: &Path) -> Result<(), String> {
+        chown(path, Some(self.owner.uid), Some(self.owner.gid)).map_err(cannot("chown", path))
+    }
+
+    fn is_read_only(&self, persistent: &Path) -> bool {
+        self.spec
+            .volumes
+            .iter()
+            .any(|volume| volume.is_read_only && volume.container_path == persistent)
+    }
+
+    /// The path for runc, and whether it is in a read-only persistent volume.
+    fn source(&self, source: &VolumeSource, secret: &[u8], stage: PathBuf) -> Result<(PathBuf, bool), String> {
+        match source {
+            VolumeSource::Host { path } => Ok((self.host_path(path)?, false)),
+            VolumeSource::Secret { mode, .. } => {
+                fs::write(&stage, secret)
+                    .and_then(|()| fs::set_permissions(&stage, Permissions::from_mode(*mode)))
+                    .map_err(cannot("write", &stage))?;
+                self.hand_over(&stage)?;
+                Ok((stage, false))
+            }
+            VolumeSource::Directory { root, path, is_open } => {
+                // Marathon mounts a persistent volume by its name in the sandbox, which is a link.
+                let mut links = self.spec.links.iter().filter(|_| *root == self.spec.sandbox);
+                let persistent = links.find_map(|(name, target)| Some((target, path.strip_prefix(name).ok()?)));
+                let (root, path) = persistent.unwrap_or((root, path));
+                self.stage(
+                    root,
+                    path,
+                    if *is_open { Leaf::OpenDirectory } else { Leaf::Directory },
+                    &stage,
+                )?;
+                Ok((stage, self.is_read_only(root)))
+            }
+        }
+    }
+
+    fn stage(&self, root: &Path, path: &Path, leaf: Leaf, stage: &Path) -> Result<(), String> {
+        let found = beneath::resolve(root, path, Links::Never).map_err(cannot("open", path))?;
+        let handle = if found.exists() && found.is_file() && !found.is_foreign_hard_link() {
+            File::create(stage).map_err(cannot("create", stage))?;
+            found.handle
+        } else {
+            fs::create_dir(stage).map_err(cannot("create", stage))?;
+            beneath::make(root, path, leaf, Some(&self.owner))?
+        };
+        namespace::bind(&path_of(&handle), stage)
+    }
+
+    fn host_path(&self, path: &Path) -> Result<PathBuf, String> {
+        let named = &self.container.named_volumes;
+        let owner = path.starts_with(named).then_some(&self.owner);
+        if owner.is_some() {
+            fs::create_dir_all(named)
+                .and_then(|()| fs::set_permissions(named, Permissions::from_mode(0o700)))
+                .map_err(cannot("create", named))?;
+        }
+        let found = beneath::resolve(Path::new("/"), path, Links::Owned).map_err(cannot("open", path))?;
+        if found.exists() {
+            return Ok(found.path);
+        }
+        // Only Docker creates it.
+        if !self.container.is_docker {
+            return Err(format!("this agent's host has no '{}'", path.display()));
+        }
+        beneath::make_in(found.handle, &found.missing, Leaf::Directory, owner)?;
+        Ok(found.path.join(found.missing))
+    }
+}

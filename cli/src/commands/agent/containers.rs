@@ -1,0 +1,229 @@
+//! Flags for containers that containerd runs, and for container networks.
+
+use std::path::{PathBuf, absolute};
+
+use agent::ContainerSettings;
+use anyhow::{Context, Result, ensure};
+use clap::builder::BoolishValueParser;
+
+use crate::duration::MesosDuration;
+
+const USUAL_SOCKET: &str = "/run/containerd/containerd.sock";
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Containers")]
+pub(super) struct ContainerFlags {
+    /// Socket of containerd, which then runs containers of type DOCKER and, without --image_dir, those of type MESOS
+    /// with an image
+    #[arg(long = "containerd", env = "MESOS_CONTAINERD", value_name = "SOCKET")]
+    containerd: Option<PathBuf>,
+
+    /// If this list has `docker`, --containerd defaults to /run/containerd/containerd.sock
+    #[arg(
+        long = "containerizers",
+        env = "MESOS_CONTAINERIZERS",
+        value_name = "LIST",
+        value_delimiter = ','
+    )]
+    containerizers: Vec<String>,
+
+    /// Default registry credentials, in the format of Docker's config.json or .dockercfg
+    #[arg(
+        long = "docker_config",
+        env = "MESOS_DOCKER_CONFIG",
+        value_name = "JSON|FILE",
+        hide_env_values = true
+    )]
+    docker_config: Option<String>,
+
+    /// Registry for containers of type MESOS whose image names none [default: Docker Hub]
+    #[arg(long = "docker_registry", env = "MESOS_DOCKER_REGISTRY", value_name = "URL")]
+    docker_registry: Option<String>,
+
+    /// Grace period of DOCKER tasks without a kill policy [default: 3secs, as for other tasks]
+    #[arg(
+        long = "docker_stop_timeout",
+        env = "MESOS_DOCKER_STOP_TIMEOUT",
+        value_name = "DURATION"
+    )]
+    docker_stop_timeout: Option<MesosDuration>,
+
+    /// Time after which an unfinished pull fails its task
+    #[arg(
+        long = "image_pull_timeout",
+        env = "MESOS_IMAGE_PULL_TIMEOUT",
+        value_name = "DURATION",
+        default_value = "10mins"
+    )]
+    image_pull_timeout: MesosDuration,
+
+    /// When unused images are removed before --gc_delay: image_disk_headroom (default 0.1), image_disk_watch_interval
+    /// and excluded_images
+    #[arg(long = "image_gc_config", env = "MESOS_IMAGE_GC_CONFIG", value_name = "JSON|FILE")]
+    image_gc_config: Option<String>,
+
+    /// Mount point of the sandbox in containers that containerd runs
+    #[arg(
+        long = "sandbox_directory",
+        env = "MESOS_SANDBOX_DIRECTORY",
+        value_name = "DIR",
+        default_value = "/mnt/mesos/sandbox"
+    )]
+    sandbox_directory: PathBuf,
+
+    /// Directory of CNI configurations, one for each named network
+    #[arg(
+        long = "network_cni_config_dir",
+        env = "MESOS_NETWORK_CNI_CONFIG_DIR",
+        value_name = "DIR"
+    )]
+    network_cni_config_dir: Option<PathBuf>,
+
+    /// Colon-separated directories of CNI plugins
+    #[arg(
+        long = "network_cni_plugins_dir",
+        env = "MESOS_NETWORK_CNI_PLUGINS_DIR",
+        value_name = "DIRS",
+        default_value = "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
+    )]
+    network_cni_plugins_dir: String,
+
+    /// Addresses of the built-in bridge network; must not overlap a network that this host uses
+    #[arg(
+        long = "bridge_subnet",
+        env = "MESOS_BRIDGE_SUBNET",
+        value_name = "CIDR",
+        default_value = "172.29.0.0/16"
+    )]
+    bridge_subnet: String,
+
+    /// DNS settings for containers outside the host network, as in Apache Mesos
+    #[arg(
+        long = "default_container_dns",
+        env = "MESOS_DEFAULT_CONTAINER_DNS",
+        value_name = "JSON|FILE"
+    )]
+    default_container_dns: Option<String>,
+
+    /// Allow containers to ask for `privileged`, added capabilities, devices, the host's PID, IPC or UTS namespace, or
+    /// no seccomp
+    #[arg(long = "allow_privileged_containers", env = "MESOS_ALLOW_PRIVILEGED_CONTAINERS", value_name = "BOOL",
+          num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true",
+          value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    allow_privileged_containers: bool,
+
+    /// Directory of seccomp profiles in Docker's format, which containers may select by name
+    #[arg(long = "seccomp_config_dir", env = "MESOS_SECCOMP_CONFIG_DIR", value_name = "DIR")]
+    seccomp_config_dir: Option<PathBuf>,
+
+    /// Profile in --seccomp_config_dir that replaces Docker's default for containers that containerd runs
+    #[arg(
+        long = "seccomp_profile_name",
+        env = "MESOS_SECCOMP_PROFILE_NAME",
+        value_name = "NAME"
+    )]
+    seccomp_profile_name: Option<String>,
+
+    /// Comma-separated directories of Container Device Interface (CDI) specifications
+    #[arg(
+        long = "cdi_spec_dirs",
+        env = "MESOS_CDI_SPEC_DIRS",
+        value_name = "DIRS",
+        default_value = "/etc/cdi,/var/run/cdi",
+        value_delimiter = ','
+    )]
+    cdi_spec_dirs: Vec<PathBuf>,
+
+    /// Kind of the CDI devices behind the resource `gpus`
+    #[arg(
+        long = "gpu_cdi_kind",
+        env = "MESOS_GPU_CDI_KIND",
+        value_name = "KIND",
+        default_value = "nvidia.com/gpu"
+    )]
+    gpu_cdi_kind: String,
+
+    /// Comma-separated names of the CDI devices to assign [default: all whose name is a number]
+    #[arg(
+        long = "nvidia_gpu_devices",
+        env = "MESOS_NVIDIA_GPU_DEVICES",
+        value_name = "LIST",
+        value_delimiter = ','
+    )]
+    nvidia_gpu_devices: Vec<String>,
+}
+
+impl ContainerFlags {
+    pub(super) fn into_settings(self) -> Result<ContainerSettings> {
+        let mut settings = ContainerSettings::default();
+        settings.network_cni_config_dir = self.network_cni_config_dir.map(absolute).transpose()?;
+        settings.network_cni_plugins_dir = self.network_cni_plugins_dir;
+        settings.set_bridge_subnet(&self.bridge_subnet)?;
+        let usual = self
+            .containerizers
+            .iter()
+            .any(|name| name.trim() == "docker")
+            .then(|| USUAL_SOCKET.into());
+        let Some(socket) = self.containerd.or(usual) else {
+            ensure!(
+                self.seccomp_profile_name.is_none(),
+                "--seccomp_profile_name needs --containerd"
+            );
+            return Ok(settings);
+        };
+        let socket = socket
+            .to_str()
+            .and_then(|url| url.strip_prefix("unix://"))
+            .map_or(socket.clone(), PathBuf::from);
+        settings.containerd = Some(absolute(socket).context("--containerd")?);
+        ensure!(
+            self.sandbox_directory.is_absolute(),
+            "--sandbox_directory: expected an absolute path"
+        );
+        if let Some(name) = &self.seccomp_profile_name {
+            let exists = self
+                .seccomp_config_dir
+                .as_ref()
+                .is_some_and(|directory| directory.join(name).is_file());
+            ensure!(
+                exists,
+                "--seccomp_profile_name={name}: no such file in --seccomp_config_dir"
+            );
+        }
+        match self.docker_registry {
+            // Earlier releases started with it.
+            Some(archives) if archives.starts_with('/') || archives.starts_with("hdfs://") => {
+                tracing::warn!("--docker_registry={archives} is ignored: use --image_dir for image archives");
+            }
+            Some(url) => settings.set_docker_registry(&url)?,
+            None => {}
+        }
+        if let Some(value) = self.docker_config {
+            settings.set_docker_config(&json(value).context("--docker_config")?)?;
+        }
+        if let Some(value) = self.image_gc_config {
+            settings.set_image_gc_config(&json(value).context("--image_gc_config")?)?;
+        }
+        if let Some(value) = self.default_container_dns {
+            settings.set_default_container_dns(&json(value).context("--default_container_dns")?)?;
+        }
+        settings.docker_stop_timeout = self.docker_stop_timeout.map(|timeout| timeout.0);
+        settings.image_pull_timeout = self.image_pull_timeout.0;
+        settings.sandbox_directory = self.sandbox_directory;
+        settings.allow_privileged_containers = self.allow_privileged_containers;
+        settings.seccomp_config_dir = self.seccomp_config_dir.map(absolute).transpose()?;
+        settings.seccomp_profile_name = self.seccomp_profile_name;
+        settings.cdi_spec_dirs = self.cdi_spec_dirs.iter().map(absolute).collect::<Result<_, _>>()?;
+        settings.gpu_cdi_kind = self.gpu_cdi_kind;
+        settings.gpu_devices = self.nvidia_gpu_devices;
+        Ok(settings)
+    }
+}
+
+/// Mesos reads a JSON flag from a file if its value is an absolute path.
+fn json(value: String) -> Result<String> {
+    if !value.starts_with('/') {
+        return Ok(value);
+    }
+    user_file::read(&value, user_file::Kind::FlagValue).with_context(|| format!("cannot read {value}"))
+}
