@@ -98,6 +98,11 @@ pub(super) fn memory_limit(megabytes: f64) -> (String, value::Scalar) {
     ("mem".to_owned(), value::Scalar { value: megabytes })
 }
 
+/// Exempts an executor from `--cgroups_enable_cfs`. Its kubelet caps the pods, which may exceed their requests.
+pub(super) fn unlimited_cpus() -> (String, value::Scalar) {
+    ("cpus".to_owned(), value::Scalar { value: f64::INFINITY })
+}
+
 /// Where tasks go.
 pub(super) struct Destination<'a> {
     pub(super) agent: &'a str,

@@ -432,6 +432,7 @@ impl State {
                     &Assignment::Node(Box::new(settings)),
                 );
                 own.limits.extend(bursts.then(|| tasks::memory_limit(f64::INFINITY)));
+                own.limits.extend(agent.host.knows_limits.then(tasks::unlimited_cpus));
                 let task = Task::new(&agent.id, NODE_SIZE, self.now);
                 self.nodes.insert(agent.id.clone(), Node { id, task, report: None });
                 let of_pods = claims.iter().filter_map(|claim| self.pod_task(claim));
