@@ -152,7 +152,7 @@ fn schedulers_work(cluster: &mut Cluster) -> Result<()> {
     let executor = mesos_go("example-executor")?.display().to_string();
     let of_v0 = vec![
         format!("-master=127.0.0.1:{port}"),
-        format!("-executor={executor}"),
+        format!("-executor={}", mesos_go("executor")?.display()),
         format!("-artifactPort={}", free_port()),
         "-logtostderr".to_owned(),
     ];

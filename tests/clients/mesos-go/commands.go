@@ -5,6 +5,7 @@
 package commands
 
 import (
+	_ "github.com/mesos/mesos-go/api/v0/examples/executor"
 	_ "github.com/mesos/mesos-go/api/v0/examples/scheduler"
 	_ "github.com/mesos/mesos-go/api/v0/examples/zkdetect"
 	_ "github.com/mesos/mesos-go/api/v1/cmd/example-executor"

@@ -11,7 +11,8 @@ use anyhow::{Context, Result};
 use crate::{packages, shell};
 
 /// Commands that mesos-go brings; each makes a program of its last name.
-const COMMANDS: [&str; 6] = [
+const COMMANDS: [&str; 7] = [
+    "v0/examples/executor",
     "v0/examples/scheduler",
     "v0/examples/zkdetect",
     "v1/cmd/example-executor",
@@ -31,7 +32,7 @@ pub(crate) fn build() -> Result<PathBuf> {
         .env("GOGC", "400")
         .args(["build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-w", "-o"])
         .arg(&folder)
-        .arg("./durable")
+        .args(["./durable", "./v0-executor"])
         .args(COMMANDS.map(|name| format!("github.com/mesos/mesos-go/api/{name}")))
         .current_dir(shell::root().join("tests/clients/mesos-go"));
     shell::must(&mut command)?;
