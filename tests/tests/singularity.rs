@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
+use cluster_tests::containers::Host;
 use cluster_tests::node::Node;
 use cluster_tests::wait::{wait_for_slowly, wait_until};
 use cluster_tests::zookeeper::{self, Ensemble, Fault};
@@ -87,21 +88,55 @@ impl Singularity {
         Ok(())
     }
 
-    /// Waits for the subscription, deploys a worker called `name`, and waits until it runs beside all earlier ones.
+    /// Deploys a worker; see [`Singularity::deploys`].
     fn launches(&mut self, cluster: &mut Cluster, name: &str) -> Result<()> {
+        let deploy = json!({"command": "exec sleep 3600", "resources": {"cpus": 0.1, "memoryMb": 32, "numPorts": 0}});
+        self.deploys(cluster, name, "WORKER", deploy)
+    }
+
+    /// Deploys a web server in a bridged Docker container, and waits until Singularity's health check has passed.
+    /// Returns its host port. Its page is different after each start.
+    fn deploys_service(&mut self, cluster: &mut Cluster, name: &str, image: &str) -> Result<u16> {
+        let mapping = json!({
+            "containerPortType": "LITERAL", "containerPort": 80, "hostPortType": "FROM_OFFER", "hostPort": 0,
+        });
+        let deploy = json!({
+            "command": "cat /proc/sys/kernel/random/uuid >/index.html; exec httpd -f -h /", "shell": true,
+            "containerInfo": {"type": "DOCKER", "docker": {"image": image, "network": "BRIDGE", "portMappings": [mapping]}},
+            "resources": {"cpus": 0.1, "memoryMb": 64, "numPorts": 1},
+            "healthcheck": {"uri": "/index.html", "startupIntervalSeconds": 1, "intervalSeconds": 1},
+        });
+        self.deploys(cluster, name, "SERVICE", deploy)?;
+        let id = self.tasks.iter().find(|id| id.starts_with(name)).context("no task")?;
+        let get = |path: &str| http::get(self.port, &format!("/singularity/api/{path}"), PATIENCE)?.json();
+        wait_for_slowly("the deploy succeeds", 2 * PATIENCE, || {
+            let history = get(&format!("history/request/{name}/deploy/v1"))?;
+            ensure!(history["deployResult"]["deployState"] == "SUCCEEDED", "{history}");
+            Ok(Some(()))
+        })?;
+        let history = get(&format!("history/task/{id}"))?;
+        let mut checks = history["healthcheckResults"].as_array().into_iter().flatten();
+        ensure!(checks.any(|check| check["statusCode"] == 200), "{history}");
+        let tasks = master::operator(cluster.leader_port()?, "GET_TASKS")?;
+        let task = tasks["tasks"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|task| task["task_id"]["value"] == *id);
+        let port = task.and_then(|task| task["container"]["docker"]["port_mappings"][0]["host_port"].as_u64());
+        Ok(port.context("no host port")?.try_into()?)
+    }
+
+    /// Waits for the subscription, deploys a request called `name`, and waits until it runs beside all earlier ones.
+    fn deploys(&mut self, cluster: &mut Cluster, name: &str, kind: &str, mut deploy: Value) -> Result<()> {
         self.knows_its_tasks()?;
         wait_until(&format!("Singularity subscribes ({name})"), PATIENCE, || {
             let entry = master::framework(cluster.leader_port()?, "frameworks", FRAMEWORK_ID)?;
             Ok(entry.is_some_and(|entry| entry["connected"] == true))
         })?;
-        self.post(
-            "requests",
-            &json!({"id": name, "requestType": "WORKER", "instances": 1}),
-        )?;
-        let deploy = json!({
-            "requestId": name, "id": "v1", "command": "exec sleep 3600",
-            "resources": {"cpus": 0.1, "memoryMb": 32, "numPorts": 0},
-        });
+        self.post("requests", &json!({"id": name, "requestType": kind, "instances": 1}))?;
+        deploy["requestId"] = json!(name);
+        deploy["id"] = json!("v1");
         self.post("deploys", &json!({ "deploy": deploy }))?;
         let running = wait_for_slowly(&format!("the task of {name} runs"), PATIENCE, || {
             let tasks = master::tasks(cluster.leader_port()?, "tasks", FRAMEWORK_ID)?.into_iter();
@@ -135,29 +170,41 @@ fn java(cluster: &Cluster, name: &str, arguments: &[&str]) -> Result<Node> {
 }
 
 #[test]
-#[ignore = "needs Java and Maven"]
+#[ignore = "needs root, containerd, Java and Maven"]
 fn singularity_keeps_its_state_and_launches_tasks_after_every_fault() -> Result<()> {
-    // Singularity connects to port 5051 of each agent's host.
-    network::enter_own("127.0.0.11/32")?;
-    let mut cluster = zookeeper::store().agents(1).start()?;
+    let host = Host::enter()?;
+    let cluster = zookeeper::store().agents(1).agent_flag("--hostname=127.0.0.1");
+    let mut cluster = cluster.agent_flag("--containerizers=docker,mesos").start()?;
     let mut singularity = Singularity::start(&cluster, &zookeeper::hosts(&cluster))?;
-    singularity.launches(&mut cluster, "first")?;
+    let port = singularity.deploys_service(&mut cluster, "web", &host.busybox())?;
+    let page = || http::get(port, "/index.html", PATIENCE).map(|response| response.text());
+    let first = page()?;
     for fault in Fault::ALL {
         fault.inject(&mut cluster)?;
         singularity.launches(&mut cluster, fault.name())?;
+        ensure!(page()? == first, "the service restarted after {}", fault.name());
     }
+    cluster.agents[0].kill9()?;
+    cluster.wait_for_agents(0)?;
+    ensure!(page()? == first, "the service restarted without its agent");
+    cluster.agents[0].start()?;
+    cluster.wait_for_agents(1)?;
     // A new process knows only what the store has kept.
     singularity.scheduler.terminate(2 * PATIENCE)?;
     singularity.scheduler.start()?;
     singularity.launches(&mut cluster, "last")?;
+    ensure!(page()? == first, "the service restarted with its agent");
     drop(singularity);
-    cluster.passed()
+    cluster.passed()?;
+    host.passed();
+    Ok(())
 }
 
 /// The steps of docs/operating/zookeeper-store.md.
 #[test]
 #[ignore = "long: cargo xtask soak"]
 fn soak_singularity_migrates_from_an_ensemble_with_its_running_tasks() -> Result<()> {
+    // Singularity connects to port 5051 of each agent's host.
     network::enter_own("127.0.0.11/32")?;
     let mut cluster = zookeeper::store().agents(1).start()?;
     let ensemble = Ensemble::start(cluster.folder(), 1)?;
