@@ -245,6 +245,8 @@ impl Reader {
                 self.buffer.extend_from_slice(&block[..count]);
                 Ok(true)
             }
+            // A read with a timeout is not restarted after a signal, such as the SIGCHLD of another test.
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(true),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 bail!(
                     "no complete answer in time; so far: {:?}",

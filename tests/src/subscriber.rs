@@ -109,7 +109,13 @@ impl Subscriber {
 
     /// The events so far.
     pub fn events(&self) -> Vec<Value> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).events.clone()
+        self.events_from(0)
+    }
+
+    /// The events at and after `position`.
+    pub fn events_from(&self, position: usize) -> Vec<Value> {
+        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.events.get(position..).unwrap_or_default().to_vec()
     }
 
     /// How the stream ended, if it has.
@@ -120,16 +126,17 @@ impl Subscriber {
     /// Waits for the first event at or after `position` that `matches`; returns it with the position behind it.
     pub fn wait_for(&self, what: &str, position: usize, matches: impl Fn(&Value) -> bool) -> Result<(usize, Value)> {
         wait_for(what, PATIENCE, || {
-            let events = self.events();
-            let found = events
+            let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let found = seen
+                .events
                 .iter()
                 .enumerate()
                 .skip(position)
                 .find(|(_, event)| matches(event));
             if found.is_none()
-                && let Some(end) = self.end()
+                && let Some(end) = &seen.end
             {
-                bail!("the stream ended: {end:?}; events: {events:?}");
+                bail!("the stream ended: {end:?}; events: {:?}", seen.events);
             }
             Ok(found.map(|(position, event)| (position + 1, event.clone())))
         })

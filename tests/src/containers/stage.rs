@@ -64,7 +64,7 @@ impl Stage {
 
     /// Collects new offers and acknowledges new updates.
     fn handle_events(&mut self) -> Result<()> {
-        for event in self.scheduler.events().into_iter().skip(self.position) {
+        for event in self.scheduler.events_from(self.position) {
             let offers = event["offers"]["offers"].as_array();
             self.offers.extend(offers.into_iter().flatten().cloned());
             self.offers.retain(|offer| offer["id"] != event["rescind"]["offer_id"]);
@@ -83,6 +83,15 @@ impl Stage {
         wait_for("an offer", PATIENCE, || {
             self.handle_events()?;
             Ok(self.offers.first().map(|offer| offer["agent_id"].clone()))
+        })
+    }
+
+    /// Waits until an outstanding offer has a resource that matches.
+    pub fn until_offered(&mut self, matches: impl Fn(&Value) -> bool) -> Result<()> {
+        wait_for("the resource is offered", PATIENCE, || {
+            self.handle_events()?;
+            let offered = self.offers.iter().filter_map(|offer| offer["resources"].as_array());
+            Ok(offered.flatten().any(&matches).then_some(()))
         })
     }
 

@@ -205,6 +205,11 @@ pub(crate) const NODES: &[Need] = &[
         present: || has("containerd") && has("runc"),
     },
     Need {
+        what: "archive tools for the fetcher",
+        packages: &["bzip2", "unzip", "xz-utils"],
+        present: || exist(&["/bin/bzip2", "/usr/bin/unzip", "/usr/bin/xz"]),
+    },
+    Need {
         what: "a pod network",
         packages: &["containernetworking-plugins", "iproute2", "iptables", "nftables"],
         present: || exist(&["/usr/lib/cni/bridge", "/sbin/ip", "/usr/sbin/iptables", "/usr/sbin/nft"]),
@@ -213,6 +218,11 @@ pub(crate) const NODES: &[Need] = &[
         what: "a registry of images",
         packages: &["docker-registry"],
         present: || has("docker-registry"),
+    },
+    Need {
+        what: "an init program for containers",
+        packages: &["tini"],
+        present: || has("tini-static"),
     },
     Need {
         what: "busybox, linked statically",

@@ -26,8 +26,8 @@ pub(super) fn program(release: &Release) -> Result<PathBuf> {
     let fields = format!(
         "Section: admin\n\
          Depends: {}, ca-certificates, systemd | systemd-sysusers\n\
-         Recommends: curl, unzip\n\
-         Suggests: containerd, nftables\n\
+         Recommends: bzip2, curl, unzip, xz-utils\n\
+         Suggests: containerd, containernetworking-plugins, iptables, nftables\n\
          Description: {SUMMARY}\n \
          The masters agree on frameworks, agents and tasks through a Raft log.\n \
          Agents and frameworks written for Apache Mesos connect unchanged.\n",
