@@ -269,9 +269,20 @@ pub(super) fn remove(client: Option<&Client>, lease: &Lease) -> Result<(), Strin
         .ok_or("the agent was started without --containerd")?
         .with_timeout(REMOVAL_TIMEOUT);
     unless_not_found(delete_task(&client, lease.id()))?;
-    // containerd then collects the snapshot.
-    unless_not_found(client.call(CONTAINERS, "Delete", lease.id()))?;
+    unless_not_found(delete_record(&client, lease.id()))?;
     cgroup.as_ref().map_or(Ok(()), remove_cgroup)
+}
+
+fn delete_record(client: &Client, id: String) -> Result<(), Error> {
+    let OneContainer { container } = client.call(CONTAINERS, "Get", id.clone())?;
+    // containerd would collect it, but overlooks a deletion that happens during a collection.
+    let snapshot = Snapshot {
+        snapshotter: container.snapshotter,
+        key: container.snapshot_key,
+        ..Snapshot::default()
+    };
+    unless_not_found(client.call(SNAPSHOTS, "Remove", snapshot))?;
+    client.call(CONTAINERS, "Delete", id)
 }
 
 fn delete_task(client: &Client, id: String) -> Result<(), Error> {
