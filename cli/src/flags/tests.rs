@@ -178,9 +178,9 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
             "MESOS_ENFORCE_CONTAINER_PORTS: the agent does not enforce",
         ),
         (
-            "agent --seccomp_profile_name=default.json",
+            "agent --egress_rate_limit_per_container=1MB",
             &[],
-            "--seccomp_profile_name: the agent does not enforce it",
+            "--egress_rate_limit_per_container: the agent does not enforce it",
         ),
         (
             "agent --modules=/etc/modules --hooks=x",

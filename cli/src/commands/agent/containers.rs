@@ -189,6 +189,7 @@ impl ContainerFlags {
                 exists,
                 "--seccomp_profile_name={name}: no such file in --seccomp_config_dir"
             );
+            tracing::warn!("--seccomp_profile_name applies only to containers that containerd runs");
         }
         match self.docker_registry {
             // Earlier releases started with it.
