@@ -87,6 +87,16 @@ const BENCHES: &[Bench] = &[
         quick: &["--seconds=5", "--agents=100"],
     },
     Bench {
+        name: "containers",
+        package: "bench",
+        program: "bench-containers",
+        what: "container starts beside ctr run, one at a time and 100 at once; the agent's memory for each",
+        needs: packages::NODES,
+        prepare: || Ok(()),
+        without: None,
+        quick: &["--trials=3", "--containers=10"],
+    },
+    Bench {
         name: "reregister",
         package: "bench",
         program: "bench-reregister",
