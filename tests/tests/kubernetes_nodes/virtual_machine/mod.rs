@@ -1,6 +1,7 @@
 //! An agent and its node on Debian 13: cgroups v2, systemd and systemd-resolved, with containerd 1.7 and 2 and both
 //! cgroup drivers. The control plane runs outside, because emulation is slow.
 
+mod containers;
 mod qemu;
 
 use std::fs;
