@@ -111,6 +111,11 @@ fn downloads(release: &NodeRelease) -> impl Iterator<Item = Uri> {
     })
 }
 
+/// Exempts an executor from `--cgroups_enable_cfs`. Its kubelet caps the pods, which may exceed their requests.
+pub(super) fn unlimited_cpus() -> (String, value::Scalar) {
+    ("cpus".to_owned(), value::Scalar { value: f64::INFINITY })
+}
+
 /// Where tasks go.
 pub(super) struct Destination<'a> {
     pub(super) agent: &'a str,
