@@ -4,15 +4,15 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod access;
-mod overview;
 mod nodes;
+mod overview;
 mod spec;
 mod status;
 mod version;
 
 pub use access::{AUTHORIZE_PATH, Access, Grant, Verb};
-pub use overview::{OVERVIEW_PATH, Overview};
 pub use nodes::{NodeRelease, NodesConfig};
+pub use overview::{OVERVIEW_PATH, Overview};
 pub use spec::{Network, Spec};
 pub use status::{ComponentStatus, Manager, MemberStatus, NodeCounts, Phase, Status, Wait};
 pub use version::Version;

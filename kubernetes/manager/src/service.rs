@@ -156,7 +156,7 @@ impl Service {
             records.send_replace(current);
             sleep(POLL_INTERVAL).await;
             drivers.try_join_next().transpose()?.transpose()?;
-            ensure!(store.is_leader().await?, "another manager has taken over");
+            ensure!(store.appears_to_lead().await?, "another manager has taken over");
         }
     }
 

@@ -71,7 +71,10 @@ impl Workloads {
             clients: Arc::new(Clients::new(&record.secrets.kubernetes, API_PORT)),
             base_url,
             inputs: inputs(record),
-            findings: Findings::default(),
+            findings: Findings {
+                waits: vec![Wait::new("the nodes", "the manager has not listed them yet")],
+                ..Findings::default()
+            },
             running: JoinSet::new(),
             next_at: Instant::now(),
         }

@@ -125,7 +125,9 @@ impl Planner<'_> {
             let obstacle = no_volume.or_else(|| self.prerequisite(member, component));
             return unavailable.or(obstacle.map(str::to_owned)).or_else(|| {
                 self.actions.push(Action::Launch(member.clone(), component));
-                failure.or(Some("Mesos has not offered its reservation yet".to_owned()))
+                failure.or(Some(
+                    "Mesos has not offered its reservation yet, or the ACL view_tasks hides its task".to_owned(),
+                ))
             });
         };
         let Some(report) = &task.report else {

@@ -109,6 +109,11 @@ impl Store {
     /// Whether this manager is the active one, as confirmed by a quorum of the masters.
     pub(crate) async fn is_leader(&self) -> Result<bool> {
         self.session.call(Request::Sync(ROOT)).await??;
+        self.appears_to_lead().await
+    }
+
+    /// The same from one master's copy, which costs the other masters nothing.
+    pub(crate) async fn appears_to_lead(&self) -> Result<bool> {
         let owner = self.get(LEADER).await?.map(|leader| leader.stat.ephemeral_owner);
         Ok(owner == Some(self.session.id().await?))
     }
@@ -119,7 +124,7 @@ impl Store {
             self.unless(Code::NODE_EXISTS, self.create(LEADER, &self.identity, Mode::Ephemeral))
                 .await?;
         }
-        self.is_leader().await
+        Ok(self.appears_to_lead().await? && self.is_leader().await?)
     }
 
     /// Moves all nodes to this manager's keys, so that an old key can be removed.
