@@ -31,10 +31,11 @@ const ZOOKEEPER: &str = "zookeeper_clients";
 const LONGEST: &str = "kubernetes_nodes";
 /// The program whose tests wait for slow links and disks, and so run several at a time. Their masters keep two cores busy, so it runs alone.
 const MOSTLY_WAITING: &str = "availability";
+/// Three control planes need both cores, so this program runs alone too.
+const CONTROL_PLANES: &str = "kubernetes_clusters";
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
 /// keep a leader, so they come when all others have begun.
-const HEAVY: [&str; 5] = [
-    "kubernetes_clusters",
+const HEAVY: [&str; 4] = [
     "kubernetes_under_fire",
     "kubernetes",
     "kubernetes_machines",
@@ -276,13 +277,14 @@ fn run_tests(suite: Suite, names: &[&str], tally: &mut Tally) -> Result<bool> {
 }
 
 fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tally) -> Result<bool> {
+    let (last, programs): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(CONTROL_PLANES));
     let (alone, mut others): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(MOSTLY_WAITING));
     // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
     others.sort_by_key(|program| {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
         (!program.is_named(LONGEST), heavy)
     });
-    let passed = programs::run(others, &conditions, tally)?;
+    let passed = programs::run(others, &conditions, tally)? & programs::run(last, &conditions, tally)?;
     Ok(programs::run(
         alone,
         &Conditions {
