@@ -82,8 +82,10 @@ async fn has_kubelets(args: &Args, work_dir: &Path, data: &Path) -> anyhow::Resu
 /// Adds the processes to the plan, after downloading their programs if necessary.
 pub(super) async fn add(plan: &mut Plan, work_dir: &Path, flags: &Args) -> anyhow::Result<ControlPlane> {
     let data = work_dir.join("kubernetes");
-    let spec = has_kubelets(flags, work_dir, &data)
-        .await?
+    let has_kubelets = has_kubelets(flags, work_dir, &data).await?;
+    // A manager has nowhere to run a control plane without agents.
+    let needs_combined = has_kubelets && flags.agents == 0 && flags.members.is_none();
+    let spec = (has_kubelets && !needs_combined)
         .then(|| managed::spec(flags))
         .transpose()?;
     ensure!(
@@ -93,8 +95,12 @@ pub(super) async fn add(plan: &mut Plan, work_dir: &Path, flags: &Args) -> anyho
     let created = DirBuilder::new().recursive(true).mode(0o700).create(data.join("bin"));
     created.with_context(|| format!("cannot create {}", data.display()))?;
     let (mut machines, mut managed) = (None, None);
-    match programs(flags, &data).await? {
-        Programs::Combined(program) => machines = combined::add(plan, &data, &program, spec.is_some(), flags).await?,
+    let programs = match needs_combined {
+        true => Programs::Combined(combined::program().await?),
+        false => programs(flags, &data).await?,
+    };
+    match programs {
+        Programs::Combined(program) => machines = combined::add(plan, &data, &program, has_kubelets, flags).await?,
         Programs::Downloaded(mirror, downloads) => {
             files::link(&data, "bin/kubectl", Some(&downloads.programs.join("kubectl")))?;
             if let Some(spec) = spec {
