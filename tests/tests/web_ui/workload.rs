@@ -100,7 +100,9 @@ fn pages_report_usage_health_failures_and_absent_agents() -> Result<()> {
     ensure!(failed["cause"].to_string().contains("status 3"), "{failed}");
     let event = &view(port, "/ui/events?q=web.2")?["events"][0];
     ensure!(
-        event["change"] == "unhealthy" && event["message"] == "Health check failed",
+        event["change"] == "unhealthy"
+            && (event["message"].as_str())
+                .is_some_and(|text| text.starts_with("Health check failed ") && text.ends_with("(exit code 1)")),
         "{event}"
     );
 

@@ -61,7 +61,11 @@ pub(super) fn explanation(status: &TaskStatus) -> Option<String> {
     let message = status.message.clone().filter(|message| !message.is_empty());
     match (status.healthy, message) {
         (_, message) if label(status, POD_STATE).is_some() => message,
-        (Some(false), Some(message)) => Some(format!("Health check failed: {message}")),
+        (Some(false), Some(message)) => Some(match message.strip_prefix("the health check failed") {
+            Some(cause) => format!("Health check failed{cause}"),
+            None if message.contains("health check failed") => message,
+            None => format!("Health check failed: {message}"),
+        }),
         (Some(false), None) => Some("Health check failed".to_owned()),
         (Some(true), None) if status.reason() == Reason::TaskHealthCheckStatusUpdated => {
             Some("Health check passed".to_owned())
