@@ -112,8 +112,8 @@ fn whatever_frameworks_and_agents_say_stays_text_on_every_page_at_380_pixels() -
         let Some(next) = waiting.pop() else { break };
         browser.open(port, &next)?;
     }
-    // Sixteen pages, an explanation, and the previews of all actions but "reactivate".
-    ensure!(seen.len() == 24, "{seen:#?}");
+    // Seventeen pages, an explanation, and the previews of all actions but "reactivate".
+    ensure!(seen.len() == 25, "{seen:#?}");
     register_with_version(port, &format!("1.12.0-{SHORT}"))?;
     let second = wait_for("the second agent", PATIENCE, || {
         Ok(view(port, "/slaves")?["slaves"][1]["id"].as_str().map(str::to_owned))
