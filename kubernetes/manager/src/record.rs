@@ -102,7 +102,7 @@ impl Record {
             wanted_members: self.spec.members,
             members: Vec::new(),
             nodes: NodeCounts::default(),
-            certificates_expire: self.expires_at(),
+            certificates_expire: self.state.oldest_issued_at + self.spec.certificate_seconds,
             waits: Vec::new(),
         }
     }

@@ -18,6 +18,8 @@ pub(crate) struct State {
     pub(crate) node_version: Version,
     /// The start of the certificates' and the token's validity, in seconds since the Unix epoch.
     pub(crate) issued_at: u64,
+    /// The same for the oldest certificates in use. Follows `issued_at` once all tasks have been restarted.
+    pub(crate) oldest_issued_at: u64,
     /// A task that has been told to stop, and when. It may still look healthy, so no other is disrupted until it has ended.
     pub(crate) stopping: Option<(String, u64)>,
 }
@@ -32,6 +34,7 @@ impl State {
             version,
             node_version: version,
             issued_at: now,
+            oldest_issued_at: now,
             stopping: None,
         }
     }

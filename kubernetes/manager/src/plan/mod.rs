@@ -205,10 +205,14 @@ impl Planner<'_> {
     /// Moves the current operation on, and starts the renewal of certificates.
     fn advance(&mut self) {
         let (observed, nodes) = (self.observed, self.observed.nodes);
+        let is_current = observed.tasks.iter().all(|task| task.is_current);
+        if is_current {
+            self.state.oldest_issued_at = self.state.issued_at;
+        }
         if observed.now >= self.state.issued_at + self.spec.certificate_seconds / 2 {
             self.state.issued_at = observed.now;
         }
-        if !self.is_at_full_strength() || observed.tasks.iter().any(|task| !task.is_current) {
+        if !self.is_at_full_strength() || !is_current {
             return;
         }
         self.state.node_version = self.state.version;

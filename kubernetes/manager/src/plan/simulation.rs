@@ -497,3 +497,19 @@ fn a_record_from_an_old_backup_of_the_masters_follows_etcd() {
     assert_eq!(world.step(0.0).actions, []);
     assert_eq!(world.state, current);
 }
+
+#[test]
+fn a_deactivated_agent_delays_only_its_own_renewal_and_the_expiry_shows_it() {
+    let mut world = World::new(0, 3, 0);
+    world.settle();
+    world.machine("0").agent.availability = Availability::Deactivated;
+    world.now += world.spec.certificate_seconds / 2;
+    world.settle();
+    for process in &world.processes {
+        assert_eq!(process.revision.1 == 0, process.task.agent == "0", "{process:?}");
+    }
+    assert_eq!(world.state.oldest_issued_at, 0);
+    world.repair("0");
+    world.settle();
+    assert!(world.state.oldest_issued_at >= world.spec.certificate_seconds / 2);
+}

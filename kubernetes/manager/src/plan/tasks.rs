@@ -221,7 +221,7 @@ impl Planner<'_> {
             if !voters.iter().all(is_well) {
                 return;
             }
-            let mut tasks = voters
+            let tasks = voters
                 .iter()
                 .filter_map(|member| Some((member, observed.task(member, component)?)));
             // A deactivated agent would not get the new task.
@@ -231,14 +231,20 @@ impl Planner<'_> {
                     .get(&task.agent)
                     .is_some_and(|it| it.availability == Availability::Active)
             };
-            let Some((member, task)) = tasks.find(|(_, task)| !task.is_current) else {
+            let outdated = tasks.filter(|(_, task)| !task.is_current);
+            let Some((member, task)) = outdated.min_by_key(|(_, task)| !is_active(task)) else {
                 continue;
             };
             if !is_active(task) {
-                return self.wait(
+                self.wait(
                     format!("the restart of {component} on {}", member.hostname),
                     "its agent is not active",
                 );
+                // An upgrade has to keep the order of the components. A renewal goes on, or all certificates would expire together.
+                if self.state.operation == Some(Operation::Upgrade) {
+                    return;
+                }
+                continue;
             }
             if self.can_disrupt(task) {
                 self.wait(format!("{component} on {}", member.hostname), "it is stopping");
