@@ -55,7 +55,10 @@ impl Leadership {
                 Some((_, previous)) if previous.phase == status.phase => {}
                 _ => tracing::info!(cluster, "the cluster is {}", status.phase),
             }
-            store.save(&record, &status).await?;
+            match clusters.get(&cluster) {
+                Some((stored, _)) if *stored == record => store.save_status(&status).await?,
+                _ => store.save(&record, &status).await?,
+            }
             clusters.insert(cluster, (record, status));
             Ok(())
         };

@@ -183,6 +183,14 @@ impl Store {
         Ok(())
     }
 
+    /// Most changes leave the record, which is much larger, as it is.
+    pub(crate) async fn save_status(&self, status: &Status) -> Result<()> {
+        self.session
+            .call(set(&paths(&status.name)[1], &serde_json::to_vec(status)?))
+            .await??;
+        Ok(())
+    }
+
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         let paths = paths(name);
         let deletions = paths
