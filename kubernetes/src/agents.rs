@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kubernetes_api::is_label;
 use proto::v1::agent_info::capability;
 use proto::v1::master::response::GetAgents;
 use proto::v1::master::response::get_agents::Agent as Listed;
@@ -275,13 +276,6 @@ fn amounts(resources: &[Resource]) -> Demand {
         disk: sum("disk"),
         gpus: sum("gpus"),
     }
-}
-
-/// What Kubernetes takes as the value of a label, and as a key without a prefix.
-fn is_label(text: &str) -> bool {
-    let is_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    let is_inner = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    text.len() <= 63 && is_edge(text.chars().next()) && is_edge(text.chars().last()) && text.chars().all(is_inner)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@
 //! | `nodes.rs`, `agents.rs` | one Node for each agent |
 //! | `task_mode/kubelet_api/` | logs, exec, attach and what pods use, for all agents |
 //! | `api_proxy/` | one address for several API servers |
+//! | `supervision.rs` | logs and checksums of supervised programs, shared with the manager |
 //! | `election/` | one of several processes is the framework |
 //! | `cluster.rs`, `copies.rs` | everything that is written to the API server, and what is watched there |
 //! | `status_port.rs`, `metrics.rs` | health and metrics of the process itself |
@@ -40,6 +41,7 @@ mod pod;
 mod quantity;
 mod server_tls;
 mod status_port;
+pub mod supervision;
 mod task_mode;
 
 use std::net::SocketAddr;

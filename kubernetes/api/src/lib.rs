@@ -25,3 +25,10 @@ pub const LEADER: &str = "/mesoraft-kubernetes/leader";
 pub const MANAGERS: &str = "/mesoraft-kubernetes/managers";
 /// Has a child with the [`Status`] of each cluster, which is stale while there is no [`LEADER`].
 pub const STATUSES: &str = "/mesoraft-kubernetes/status";
+
+/// Whether the text is valid as the value of a label, and as a key without a prefix.
+pub fn is_label(text: &str) -> bool {
+    let is_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    let is_inner = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    text.len() <= 63 && is_edge(text.chars().next()) && is_edge(text.chars().last()) && text.chars().all(is_inner)
+}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use kubernetes_api::Spec;
+use kubernetes_api::{Spec, is_label};
 use master_core::resources::{is_strict_subrole, role_syntax};
 use serde::Deserialize;
 
@@ -17,14 +17,6 @@ const NAME_CHARS_MAX: usize = 40;
 const SPEC_BYTES_MAX: usize = 64 << 10;
 pub(crate) const KUBE_PROXY: &str = "kube-proxy";
 
-fn is_label(text: &str, punctuation: &str) -> bool {
-    let is_alphanumeric = |it: char| it.is_ascii_alphanumeric();
-    text.len() <= 63
-        && text.starts_with(is_alphanumeric)
-        && text.ends_with(is_alphanumeric)
-        && text.chars().all(|it| is_alphanumeric(it) || punctuation.contains(it))
-}
-
 pub(crate) fn spec(spec: &Spec) -> Result<()> {
     let Spec {
         name,
@@ -37,7 +29,7 @@ pub(crate) fn spec(spec: &Spec) -> Result<()> {
         "the settings exceed {SPEC_BYTES_MAX} bytes"
     );
     ensure!(
-        is_label(name, "-") && name.len() <= NAME_CHARS_MAX && *name == name.to_lowercase(),
+        is_label(name) && !name.contains(['_', '.']) && name.len() <= NAME_CHARS_MAX && *name == name.to_lowercase(),
         "invalid name {name:?}: use up to {NAME_CHARS_MAX} lowercase letters, digits and inner hyphens"
     );
     ensure!(!spec.roles.is_empty(), "--roles: expected at least one role");
@@ -51,7 +43,7 @@ pub(crate) fn spec(spec: &Spec) -> Result<()> {
     }
     for text in spec.attributes.iter().flat_map(|(name, value)| [name, value]) {
         ensure!(
-            is_label(text, "-_."),
+            is_label(text),
             "--attributes: {text:?} is not valid in a Kubernetes label"
         );
     }

@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::TaskSettings;
 use crate::beneath::path_of;
+use crate::containers::if_present;
 use crate::disk::Space;
 
 const PARTIAL: &str = "part";
@@ -146,7 +147,7 @@ impl Cache {
     }
 
     pub(crate) fn used_bytes(&self) -> io::Result<u64> {
-        let Some(directory) = if_exists(self.open())? else {
+        let Some(directory) = if_present(self.open())? else {
             return Ok(0);
         };
         Ok(entries(&directory)?.iter().map(|(_, metadata)| metadata.len()).sum())
@@ -154,7 +155,7 @@ impl Cache {
 
     /// Evicts the least recently used entries, and removes abandoned downloads.
     pub(crate) fn shrink_to(&self, bytes_max: u64) -> io::Result<()> {
-        let Some(directory) = if_exists(self.open())? else {
+        let Some(directory) = if_present(self.open())? else {
             return Ok(());
         };
         let mut entries = entries(&directory)?;
@@ -165,10 +166,10 @@ impl Cache {
                 // An empty file counts too, so that a limit of 0 evicts it.
                 total += metadata.len().max(1);
                 if total > bytes_max {
-                    if_exists(fs::remove_file(path))?;
+                    if_present(fs::remove_file(path))?;
                 }
             } else if metadata.len() > 0
-                && let Some(file) = if_exists(File::open(path))?
+                && let Some(file) = if_present(File::open(path))?
                 && try_lock(&file)?
                 && is_at(&file, path)?
             {
@@ -181,14 +182,14 @@ impl Cache {
 
 /// Opens an entry and marks it as recently used.
 fn hit(path: &Path) -> io::Result<Option<File>> {
-    if_exists(File::open(path).and_then(|file| file.set_modified(SystemTime::now()).map(|()| file)))
+    if_present(File::open(path).and_then(|file| file.set_modified(SystemTime::now()).map(|()| file)))
 }
 
 fn entries(directory: &File) -> io::Result<Vec<(PathBuf, Metadata)>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(path_of(directory))? {
         let entry = entry?;
-        entries.extend(if_exists(entry.metadata())?.map(|metadata| (entry.path(), metadata)));
+        entries.extend(if_present(entry.metadata())?.map(|metadata| (entry.path(), metadata)));
     }
     Ok(entries)
 }
@@ -202,14 +203,7 @@ fn try_lock(file: &File) -> io::Result<bool> {
 }
 
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
-    Ok(if_exists(path.metadata())?.map(|found| found.ino()) == Some(file.metadata()?.ino()))
-}
-
-fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
+    Ok(if_present(path.metadata())?.map(|found| found.ino()) == Some(file.metadata()?.ino()))
 }
 
 #[cfg(test)]

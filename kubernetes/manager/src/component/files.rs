@@ -1,31 +1,23 @@
-//! A component's files: fetched programs, keys, etcd's data and the log. Blocking.
+//! A component's files: fetched programs, keys and etcd's data. Blocking.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use kubernetes::supervision::{last_line, sha256};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 
 use super::protocol::{BACKUP, Data, ETCDUTL, Origin, Settings, VOLUME};
 use crate::store::keys::Key;
 use crate::{backup, remove_dir};
 
-const LOG: &str = "stderr";
-const LOG_BYTES_MAX: u64 = 16 << 20;
-const TAIL_BYTES: u64 = 16 << 10;
-const QUOTE_CHARS_MAX: usize = 400;
+pub(super) const LOG: &str = "stderr";
 
 pub(super) fn prepare(settings: &Settings) -> Result<()> {
     for (name, expected) in &settings.checksums {
-        let mut hash = Sha256::new();
-        File::open(name)
-            .and_then(|mut file| io::copy(&mut file, &mut hash))
-            .with_context(|| format!("cannot read {name}"))?;
-        let found = format!("{:x}", hash.finalize());
+        let found = sha256(name.as_ref()).with_context(|| format!("cannot read {name}"))?;
         ensure!(
             found == *expected,
             "the fetched {name} has the SHA-256 {found}, not {expected}"
@@ -91,7 +83,7 @@ impl Data {
                 output.status.success(),
                 "etcdutl failed ({}): {}",
                 output.status,
-                last_line()
+                last_line(LOG.as_ref())
             );
             Ok(output.stdout)
         };
@@ -116,59 +108,5 @@ impl Data {
             }
         }
         Ok(())
-    }
-}
-
-/// Copies and truncates, because the program keeps the file open.
-pub(super) fn rotate_log() -> io::Result<()> {
-    if fs::metadata(LOG).is_ok_and(|file| file.len() > LOG_BYTES_MAX) {
-        let copied = fs::copy(LOG, Path::new(LOG).with_extension("1"));
-        File::create(LOG).and(copied)?;
-    }
-    Ok(())
-}
-
-pub(super) fn last_line() -> String {
-    let read = || {
-        let (mut file, mut tail) = (File::open(LOG)?, Vec::new());
-        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
-        file.read_to_end(&mut tail)?;
-        io::Result::Ok(String::from_utf8_lossy(&tail).into_owned())
-    };
-    let tail = read().unwrap_or_else(|error| format!("cannot read its log: {error}"));
-    without_metadata(tail.trim_end().lines().last().unwrap_or_default())
-        .chars()
-        .take(QUOTE_CHARS_MAX)
-        .collect()
-}
-
-/// Drops the time and the source line of etcd's and klog's formats, so that a repeated error does not change the status.
-fn without_metadata(line: &str) -> String {
-    if let Ok(entry @ Value::Object(_)) = serde_json::from_str(line) {
-        return ["msg", "error"]
-            .iter()
-            .filter_map(|key| entry[key].as_str())
-            .collect::<Vec<_>>()
-            .join(": ");
-    }
-    line.split_once("] ")
-        .filter(|(header, _)| header.contains(".go:"))
-        .map_or(line, |(_, text)| text)
-        .to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quoted_log_line_keeps_only_its_message() {
-        for line in [
-            r#"{"level":"fatal","ts":"2026-01-01","msg":"failed","error":"[port] in use","stacktrace":"main"}"#,
-            "E0101 04:50:15.223225     159 run.go:72] failed: [port] in use",
-            "failed: [port] in use",
-        ] {
-            assert_eq!(without_metadata(line), "failed: [port] in use");
-        }
     }
 }

@@ -7,13 +7,13 @@ mod files;
 pub(crate) mod protocol;
 mod supervisor;
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::{Executor, ExecutorConfig, ExecutorEvents, ExecutorNotice};
+use kubernetes::supervision::task_status;
+use proto::v1::TaskState;
 use proto::v1::executor::event::Type;
-use proto::v1::task_status::Source;
-use proto::v1::{TaskState, TaskStatus};
 use seams::{PeekAndUpdate, Seams};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -31,8 +31,8 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs `mesoraft kubernetes component` until its task ends.
 pub async fn run_component(config: ExecutorConfig, seams: Seams) -> Result<()> {
     let id = config.executor_id.value.clone();
-    let (executor, mut events) = Executor::start(config, seams.clone());
-    let task = Task { id, executor, seams };
+    let (executor, mut events) = Executor::start(config, seams);
+    let task = Task { id, executor };
     let (reports, reported) = watch::channel(Report::default());
     let (configure, configured) = oneshot::channel();
     let mut supervisor = Supervisor::new(reports);
@@ -57,20 +57,11 @@ pub async fn run_component(config: ExecutorConfig, seams: Seams) -> Result<()> {
 struct Task {
     id: String,
     executor: Executor,
-    seams: Seams,
 }
 
 impl Task {
     async fn update(&self, state: TaskState, message: Option<String>) {
-        let status = TaskStatus {
-            task_id: self.id.as_str().into(),
-            state: state.into(),
-            message,
-            source: Some(Source::Executor.into()),
-            uuid: Some(self.seams.random_uuid().to_vec().into()),
-            timestamp: UNIX_EPOCH.elapsed().ok().map(|since| since.as_secs_f64()),
-            ..TaskStatus::default()
-        };
+        let status = task_status(&self.id, state, message.as_deref());
         let outcome = self.executor.update(status).await;
         tracing::debug!(?state, %outcome, "sent a status update");
     }

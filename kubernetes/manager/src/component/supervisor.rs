@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use axum::http::{Request, Uri};
+use kubernetes::supervision::{last_line, rotate_log};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -69,7 +70,7 @@ impl Supervisor {
                 false => format!(
                     "it exited ({}): {}",
                     self.run_once(&settings, &probe).await?,
-                    files::last_line()
+                    last_line(files::LOG.as_ref())
                 ),
             };
             needs_data |= self.was_healthy || settings.data.as_ref().is_some_and(|data| data.exists());
@@ -95,7 +96,7 @@ impl Supervisor {
         tracing::info!(crashes = self.report.crashes, "started {}", settings.program);
         let started_at = Instant::now();
         loop {
-            if let Err(error) = files::rotate_log() {
+            if let Err(error) = rotate_log(files::LOG.as_ref()) {
                 tracing::warn!(%error, "cannot rotate the log");
             }
             let child = self.child.as_mut().context("the program has been stopped")?;

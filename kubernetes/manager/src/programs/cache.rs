@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
-use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
@@ -104,11 +103,7 @@ impl Cache {
 
 pub(super) async fn sha256(path: &Path) -> Result<String> {
     let owned = path.to_owned();
-    let hashed = spawn_blocking(move || {
-        let mut hasher = Sha256::new();
-        io::copy(&mut BufReader::with_capacity(1 << 18, File::open(owned)?), &mut hasher)?;
-        io::Result::Ok(format!("{:x}", hasher.finalize()))
-    });
+    let hashed = spawn_blocking(move || kubernetes::supervision::sha256(&owned));
     hashed.await?.with_context(|| format!("cannot read {}", path.display()))
 }
 

@@ -12,13 +12,10 @@ use nix::unistd::Pid;
 use tokio::time::Instant;
 
 use super::{at, replace};
+use crate::supervision::{last_line, rotate_log};
 
 /// Shortest time between two starts. A program that has run so long counts as well again.
 const RESTART_INTERVAL: Duration = Duration::from_secs(5);
-/// A longer log becomes `NAME.log.1`.
-const LOG_BYTES_MAX: u64 = 16 << 20;
-/// So much of a program's last line is quoted.
-const QUOTE_CHARS_MAX: usize = 400;
 
 pub(super) struct Daemon {
     name: &'static str,
@@ -58,18 +55,11 @@ impl Daemon {
         let is_settled = self.started_at.is_none_or(|at| at.elapsed() >= RESTART_INTERVAL);
         if self.is_running() {
             self.problem.take_if(|_| is_settled);
-            return self.rotate(&log).map_err(at(&log));
+            return rotate_log(&log).map_err(at(&log));
         }
         if let Some(mut child) = self.child.take() {
             let status = child.wait()?;
-            let text = String::from_utf8_lossy(&fs::read(&log).map_err(at(&log))?).into_owned();
-            let last: String = text
-                .lines()
-                .last()
-                .unwrap_or_default()
-                .chars()
-                .take(QUOTE_CHARS_MAX)
-                .collect();
+            let last = last_line(&log);
             self.problem = Some(format!("{} exited ({status}); its log ends with: {last}", self.name));
         }
         if !is_settled {
@@ -92,15 +82,6 @@ impl Daemon {
             Err(error) => self.problem = Some(format!("cannot start {}: {error}", self.name)),
         }
         replace(&self.file("pid"), &serde_json::to_vec(&self.process)?)
-    }
-
-    /// Copies and truncates, since the program keeps the file open.
-    fn rotate(&self, log: &Path) -> io::Result<()> {
-        if fs::metadata(log).is_ok_and(|file| file.len() > LOG_BYTES_MAX) {
-            fs::copy(log, self.file("log.1"))?;
-            File::create(log)?;
-        }
-        Ok(())
     }
 
     /// Neither kubelet nor kube-proxy has anything to save.

@@ -36,7 +36,7 @@ mod ports;
 pub(crate) mod protocol;
 mod runtime;
 mod services;
-mod status;
+pub(crate) mod status;
 mod upgrade;
 
 use std::io::{self, Write};

@@ -11,7 +11,8 @@ use super::pod_state::{OOM_KILLED, Phase, PodState};
 const STATE_LABEL: &str = "mesoraft/pod-state";
 const REASON_LABEL: &str = "mesoraft/pod-reason";
 
-pub(super) fn plain(id: &str, state: TaskState, message: Option<&str>) -> TaskStatus {
+/// A status update from an executor, with a new UUID and the current time.
+pub fn plain(id: &str, state: TaskState, message: Option<&str>) -> TaskStatus {
     TaskStatus {
         task_id: id.into(),
         state: state.into(),

@@ -3,13 +3,12 @@
 mod api_access;
 mod network;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kubernetes_api::NodeRelease;
-use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 
 pub(super) use self::api_access::ApiAccess;
@@ -81,11 +80,8 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Res
 
 fn verify(release: &NodeRelease, sandbox: &Path) -> io::Result<()> {
     for (name, expected) in &release.files {
-        let (path, mut hasher) = (sandbox.join(name), Sha256::new());
-        File::open(&path)
-            .and_then(|mut file| io::copy(&mut file, &mut hasher))
-            .map_err(at(&path))?;
-        let found = format!("{:x}", hasher.finalize());
+        let path = sandbox.join(name);
+        let found = crate::supervision::sha256(&path).map_err(at(&path))?;
         if found != *expected {
             return Err(io::Error::other(format!(
                 "the fetched {name} has the SHA-256 checksum {found} instead of {expected}: kill the node's task to \
