@@ -120,6 +120,10 @@ fn soak_a_local_cluster_resumes_from_its_work_dir() -> Result<()> {
     let flags = ["--agents=2", &format!("--mirror={}", mirror()?.display())];
     stop(installed.start_example(&flags)?)?;
     let mut local = installed.start(&installed.home, &flags)?;
+    wait_for_line(&mut local, " is ready\n")?;
+    for node in ["agent-1", "agent-2"] {
+        installed.kubectl(&format!("get --raw=/api/v1/nodes/{node}/proxy/healthz"))?;
+    }
     installed.example_responds()?;
     wait_for_line(&mut local, "add-ons are available")?;
     stop(local)?;

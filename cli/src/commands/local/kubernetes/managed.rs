@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use client::{Encoding, MasterList, Operator};
+use jiff::Timestamp;
 use kubernetes_api::{Phase, Spec, Version};
 use kubernetes_manager::{Client, Error};
 use proto::v1::master::response::GetAgents;
@@ -29,6 +30,7 @@ const KUBECONFIG_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) struct Managed {
     data: PathBuf,
     spec: Spec,
+    started_at: Timestamp,
 }
 
 /// The cluster's settings.
@@ -98,6 +100,7 @@ impl Managed {
         Ok(Managed {
             data: data.to_owned(),
             spec,
+            started_at: Timestamp::now(),
         })
     }
 
@@ -129,6 +132,22 @@ impl Managed {
         self.follow(&client, narrator).await
     }
 
+    /// After a restart, the cluster's status and its Nodes still say that the previous run was ready.
+    async fn confirm_ready(&self, nodes: usize) -> Result<()> {
+        let mut leases = files::kubectl(&self.data);
+        leases.args([
+            "get",
+            "leases",
+            "--namespace=kube-node-lease",
+            "--output=jsonpath={..spec.renewTime}",
+        ]);
+        let renewals = machines::output(&mut leases).await?;
+        let is_recent = |time: &&str| time.parse::<Timestamp>().is_ok_and(|time| time > self.started_at);
+        let running = renewals.split_whitespace().filter(is_recent).count();
+        ensure!(running >= nodes.max(1), "{running} of {nodes} kubelets have started");
+        machines::run(&mut files::apply_objects(&self.data)).await
+    }
+
     async fn follow(&self, client: &Client, narrator: &Narrator) -> Result<()> {
         let (mut reported, mut is_announced) = (Vec::new(), false);
         loop {
@@ -143,13 +162,12 @@ impl Managed {
             };
             let mut waits: Vec<String> = status.waits.iter().map(ToString::to_string).collect();
             if !is_announced && status.phase == Phase::Ready && status.nodes.ready == status.nodes.wanted {
-                // After a restart the status can be stale, so this also proves that the API is up.
-                match machines::run(&mut files::apply_objects(&self.data)).await {
+                match self.confirm_ready(status.nodes.wanted).await {
                     Ok(()) => {
                         narrator.tell(&format!("Kubernetes {} is ready", status.version));
                         is_announced = true;
                     }
-                    Err(error) => waits.push(format!("waiting for the API: {error:#}")),
+                    Err(error) => waits.push(format!("waiting for the nodes: {error:#}")),
                 }
             }
             waits

@@ -33,15 +33,17 @@ pub(crate) fn link(data: &Path, name: &str, target: Option<&Path>) -> anyhow::Re
     Ok(())
 }
 
+pub(crate) fn kubectl(data: &Path) -> Command {
+    let mut kubectl = Command::new(data.join("bin/kubectl"));
+    kubectl.args(["--cache-dir=cache", "--kubeconfig=kubeconfig"]);
+    kubectl.current_dir(data).env("NO_PROXY", super::HOST);
+    kubectl
+}
+
 /// The command that applies `objects.yaml`.
 pub(crate) fn apply_objects(data: &Path) -> Command {
-    let mut apply = Command::new(data.join("bin/kubectl"));
+    let mut apply = kubectl(data);
     apply.args(["apply", "--server-side", "--force-conflicts", "--validate=false"]);
-    apply.args([
-        "--cache-dir=cache",
-        "--kubeconfig=kubeconfig",
-        "--filename=objects.yaml",
-    ]);
-    apply.current_dir(data).env("NO_PROXY", super::HOST);
+    apply.arg("--filename=objects.yaml");
     apply
 }

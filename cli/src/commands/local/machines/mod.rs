@@ -85,6 +85,11 @@ pub(super) async fn obstacle(work_dir: &Path) -> Option<String> {
 }
 
 pub(super) async fn run(command: &mut Command) -> anyhow::Result<()> {
+    output(command).await.map(drop)
+}
+
+/// [`run`], with the standard output.
+pub(super) async fn output(command: &mut Command) -> anyhow::Result<String> {
     let program = command.as_std().get_program().display().to_string();
     let output = command
         .kill_on_drop(true)
@@ -96,7 +101,7 @@ pub(super) async fn run(command: &mut Command) -> anyhow::Result<()> {
         "{program} failed: {}",
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    Ok(())
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// The network of the machines; it ends when this is dropped.
