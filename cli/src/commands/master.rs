@@ -2,6 +2,7 @@
 
 mod authentication;
 mod encryption;
+mod leader_detection;
 mod store;
 
 use std::collections::BTreeMap;
@@ -12,17 +13,16 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
-use detection::ZnodePath;
 use master_server::health::CertificateSource;
 use master_server::{
-    Config, DetectionConfig, FollowerMode, InitialState, InitialStateError, LogControl, Master, RemovalRate,
-    StoreSettings,
+    Config, FollowerMode, InitialState, InitialStateError, LogControl, Master, RemovalRate, StoreSettings,
 };
 use seams::Seams;
 use tracing::info;
 
 use self::authentication::AuthenticationFlags;
 use self::encryption::EncryptionFlags;
+use self::leader_detection::DetectionFlags;
 use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
@@ -275,56 +275,6 @@ struct FleetFlags {
           value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     require_peer_address_ip_match: bool,
-}
-
-/// Flags about clients that look for the leading master in ZooKeeper.
-#[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Leader detection (zk://)")]
-struct DetectionFlags {
-    /// Port for ZooKeeper-compatible leader detection by zk:// clients, usually 2181 [default: disabled]
-    #[arg(long = "zk_port", env = "MESOS_ZK_PORT", value_name = "PORT")]
-    zk_port: Option<u16>,
-
-    /// Znode path under which the leader is published, as in zk://host:2181/mesos
-    #[arg(
-        long = "zk_path",
-        env = "MESOS_ZK_PATH",
-        value_name = "PATH",
-        default_value = "/mesos"
-    )]
-    zk_path: ZnodePath,
-
-    /// Maximum number of zk:// clients, capped at half the open file limit; further connections are closed, so that
-    /// clients try another master
-    #[arg(
-        long = "zk_max_sessions",
-        env = "MESOS_ZK_MAX_SESSIONS",
-        value_name = "N",
-        default_value_t = 65_536
-    )]
-    zk_max_sessions: usize,
-
-    /// Maximum number of watches per client; a client that sets more is disconnected [default: 64, or 100000 with
-    /// --zk_store]
-    #[arg(
-        long = "zk_max_watches_per_session",
-        env = "MESOS_ZK_MAX_WATCHES_PER_SESSION",
-        value_name = "N"
-    )]
-    zk_max_watches_per_session: Option<usize>,
-}
-
-impl DetectionFlags {
-    fn into_config(self) -> Option<DetectionConfig> {
-        let default = DetectionConfig::at(self.zk_port?, self.zk_path);
-        Some(DetectionConfig {
-            sessions_max: self.zk_max_sessions,
-            watches_per_session_max: self
-                .zk_max_watches_per_session
-                .unwrap_or(default.watches_per_session_max),
-            ..default
-        })
-    }
 }
 
 /// Flags about the replicated log.

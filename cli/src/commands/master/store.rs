@@ -3,8 +3,8 @@
 use clap::builder::BoolishValueParser;
 use master_server::StoreSettings;
 
-use super::DetectionFlags;
 use super::encryption::EncryptionFlags;
+use super::leader_detection::DetectionFlags;
 use crate::duration::MesosDuration;
 
 static DEFAULT: StoreSettings = StoreSettings::DEFAULT;
