@@ -26,7 +26,7 @@ const EXIT: Duration = Duration::from_secs(30);
 
 /// Election timers for tests in which no leader may change without a reason. Heartbeats are rare because they are most of what an
 /// unoptimised master has to do.
-pub(crate) const PATIENT: [&str; 3] = [
+const PATIENT: [&str; 3] = [
     "--raft_heartbeat=250ms",
     "--raft_election_min=1000ms",
     "--raft_election_max=2000ms",

@@ -66,20 +66,16 @@ fn kill_everything_together(cluster: &mut Loaded) -> Result<()> {
     cluster.serves()
 }
 
+fn services(fleet: &mut Fleet) -> impl Iterator<Item = &mut Node> {
+    fleet.masters.iter_mut().chain(&mut fleet.managers)
+}
+
 fn lose_power(cluster: &mut Loaded) -> Result<()> {
     let fleet = &mut cluster.fleet;
-    fleet
-        .masters
-        .iter_mut()
-        .chain(&mut fleet.managers)
-        .try_for_each(Node::kill9)?;
+    services(fleet).try_for_each(Node::kill9)?;
     fleet.machines.iter_mut().try_for_each(Machine::power_off)?;
     fleet.machines.iter_mut().try_for_each(Machine::power_on)?;
-    fleet
-        .masters
-        .iter_mut()
-        .chain(&mut fleet.managers)
-        .try_for_each(Node::start)?;
+    services(fleet).try_for_each(Node::start)?;
     eventually("the machine has booted", || cluster.start_requests())?;
     cluster.recovers("a power loss")
 }
@@ -125,11 +121,7 @@ fn soak_a_cluster_heals_after_every_kind_of_failure_without_help() -> Result<()>
         }
 
         let fleet = &mut cluster.fleet;
-        fleet
-            .masters
-            .iter_mut()
-            .chain(&mut fleet.managers)
-            .try_for_each(Node::kill9)?;
+        services(fleet).try_for_each(Node::kill9)?;
         fleet.managers.iter_mut().try_for_each(Node::start)?;
         fleet.machines[..3]
             .iter()

@@ -92,8 +92,7 @@ fn master(folder: &Path, index: usize) -> Result<Node> {
     http::set_host(port, HOST.parse()?);
     let words = format!(
         "master --node_id={id} --ip={HOST} --port={port} --raft_port=615{id} --zk_port=218{id} --zk_store --cluster=test \
-         --initial_cluster=1={HOST}:6151,2={HOST}:6152,3={HOST}:6153 {}",
-        crate::cluster::PATIENT.join(" ")
+         --initial_cluster=1={HOST}:6151,2={HOST}:6152,3={HOST}:6153"
     );
     service(folder, &format!("master-{id}"), &words)
 }
