@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cluster::{Cluster, PATIENCE, profile_folder};
-use crate::journal::{Journal, starts};
+use crate::journal::{Journal, wait_for_starts};
 use crate::node::Node;
 use crate::processes::Trace;
 use crate::wait::{wait_for, wait_until};
@@ -207,7 +207,7 @@ impl Framework {
     pub fn long_processes(&self) -> Result<BTreeMap<String, Vec<Trace>>> {
         let running = self.journal()?.running_long();
         let processes = running.into_iter().map(|task| {
-            let started = starts(&self.pids, &task)?;
+            let started = wait_for_starts(&self.pids, &task)?;
             Ok((task, started))
         });
         processes.collect()

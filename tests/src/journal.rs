@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
+use crate::cluster::PATIENCE;
 use crate::processes::Trace;
+use crate::wait::wait_for;
 
 /// The states after which nothing more comes.
 const TERMINAL: [&str; 8] = [
@@ -225,7 +227,7 @@ impl Journal {
     /// Checks that every long task was started exactly once and that this very process still runs.
     pub fn check_long_tasks(&self, pids: &Path) -> Result<()> {
         for task in self.running_long() {
-            let starts = starts(pids, &task)?;
+            let starts = wait_for_starts(pids, &task)?;
             ensure!(
                 starts.len() == 1,
                 "{task} was started {} times: {starts:?}",
@@ -249,6 +251,13 @@ pub fn starts(pids: &Path, task: &str) -> Result<Vec<Trace>> {
         }
     }
     Ok(found)
+}
+
+/// [`starts`] of a task that is reported as running. At that point its shell exists, but may not have created its file yet.
+pub fn wait_for_starts(pids: &Path, task: &str) -> Result<Vec<Trace>> {
+    wait_for(&format!("{task} records its process id"), PATIENCE, || {
+        Ok(Some(starts(pids, task)?).filter(|found| !found.is_empty()))
+    })
 }
 
 fn text(record: &Value, key: &str) -> String {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::framework::Framework;
-use cluster_tests::journal::starts;
+use cluster_tests::journal::wait_for_starts;
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{http, master};
 
@@ -55,7 +55,7 @@ fn an_agent_killed_and_restarted_keeps_its_tasks() -> Result<()> {
             .first()
             .ok_or_else(|| anyhow::anyhow!("no long task on agent {agent}"))?
             .clone();
-        let pid = starts(framework.pids(), &victim)?[0];
+        let pid = wait_for_starts(framework.pids(), &victim)?[0];
         framework.command(&format!("kill {victim}"))?;
         framework.wait_until(&format!("{victim} is killed"), |journal| {
             Ok(journal
@@ -129,7 +129,7 @@ fn an_agent_that_stays_away_is_unreachable_and_its_tasks_come_back_with_it() -> 
 
     // Killed meanwhile, a task ends when its agent is back.
     let (killed, lost) = lost.split_first().context("no task was lost")?;
-    let pid = starts(framework.pids(), killed)?[0];
+    let pid = wait_for_starts(framework.pids(), killed)?[0];
     framework.command(&format!("kill {killed}"))?;
     wait_until("the kill is remembered", PATIENCE, || {
         let kills = http::get(cluster.leader_port()?, "/metrics/snapshot", http::TIMEOUT)?.json()?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::framework::{Framework, scripts};
-use cluster_tests::journal::starts;
+use cluster_tests::journal::wait_for_starts;
 use cluster_tests::wait::wait_until;
 
 #[test]
@@ -41,7 +41,7 @@ fn a_pymesos_executor_runs_tasks_answers_messages_and_survives_its_agent() -> Re
     framework.check()?;
     let journal = framework.journal()?;
     let victim = journal.running_long().pop_first().unwrap_or_default();
-    let pid = starts(framework.pids(), &victim)?[0];
+    let pid = wait_for_starts(framework.pids(), &victim)?[0];
     framework.command(&format!("kill {victim}"))?;
     framework.wait_until("a task of the executor is killed", |journal| {
         Ok(journal

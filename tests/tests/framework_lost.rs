@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::framework::Framework;
-use cluster_tests::journal::{Journal, starts};
+use cluster_tests::journal::Journal;
 use cluster_tests::master;
 use cluster_tests::processes::Trace;
 use cluster_tests::wait::{wait_for, wait_until};
@@ -12,11 +12,7 @@ const LONG: usize = 6;
 
 /// The processes of the framework's long tasks.
 fn processes_of(framework: &Framework) -> Result<Vec<Trace>> {
-    let journal = framework.journal()?;
-    let mut pids = Vec::new();
-    for task in journal.running_long() {
-        pids.extend(starts(framework.pids(), &task)?);
-    }
+    let pids: Vec<_> = framework.long_processes()?.into_values().flatten().collect();
     ensure!(pids.len() >= LONG, "only {} processes of long tasks", pids.len());
     Ok(pids)
 }

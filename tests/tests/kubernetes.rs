@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::http;
-use cluster_tests::journal::starts;
+use cluster_tests::journal::wait_for_starts;
 use cluster_tests::kube::is_ready;
 use cluster_tests::kube::stage::{Stage, condition, maker, pod, restarts, uids};
 use cluster_tests::node::Node;
@@ -231,7 +231,10 @@ fn lose_an_executor(stage: &Stage) -> Result<()> {
         .apply(&pod("orphaned", "Always", &stage.container("main", child)))?;
     let pods = stage.control_plane.wait_for_ready("orphaned", 1)?;
     let uid = pods[0]["metadata"]["uid"].as_str().context("a pod without uid")?;
-    let process = starts(&stage.pids, &format!("{uid}.main"))?[0];
+    let process = wait_for_starts(&stage.pids, &format!("{uid}.main"))?[0];
+    wait_until("its shell has started both processes", PATIENCE, || {
+        Ok(std::fs::read_to_string(format!("/proc/{}/comm", process.pid))? == "sleep\n")
+    })?;
     let all = processes::descendants(process.pid);
     ensure!(all.len() == 2, "{all:?} run instead of two");
     signal(processes::parent(process.pid).context("no parent")?, Signal::SIGKILL)?;
@@ -247,7 +250,7 @@ fn lose_an_executor(stage: &Stage) -> Result<()> {
 fn lose_the_api_server(stage: &mut Stage) -> Result<()> {
     let before = stage.control_plane.wait_for_ready("state", 2)?;
     let uid = before[0]["metadata"]["uid"].as_str().context("a pod without uid")?;
-    let victim = starts(&stage.pids, &format!("{uid}.main"))?;
+    let victim = wait_for_starts(&stage.pids, &format!("{uid}.main"))?;
     stage.control_plane.api_server.kill9()?;
     signal(victim[0].pid, Signal::SIGKILL)?;
     stage.kill_leader()?;

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
-use cluster_tests::journal::starts;
+use cluster_tests::journal::wait_for_starts;
 use cluster_tests::kube::is_ready;
 use cluster_tests::kube::stage::{Stage, condition, maker, restarts, uids};
 use cluster_tests::processes::Trace;
@@ -31,7 +31,7 @@ fn node_of(pod: &Value) -> Result<String> {
 /// The processes in which the pod's container was started.
 fn processes_of(stage: &Stage, pod: &Value) -> Result<Vec<Trace>> {
     let uid = pod["metadata"]["uid"].as_str().context("a pod without uid")?;
-    starts(&stage.pids, &format!("{uid}.main"))
+    wait_for_starts(&stage.pids, &format!("{uid}.main"))
 }
 
 #[test]

@@ -9,7 +9,7 @@ use test_ports::free_port;
 
 use super::ControlPlane;
 use crate::cluster::{Builder, Cluster, binary};
-use crate::journal::starts;
+use crate::journal::wait_for_starts;
 use crate::node::Node;
 use crate::processes::Trace;
 
@@ -95,7 +95,7 @@ impl Stage {
     pub fn check_processes(&self, pods: &[Value]) -> Result<()> {
         for pod in pods {
             let uid = pod["metadata"]["uid"].as_str().context("a pod without uid")?;
-            let started = starts(&self.pids, &format!("{uid}.main"))?;
+            let started = wait_for_starts(&self.pids, &format!("{uid}.main"))?;
             ensure!(started.len() == 1, "{uid} was started {} times", started.len());
             ensure!(started[0].is_alive(), "the process of {uid} has ended");
             let restarts = &pod["status"]["containerStatuses"][0]["restartCount"];

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
-use cluster_tests::journal::starts;
+use cluster_tests::journal::{starts, wait_for_starts};
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::wait_until;
 use cluster_tests::{http, master};
@@ -103,7 +103,7 @@ fn an_agent_goes_on_as_the_same_whatever_its_host_and_its_users_do() -> Result<(
         Ok(pid.contains("@127.0.0.2:") && agent["active"] == true)
     })?;
     ensure!(master::active_agents(cluster.port(0))? == before, "it got another id");
-    let process = starts(&pids, "long")?;
+    let process = wait_for_starts(&pids, "long")?;
     ensure!(
         process.len() == 1 && process[0].is_alive(),
         "its task did not go on: {process:?}"

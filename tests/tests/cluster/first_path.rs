@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::journal::starts;
+use cluster_tests::journal::{starts, wait_for_starts};
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
@@ -32,9 +32,7 @@ fn a_task_survives_the_leader_and_is_known_to_the_next_one() -> Result<()> {
     let (position, offer) = before.wait_for_offer(0)?;
     before.launch(&offer, &json!([long_task(&offer, "task", &pids)]))?;
     before.follow("task", "TASK_RUNNING", position)?;
-    wait_until("the task has started", cluster_tests::cluster::PATIENCE, || {
-        Ok(starts(&pids, "task")?.len() == 1)
-    })?;
+    wait_for_starts(&pids, "task")?;
 
     cluster.agents[0].pause()?;
     cluster.masters[leader].kill9()?;

@@ -60,6 +60,9 @@ fn launch(framework: &Subscriber, pids: &Path, id: &str, position: usize) -> Res
     });
     framework.launch(&offer, &json!([task]))?;
     framework.follow(id, "TASK_RUNNING", 0)?;
+    wait_until("the task records its process id", PATIENCE, || {
+        Ok(fs::read_to_string(pids.join(id))?.ends_with('\n'))
+    })?;
     Ok(position)
 }
 
