@@ -72,7 +72,7 @@ async fn a_killed_member_of_a_task_group_takes_its_siblings_and_then_the_executo
         status.message.as_deref(),
         Some("Command terminated with signal Terminated")
     );
-    let exited: ExitedExecutorMessage = master.next("ExitedExecutorMessage").await;
+    let exited: ExitedExecutorMessage = master.received("ExitedExecutorMessage").await;
     assert_eq!((exited.executor_id.value.as_str(), exited.status), ("pod", 0));
 }
 
@@ -126,7 +126,7 @@ async fn a_custom_executor_gets_tasks_kills_and_messages_and_its_updates_arrive(
         data: "hello".into(),
     };
     master.send("FrameworkToExecutorMessage", &message);
-    let echo: ExecutorToFrameworkMessage = master.next("ExecutorToFrameworkMessage").await;
+    let echo: ExecutorToFrameworkMessage = master.received("ExecutorToFrameworkMessage").await;
     assert_eq!(&echo.data[..], b"hello");
     master.kill("one");
     master.until("one", TaskState::TaskKilled).await;
@@ -157,7 +157,7 @@ async fn a_custom_executor_gets_tasks_kills_and_messages_and_its_updates_arrive(
         framework_id: Some(FRAMEWORK.into()),
     };
     master.send("ShutdownExecutorMessage", &shutdown);
-    let exited: ExitedExecutorMessage = master.next("ExitedExecutorMessage").await;
+    let exited: ExitedExecutorMessage = master.received("ExitedExecutorMessage").await;
     assert_eq!((exited.executor_id.value.as_str(), exited.status), ("custom", 0));
 }
 

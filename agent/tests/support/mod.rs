@@ -72,6 +72,8 @@ pub(crate) struct Master {
     pub(crate) agent: Option<Upid>,
     pub(crate) version: Option<Uuid>,
     messages: mpsc::Receiver<Message>,
+    /// Messages that `next` has skipped, oldest first.
+    skipped: Vec<Message>,
     port: Arc<MasterPort>,
     _server: Server,
 }
@@ -97,6 +99,7 @@ impl Master {
             agent: None,
             version: None,
             messages,
+            skipped: Vec::new(),
             port,
             _server: server,
         }
@@ -120,6 +123,7 @@ impl Master {
                 if message.name == full {
                     return message;
                 }
+                self.skipped.push(message);
             }
         };
         let message = tokio::time::timeout(STEP, wait)
@@ -127,6 +131,18 @@ impl Master {
             .unwrap_or_else(|_| panic!("no {name} came"));
         self.agent = message.from.clone();
         T::decode(message.body).unwrap()
+    }
+
+    /// Like `next`, for a message that can overtake status updates, each of which waits for the previous acknowledgement.
+    pub(crate) async fn received<T: prost::Message + Default>(&mut self, name: &str) -> T {
+        match self
+            .skipped
+            .iter()
+            .position(|message| message.name == format!("mesos.internal.{name}"))
+        {
+            Some(index) => T::decode(self.skipped.remove(index).body).unwrap(),
+            None => self.next(name).await,
+        }
     }
 
     pub(crate) fn send_as(&self, sender: &str, name: &str, message: &impl prost::Message) {
