@@ -35,8 +35,8 @@ fn pods_leave_by_their_budgets_and_none_outlives_its_task() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs root, Go and containerd"]
-fn budgets_count_for_a_while_when_an_agent_is_given_up_or_the_framework_torn_down() -> Result<()> {
+#[ignore = "long: cargo xtask soak"]
+fn soak_budgets_count_for_a_while_when_an_agent_is_given_up_or_the_framework_torn_down() -> Result<()> {
     let fleet = Fleet::watched(2)?;
     fleet.kubectl("cordon agent-2")?;
     fleet.api.apply(&deployment("web", 2, "32Mi"))?;

@@ -47,8 +47,8 @@ fn controller(cluster: &mut Cluster) -> Result<Stat> {
 }
 
 #[test]
-#[ignore = "needs Java and Maven"]
-fn kafka_keeps_its_session_and_topics_through_every_fault() -> Result<()> {
+#[ignore = "long: cargo xtask zookeeper"]
+fn soak_kafka_keeps_its_session_and_topics_through_every_fault() -> Result<()> {
     let mut cluster = zookeeper::store().start()?;
     let (folder, address) = (cluster.folder(), format!("127.0.0.1:{}", free_port()));
     let settings = format!(

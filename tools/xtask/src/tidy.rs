@@ -51,10 +51,11 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
     let checks = [
         ("format", shell::cargo(["fmt", "--all", "--check"])),
-        ("clippy", shell::cargo(lints)),
         ("format of the simulation", simulate::cargo(&["fmt", "--check"])),
         ("format of the fuzzer", fuzz::cargo(&["fmt", "--check"])),
         ("clippy of the fuzzer", fuzz::clippy()),
+        // The last long step that locks the build directory. Tests that run beside the lints wait for it only once.
+        ("clippy", shell::cargo(lints)),
         ("format of the Go programs", go_format()),
         ("cargo-deny", deny::lint()?),
     ];
