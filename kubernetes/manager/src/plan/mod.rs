@@ -113,9 +113,10 @@ impl Planner<'_> {
         let report = observed
             .task(member, Component::Etcd)
             .and_then(|task| task.report.as_ref());
-        let has_lost_data = report.is_some_and(|report| report.has_lost_data);
+        let has_started = member.has_started(observed.etcd.as_ref());
+        let has_lost_data = report.is_some_and(|it| it.has_lost_data || (has_started && it.crashes >= CRASHES_MAX));
         let is_broken = match member.role {
-            Role::Voter => !agent.has_volume || report.is_some_and(|report| report.crashes >= CRASHES_MAX),
+            Role::Voter => !agent.has_volume,
             _ => agent.availability != Availability::Active || (!agent.is_reserved && agent.shortage.is_some()),
         };
         if (is_broken || has_lost_data || agent.ip != member.ip) && !observed.is_healthy(member, Component::Etcd) {

@@ -13,6 +13,8 @@ use crate::component::protocol::Report;
 use crate::state::{Component, Operation, Role, State};
 
 const SEEDS: u64 = 90;
+/// A learner loses its data, and is launched again while etcd has no quorum.
+const RARE_SEED: u64 = 4408;
 const FAULTY_STEPS: usize = 250;
 const SETTLING_STEPS: usize = 500;
 
@@ -129,7 +131,12 @@ impl World {
                         ..
                     }: &Process| {
             let machine = &self.machines[&task.agent];
+            // etcd panics if its log is shorter than the leader remembers.
+            let joins_twice = *role == Some(Role::Joining)
+                && !machine.data.contains(&task.member)
+                && self.peers.iter().any(|peer| peer.member == Some(task.member));
             let report = Report {
+                crashes: if joins_twice { super::CRASHES_MAX } else { 0 },
                 is_configured: role.is_some(),
                 is_healthy: *is_started && has_quorum && runs(Some(task.member)),
                 has_lost_data: *role == Some(Role::Voter) && !machine.data.contains(&task.member),
@@ -402,7 +409,7 @@ impl World {
 #[test]
 fn no_plan_costs_the_quorum_and_every_cluster_heals_and_is_deleted_completely() {
     let seeds = std::env::var("MESORAFT_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in (0..seeds).chain([RARE_SEED]) {
         println!("seed {seed}");
         let members = [1, 3, 5][seed as usize % 3];
         let mut world = World::new(seed, members, seed as usize / 3 % 3);
