@@ -223,8 +223,21 @@ impl ContainerFlags {
 
 /// Mesos reads a JSON flag from a file if its value is an absolute path.
 fn json(value: String) -> Result<String> {
-    if !value.starts_with('/') {
+    // JSON that starts with a comment is no path, and the error below would quote its credentials.
+    if !value.starts_with('/') || value.contains('{') {
         return Ok(value);
     }
     user_file::read(&value, user_file::Kind::FlagValue).with_context(|| format!("cannot read {value}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_commented_docker_config_does_not_quote_it() {
+        let text = json("// staging\n{\"auths\": {\"a.example\": {\"auth\": \"secret\"}}}".to_owned()).unwrap();
+        let error = ContainerSettings::default().set_docker_config(&text).unwrap_err();
+        assert!(error.to_string().ends_with("--docker_config: invalid JSON at line 1"));
+    }
 }
