@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use crate::{Bug, UnknownBug, ZkBug};
+use crate::{AgentBug, Bug, UnknownBug, ZkBug};
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub enum Defect {
     FixedTimers,
     /// One in the ZooKeeper store.
     Zk(ZkBug),
+    /// One in the agent.
+    Agent(AgentBug),
 }
 
 impl Defect {
@@ -23,6 +25,7 @@ impl Defect {
         let bugs = Bug::ALL.iter().copied().map(Defect::Bug);
         bugs.chain([Defect::FixedTimers])
             .chain(ZkBug::ALL.iter().copied().map(Defect::Zk))
+            .chain(AgentBug::ALL.iter().copied().map(Defect::Agent))
     }
 
     /// As it is typed and reported.
@@ -31,6 +34,7 @@ impl Defect {
             Defect::Bug(bug) => bug.name(),
             Defect::FixedTimers => "fixed-timers",
             Defect::Zk(bug) => bug.name(),
+            Defect::Agent(bug) => bug.name(),
         }
     }
 
@@ -40,6 +44,7 @@ impl Defect {
             Defect::Bug(bug) => bug as u32,
             Defect::FixedTimers => Bug::ALL.len() as u32,
             Defect::Zk(bug) => Bug::ALL.len() as u32 + 1 + bug as u32,
+            Defect::Agent(bug) => (Bug::ALL.len() + 1 + ZkBug::ALL.len()) as u32 + bug as u32,
         }
     }
 }

@@ -110,6 +110,26 @@ impl ZkBug {
     }
 }
 
+bugs! {
+    /// A defect of the agent that shows only after a routine operation.
+    #[non_exhaustive]
+    AgentBug:
+    ShutdownOutlives = "agent-shutdown-outlives", "a framework's launches are ignored after the agent has restarted";
+    ExitUnreported = "agent-exit-unreported", "a restarted agent never notices that a recovered task has exited";
+    ExecutorUnreported = "agent-executor-unreported", "the exit of an executor is not reported, so its resources stay allocated";
+    VolumeWiped = "agent-volume-wiped", "a restarted agent empties its persistent volumes";
+    KillIgnored = "agent-kill-ignored", "a restarted agent ignores kills of recovered tasks";
+    ProcessLeft = "agent-process-left", "the shutdown of a framework leaves its processes running";
+}
+
+impl AgentBug {
+    /// Whether this process is to behave as if it had this defect.
+    #[inline(always)]
+    pub fn is_injected(self) -> bool {
+        is_injected(Defect::Agent(self))
+    }
+}
+
 impl Display for Bug {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(self.name())
