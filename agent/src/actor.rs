@@ -58,6 +58,10 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(30);
 /// Most of that grace period that counts: frameworks choose it.
 const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(90);
 
+/// Longest delay of the registration for processes that the start has killed, and how often they are checked.
+const CLEANUP_LIMIT: Duration = Duration::from_secs(10);
+const CLEANUP_POLL: Duration = Duration::from_millis(20);
+
 /// How often what is over is looked through for removal.
 const GARBAGE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -77,6 +81,8 @@ pub(crate) struct OpenStream {
 pub(crate) enum Input {
     /// A libprocess message.
     Message(Message, Option<Token>),
+    /// The operator wants the agent to leave the cluster.
+    Leave,
     /// A custom executor wants its stream.
     Subscribe {
         framework: String,
@@ -182,6 +188,10 @@ pub(crate) struct Actor {
     unsettled: effects::Unsettled,
     /// The master told the agent to end; until then its processes may end.
     ends_by: Option<Instant>,
+    /// The agent has unregistered, and does not exit before this.
+    lingers_until: Option<Instant>,
+    /// Until when registration waits for the processes that the start has killed.
+    cleanup_deadline: Instant,
 }
 
 impl Actor {
@@ -225,6 +235,8 @@ impl Actor {
             next_heartbeat: now + HEARTBEAT_INTERVAL,
             next_garbage: now + GARBAGE_INTERVAL,
             ends_by: None,
+            lingers_until: None,
+            cleanup_deadline: now + CLEANUP_LIMIT,
         }
     }
 
@@ -263,6 +275,7 @@ impl Actor {
                 () = &mut shutdown => return self.settle(),
             }
             if let Some(by) = self.ends_by
+                && self.lingers_until.is_none_or(|until| until <= Instant::now())
                 && (self.book.live_processes().is_empty() || by <= Instant::now())
             {
                 return Ok(());
@@ -293,6 +306,7 @@ impl Actor {
     fn take(&mut self, input: Input) -> Result<(), AgentError> {
         match input {
             Input::Message(message, token) => return self.message(message, token),
+            Input::Leave => self.leave(),
             Input::Subscribe {
                 framework,
                 executor,
@@ -458,6 +472,7 @@ impl Actor {
             self.recheck_at,
             self.book.next_timer(),
             self.ends_by,
+            self.lingers_until.filter(|until| *until > Instant::now()),
             Some(self.disk.next_check),
             self.drivers.next_due(),
             self.supervisors.spare_due(),
@@ -508,9 +523,20 @@ impl Actor {
         if !self.authenticate(now) {
             return;
         }
+        if self.ends_by.is_some() {
+            self.registration = None;
+            if self.lingers_until.is_some() {
+                self.unregister();
+            }
+            return;
+        }
         let (Some(leader), Some(registration)) = (&self.leader, &mut self.registration) else {
             return;
         };
+        // Their ports and executor ids would be offered while they are still in use.
+        if now < self.cleanup_deadline && self.book.has_abandoned_processes() {
+            return registration.put_off(now + CLEANUP_POLL);
+        }
         let (name, body) = self.book.registration();
         registration.attempted(now, body.len(), self.seams.random_u64());
         if self.unanswered.is_due(now) {

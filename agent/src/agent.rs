@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::ACTOR_ID;
-use crate::actor::{Actor, Inbox};
+use crate::actor::{Actor, Inbox, Input};
 use crate::authentication::Authentication;
 use crate::book::Book;
 use crate::config::{Config, ConfigError};
@@ -114,6 +114,7 @@ pub struct Agent {
     sweeper: Sweeper,
     lock: File,
     credentials: CredentialsHandle,
+    inputs: mpsc::Sender<Input>,
 }
 
 impl Agent {
@@ -149,7 +150,7 @@ impl Agent {
 
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
-        let port = Arc::new(Port::new(&config, layout.clone(), inputs_sender, &seams));
+        let port = Arc::new(Port::new(&config, layout.clone(), inputs_sender.clone(), &seams));
         let http = port.access.known.clone();
         let server = Server::start(seams.clone(), address, Limits::default(), port)
             .await
@@ -231,6 +232,7 @@ impl Agent {
             sweeper,
             lock,
             credentials,
+            inputs: inputs_sender,
         })
     }
 
@@ -244,6 +246,17 @@ impl Agent {
     /// A handle that replaces the agent's credentials.
     pub fn credentials(&self) -> CredentialsHandle {
         self.credentials.clone()
+    }
+
+    /// A future that, once it is polled, makes the agent leave the cluster: it unregisters, kills its tasks, and
+    /// [`Agent::run_until`] returns. Its id, reservations and volumes stay in the work directory.
+    pub fn leave(&self) -> BoxFuture<'static, ()> {
+        let inputs = self.inputs.clone();
+        Box::pin(async move {
+            if inputs.send(Input::Leave).await.is_err() {
+                tracing::debug!("the agent has already stopped");
+            }
+        })
     }
 
     /// The agent's own address, e.g. `slave(1)@10.0.0.7:5051`.

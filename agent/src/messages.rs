@@ -4,6 +4,8 @@
 pub(crate) const REGISTER: &str = "mesos.internal.RegisterSlaveMessage";
 /// Agent to master: registration of an agent with an id.
 pub(crate) const REREGISTER: &str = "mesos.internal.ReregisterSlaveMessage";
+/// Agent to master: the agent leaves the cluster.
+pub(crate) const UNREGISTER: &str = "mesos.internal.UnregisterSlaveMessage";
 /// Agent to master: totals, operations.
 pub(crate) const UPDATE_AGENT: &str = "mesos.internal.UpdateSlaveMessage";
 /// Agent to master: a status update.

@@ -167,8 +167,20 @@ async fn a_drained_agent_kills_its_tasks_and_refuses_launches_until_it_is_empty(
     let mut master = Master::start().await;
     let _agent = AgentProcess::start(work_dir.path(), master.address);
     master.register().await;
-    master.run(shell("t", "sleep 1000"));
+    // The drain lasts as long as this task, which ends when the test lets it.
+    let (ready, released) = (work_dir.path().join("ready"), work_dir.path().join("released"));
+    let script = format!(
+        "trap '' TERM; touch {}; until [ -e {} ]; do sleep 0.05; done",
+        ready.display(),
+        released.display()
+    );
+    let grace_period = Some(proto::v1::DurationInfo { nanoseconds: 1 << 40 });
+    master.run(TaskInfo {
+        kill_policy: Some(proto::v1::KillPolicy { grace_period }),
+        ..shell("t", &script)
+    });
     master.until("t", TaskState::TaskRunning).await;
+    support::wait_until(|| ready.exists()).await;
     let config = DrainConfig {
         max_grace_period: None,
         mark_gone: None,
@@ -183,6 +195,7 @@ async fn a_drained_agent_kills_its_tasks_and_refuses_launches_until_it_is_empty(
         assert_eq!(status.reason, Some(Reason::AgentDraining as i32));
         if status.state != TaskState::TaskKilling as i32 {
             seen.push((status.task_id.value, status.state));
+            std::fs::write(&released, "").unwrap();
         }
     }
     seen.sort();

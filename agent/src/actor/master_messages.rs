@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::{Message, Token};
 use proto::internal::{
-    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, DrainSlaveMessage,
-    FrameworkToExecutorMessage, KillTaskMessage, MasterSlaveConnection, PingSlaveMessage, RunTaskGroupMessage,
-    RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage, SlaveRegisteredMessage,
-    SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
+    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
+    DatedShutdownFrameworkMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
+    MasterSlaveConnection, PingSlaveMessage, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage,
+    ShutdownMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage,
+    UnregisterSlaveMessage, UpdateFrameworkMessage,
 };
 use recurring::Recurring;
 use tokio::time::Instant;
@@ -19,6 +20,9 @@ use super::{Actor, PING_TIMEOUT, SHUTDOWN_GRACE_MAX, SHUTDOWN_LIMIT};
 use crate::AgentError;
 use crate::decoding::message as decode;
 use crate::messages::{self, from_master};
+
+/// How long an agent that leaves stays at least. Masters do not answer an unregistration, so nothing says that it arrived.
+const UNREGISTER_LINGER: Duration = Duration::from_secs(1);
 
 impl Actor {
     /// Takes one message.
@@ -120,8 +124,8 @@ impl Actor {
                 }
             }
             from_master::SHUTDOWN_FRAMEWORK => {
-                if let Some(shutdown) = decode::<ShutdownFrameworkMessage>(message) {
-                    self.book.shut_down_framework(&shutdown.framework_id.value);
+                if let Some(shutdown) = decode::<DatedShutdownFrameworkMessage>(message) {
+                    self.book.tear_down(&shutdown.framework_id.value, shutdown.removed_at);
                 }
             }
             from_master::SHUTDOWN_EXECUTOR => {
@@ -188,8 +192,31 @@ impl Actor {
             reason = reason.unwrap_or_default(),
             "shutting down at the master's request"
         );
+        self.end_everything();
+    }
+
+    /// The operator wants this agent to leave the cluster.
+    pub(super) fn leave(&mut self) {
+        self.end_everything();
+        self.lingers_until = Some(Instant::now() + UNREGISTER_LINGER);
+        self.unregister();
+    }
+
+    pub(super) fn unregister(&self) {
+        if let (Some(leader), Some(id)) = (&self.leader, self.book.agent_id()) {
+            let message = UnregisterSlaveMessage { slave_id: id.into() };
+            self.send(
+                &leader.pid,
+                messages::UNREGISTER,
+                prost::Message::encode_to_vec(&message).into(),
+            );
+        }
+    }
+
+    /// A repeated request does not postpone the exit.
+    fn end_everything(&mut self) {
         self.book.shut_down_everything();
-        self.ends_by =
-            Some(Instant::now() + self.book.longest_shutdown_grace().min(SHUTDOWN_GRACE_MAX) + SHUTDOWN_LIMIT);
+        let grace = self.book.longest_shutdown_grace().min(SHUTDOWN_GRACE_MAX);
+        self.ends_by.get_or_insert(Instant::now() + grace + SHUTDOWN_LIMIT);
     }
 }

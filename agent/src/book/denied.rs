@@ -15,7 +15,7 @@ const DENIED_MAX: usize = 10_000;
 
 /// For how long a denial counts. TCP gives up after a quarter of an hour, so that no launch comes later; from then on the
 /// framework may use the id again.
-const DENIED_FOR: Duration = Duration::from_secs(3_600);
+pub(super) const DENIED_FOR: Duration = Duration::from_secs(3_600);
 
 /// Framework and task.
 type Key = (String, String);

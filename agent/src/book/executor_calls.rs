@@ -10,7 +10,7 @@ use proto::v1::{ContainerId, ExecutorInfo, TaskGroupInfo, TaskState, TaskStatus}
 
 use super::model::Verdict;
 use super::updates::is_uuid;
-use super::{Book, Effect, ExecutorKind, ExecutorState};
+use super::{Book, Effect, ExecutorKind, ExecutorState, TaskEntry};
 
 /// Why a call is refused: HTTP status and text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,15 +58,13 @@ impl Book {
             .frameworks
             .get(framework)
             .ok_or_else(|| Refusal::new(400, "Framework cannot be found"))?;
-        if known.is_shut_down {
-            return Err(Refusal::new(403, "Framework is terminating"));
-        }
         let run = known
             .executors
             .get(executor)
             .filter(|run| run.kind == ExecutorKind::Custom);
         let run = run.ok_or_else(|| Refusal::new(400, "Executor cannot be found"))?;
         match run.state {
+            _ if run.is_abandoned => Err(Refusal::new(403, "Framework is terminating")),
             ExecutorState::Terminating | ExecutorState::Terminated => {
                 Err(Refusal::new(403, "Executor is terminating or has terminated"))
             }
@@ -111,6 +109,7 @@ impl Book {
             return;
         };
         run.is_subscribed = true;
+        run.subscribe_by = None;
         run.driver = driver;
         run.state = ExecutorState::Running;
         let container_id = run.container_id.clone();
@@ -158,14 +157,25 @@ impl Book {
 
     /// The stream of an executor ended; it may come back as long as its process lives.
     pub(crate) fn executor_disconnected(&mut self, container: &str) {
-        for framework in self.frameworks.values_mut() {
-            for run in framework
-                .executors
-                .values_mut()
-                .filter(|run| run.container_id == container)
-            {
-                run.is_subscribed = false;
-            }
+        let Some(owner) = self.processes.get(container).cloned() else {
+            return;
+        };
+        let Some(run) = self.executor_mut(&owner.framework, &owner.executor) else {
+            return;
+        };
+        run.is_subscribed = false;
+        // A launch or a kill may have been lost with the stream.
+        let is_pending = |entry: &TaskEntry| entry.kill.is_some() || entry.task.state() == TaskState::TaskStaging;
+        if run
+            .tasks
+            .values()
+            .any(|entry| !entry.is_terminal() && is_pending(entry))
+        {
+            self.await_executor(
+                &owner.framework,
+                &owner.executor,
+                self.config.executor_registration_timeout,
+            );
         }
     }
 

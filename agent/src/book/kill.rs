@@ -1,5 +1,6 @@
 //! Everything that ends tasks before their time: kills, shutdowns, drains.
 
+use planted::AgentBug;
 use proto::internal::KillTaskMessage;
 use proto::v1::executor::{Event, event};
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
@@ -9,27 +10,22 @@ use tokio::time::Instant;
 
 use super::model::{KillCause, Verdict};
 use super::process_spec::{millis, millis_of};
-use super::updates::{dropped_or_lost, status_of};
-use super::{Book, Effect, ExecutorKind, ExecutorState, Timer};
+use super::updates::gone_or_lost;
+use super::{Book, Effect, Executor, ExecutorKind, ExecutorState, Timer};
 
 impl Book {
     /// A framework wants a task to end.
     pub(crate) fn kill_task(&mut self, message: &KillTaskMessage) {
         let (framework, task) = (&message.framework_id.value, &message.task_id.value);
-        let Some(known) = self.frameworks.get(framework).filter(|known| !known.is_shut_down) else {
-            tracing::warn!(
-                framework_id = framework,
-                task_id = task,
-                "ignored a kill for an unknown framework"
-            );
+        if !self.will_report(framework, task) {
+            let known = self.frameworks.get(framework);
+            let info = known.map(|known| known.info.clone()).unwrap_or_default();
+            let cause = (Reason::ExecutorTerminated, "Cannot find executor");
+            return self.report_unknown(&info, framework, task, message.launched_at, cause);
+        }
+        let is_recovered = |(run, _): (&Executor, _)| self.recovered_runs.contains(&run.container_id);
+        if AgentBug::KillIgnored.is_injected() && self.task(framework, task).is_some_and(is_recovered) {
             return;
-        };
-        let state = dropped_or_lost(&known.info);
-        if self.task_mut(framework, task).is_none() {
-            self.deny(framework, task, message.launched_at);
-            let verdict = Verdict::agent(state, Reason::ExecutorTerminated, "Cannot find executor");
-            let status = status_of(task, verdict);
-            return self.update_task(framework, task, status);
         }
         self.kill(framework, task, message.kill_policy, KillCause::Asked);
     }
@@ -56,6 +52,7 @@ impl Book {
             let grace = grace_of(policy.or(entry.info.kill_policy), default);
             entry.kill = Some((grace, entry.kill.map_or(cause, |(_, first)| first)));
             self.save_task(framework, task);
+            self.await_executor(framework, &executor_id, self.config.executor_registration_timeout);
             return self.pass_kill_on(&container_id, task, policy);
         }
         let text = "Killed before delivery to the executor";
@@ -161,6 +158,7 @@ impl Book {
             .info
             .shutdown_grace_period
             .map_or(grace, |own| std::time::Duration::from_millis(millis(own.nanoseconds)));
+        self.save_executor(framework, executor);
         let event = Event {
             r#type: Some(event::Type::Shutdown as i32),
             ..Default::default()
@@ -199,13 +197,27 @@ impl Book {
         }
     }
 
+    /// Unless a custom executor is subscribed or already awaited, it has this long to subscribe. Work for it must not wait
+    /// for ever.
+    pub(super) fn await_executor(&mut self, framework: &str, executor: &str, timeout: std::time::Duration) {
+        let run = self.executor_mut(framework, executor);
+        let Some(run) = run.filter(|run| !run.is_subscribed && run.subscribe_by.is_none()) else {
+            return;
+        };
+        let deadline = Instant::now() + timeout;
+        run.subscribe_by = Some(deadline);
+        let timer = Timer::Registration(framework.to_owned(), run.container_id.clone());
+        self.wake_at(deadline, timer);
+    }
+
     /// A custom executor may not have subscribed in time.
     pub(super) fn registration_timed_out(&mut self, framework: &str, container: &str) {
         let Some(known) = self.frameworks.get(framework) else {
             return;
         };
         let run = known.executors.values().find(|run| run.container_id == container);
-        let Some(run) = run.filter(|run| !run.is_subscribed && run.state != ExecutorState::Terminated) else {
+        let is_overdue = |run: &Executor| run.subscribe_by.is_some_and(|by| by <= Instant::now());
+        let Some(run) = run.filter(|run| is_overdue(run) && run.state != ExecutorState::Terminated) else {
             return;
         };
         let id = run.id().to_owned();
@@ -220,55 +232,21 @@ impl Book {
         } else {
             "Executor did not reregister in time"
         };
-        let is_partition_aware = known.has(FrameworkCapability::PartitionAware);
-        let state = match (is_new, is_partition_aware) {
-            (true, _) => TaskState::TaskFailed,
-            (false, true) => TaskState::TaskGone,
-            (false, false) => TaskState::TaskLost,
+        let state = if is_new {
+            TaskState::TaskFailed
+        } else {
+            gone_or_lost(&known.info)
         };
         self.end_tasks(framework, &id, &Verdict::agent(state, reason, text));
         self.shutdown_timed_out(framework, container);
     }
 
-    /// A framework is over: everything of it ends, and nothing more is said about it.
-    pub(crate) fn shut_down_framework(&mut self, framework: &str) {
-        let Some(known) = self.frameworks.get_mut(framework) else {
-            return;
-        };
-        known.is_shut_down = true;
-        let executors: Vec<String> = known.executors.keys().cloned().collect();
-        self.save_framework(framework);
-        for executor in executors {
-            self.shut_down_executor(framework, &executor);
-            self.complete_executor(framework, &executor);
-        }
-        self.forget_updates(framework);
-        self.collect_garbage();
-    }
-
-    fn forget_updates(&mut self, framework: &str) {
-        self.loose.retain(|(owner, _), _| owner != framework);
-        let Some(known) = self.frameworks.get_mut(framework) else {
-            return;
-        };
-        let mut changed = Vec::new();
-        for run in known.executors.values_mut() {
-            for (id, entry) in run.tasks.iter_mut().filter(|(_, entry)| !entry.stream.is_empty()) {
-                entry.stream = Default::default();
-                changed.push(id.clone());
-            }
-        }
-        for task in changed {
-            self.save_task(framework, &task);
-        }
-    }
-
     /// The operator drains this agent.
     pub(crate) fn drain(&mut self, config: DrainConfig) {
-        let tasks: Vec<(String, String)> = self.task_index.keys().cloned().collect();
-        if tasks.is_empty() && self.drain.is_none() {
+        if !self.has_unfinished_tasks() {
             return;
         }
+        let tasks: Vec<(String, String)> = self.task_index.keys().cloned().collect();
         let is_gone = config.mark_gone.unwrap_or(false);
         let grace = config.max_grace_period;
         self.drain = Some(config);
@@ -309,9 +287,15 @@ impl Book {
         }
     }
 
-    /// The drain is over when nothing is left; the agent may be used again.
+    fn has_unfinished_tasks(&self) -> bool {
+        let mut runs = self.frameworks.values().flat_map(|known| known.executors.values());
+        runs.any(|run| !run.is_abandoned && !run.all_terminal())
+    }
+
+    /// The drain is over when the last task has ended. No message announces a reactivation, so the drain must not wait
+    /// for what the master does not wait for, such as an idle executor.
     pub(super) fn drain_may_end(&mut self) {
-        if self.drain.is_some() && self.frameworks.values().all(|known| known.executors.is_empty()) {
+        if self.drain.is_some() && !self.has_unfinished_tasks() {
             self.drain = None;
             self.save_agent();
         }
@@ -323,14 +307,4 @@ fn grace_of(policy: Option<KillPolicy>, default: u64) -> u64 {
     policy
         .and_then(|policy| policy.grace_period)
         .map_or(default, |grace| millis(grace.nanoseconds))
-}
-
-impl Book {
-    /// The agent is to end: so is everything on it.
-    pub(crate) fn shut_down_everything(&mut self) {
-        let frameworks: Vec<String> = self.frameworks.keys().cloned().collect();
-        for framework in frameworks {
-            self.shut_down_framework(&framework);
-        }
-    }
 }

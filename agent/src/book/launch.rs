@@ -4,15 +4,17 @@
 
 use master_core::resources::upgrade_resource;
 use master_core::secrets::{forget_in_command, forget_in_container};
+use planted::AgentBug;
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::executor_info::Type as ExecutorType;
 use proto::v1::task_status::Reason;
 use proto::v1::{CommandInfo, ExecutorId, ExecutorInfo, FrameworkInfo, Resource, Task, TaskInfo, TaskState};
-use tokio::time::Instant;
 
 use super::model::Verdict;
+use super::repeated::{ABANDONED, Repetition};
+use super::shutdown::Lateness;
 use super::stream::UpdateStream;
-use super::{Book, Executor, ExecutorKind, ExecutorState, Framework, TaskEntry, Timer, secrets};
+use super::{Book, Executor, ExecutorKind, ExecutorState, Framework, TaskEntry, secrets};
 use crate::resources::disk_root;
 
 /// Longest id taken, in bytes; Mesos masters accept up to 255.
@@ -118,33 +120,39 @@ impl Book {
             );
             return;
         }
-        if let Some(known) = launch
-            .tasks
-            .iter()
-            .find(|task| self.was_launched(&framework_id, &task.task_id.value, launch.launched_at))
-        {
-            // Masters send a launch again when they cannot know whether it arrived.
-            tracing::info!(
-                framework_id,
-                task_id = known.task_id.value,
-                "ignored a duplicate launch"
-            );
-            return;
-        }
-        if self
-            .frameworks
-            .get(&framework_id)
-            .is_some_and(|known| known.is_shut_down)
-        {
+        let now = self.seams.clock.now_micros();
+        let lateness = self.teardowns.lateness(&framework_id, launch.launched_at, now);
+        if lateness == Lateness::Late || self.has_injected_shutdown(&framework_id) {
             tracing::warn!(framework_id, "ignored a launch of a framework that was shut down");
             return;
         }
-        for task in &launch.tasks {
-            self.close_former(&framework_id, &task.task_id.value);
-        }
-        let refusal = self
-            .denial(&launch, &framework_id)
-            .or_else(|| self.check(&launch, &framework_id));
+        let of_task = |task: &TaskInfo| self.repetition(&framework_id, &task.task_id.value, launch.launched_at);
+        let starts_executor = launch.launch_executor == Some(true);
+        let refusal = match launch.tasks.iter().filter_map(of_task).max() {
+            Some(Repetition::Reported) => {
+                // Masters send a launch again when they cannot know whether it arrived.
+                let task_id = launch.tasks.first().map(|task| task.task_id.value.as_str());
+                tracing::info!(framework_id, task_id, "ignored a duplicate launch");
+                return;
+            }
+            Some(Repetition::Abandoned) => {
+                // An executor that is still there reports its own exit.
+                let run = self.executor_mut(&framework_id, &launch.executor.executor_id.value);
+                let is_executor_gone = starts_executor && run.is_none_or(|run| run.state == ExecutorState::Terminated);
+                Some((Reason::AgentRestarted, ABANDONED.to_owned(), is_executor_gone))
+            }
+            None if lateness == Lateness::Unknown => {
+                let text = "The framework was shut down on this agent".to_owned();
+                Some((Reason::FrameworkRemoved, text, starts_executor))
+            }
+            None => {
+                for task in &launch.tasks {
+                    self.close_former(&framework_id, &task.task_id.value);
+                }
+                self.denial(&launch, &framework_id)
+                    .or_else(|| self.check(&launch, &framework_id))
+            }
+        };
         if let Some((reason, text, is_executor_gone)) = refusal {
             for task in &launch.tasks {
                 self.refuse_task(&launch.framework, &task.task_id.value, reason, text.clone());
@@ -157,6 +165,17 @@ impl Book {
             return;
         }
         self.accept(launch, framework_id, agent_id);
+    }
+
+    fn has_injected_shutdown(&self, framework: &str) -> bool {
+        let runs = |known: &Framework| {
+            known
+                .executors
+                .values()
+                .chain(&known.completed)
+                .any(|run| run.is_abandoned)
+        };
+        AgentBug::ShutdownOutlives.is_injected() && self.frameworks.get(framework).is_some_and(runs)
     }
 
     /// The refusal of a launch that comes behind its denial.
@@ -338,7 +357,6 @@ impl Book {
             .or_insert_with(|| Framework {
                 info: framework.clone(),
                 pid: None,
-                is_shut_down: false,
                 executors: Default::default(),
                 completed: Default::default(),
                 saved: None,
@@ -388,6 +406,7 @@ impl Book {
             for id in &ids {
                 self.save_task(&framework_id, id);
             }
+            self.await_executor(&framework_id, &executor_id, self.config.executor_registration_timeout);
             self.deliver_tasks(&framework_id, &executor_id);
         } else {
             for id in &ids {
@@ -415,6 +434,8 @@ impl Book {
             tasks: Default::default(),
             driver: None,
             is_subscribed: false,
+            subscribe_by: None,
+            is_abandoned: false,
             pid: None,
             exit_status: None,
             networks: Vec::new(),
@@ -427,15 +448,10 @@ impl Book {
     }
 
     fn start_custom_executor(&mut self, framework: &str, executor: &str) {
-        let container = match self.start_executor_process(framework, executor) {
-            Ok(container) => container,
-            Err(text) => {
-                self.fail_executor(framework, executor, Reason::ContainerLaunchFailed, &text);
-                return self.executor_ended(framework, executor, -1);
-            }
-        };
-        let deadline = Instant::now() + self.config.executor_registration_timeout;
-        self.wake_at(deadline, Timer::Registration(framework.to_owned(), container));
+        if let Err(text) = self.start_executor_process(framework, executor) {
+            self.fail_executor(framework, executor, Reason::ContainerLaunchFailed, &text);
+            self.executor_ended(framework, executor, -1);
+        }
     }
 
     fn start_task(&mut self, framework: &str, executor: &str, task: &str) {

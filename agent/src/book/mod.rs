@@ -26,6 +26,7 @@ mod report;
 mod restore;
 mod secrets;
 mod setup;
+mod shutdown;
 pub(crate) mod stream;
 mod task_volumes;
 mod updates;
@@ -37,6 +38,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use proto::internal::ExitedExecutorMessage;
 use proto::v1::{AgentInfo, DrainConfig, Resource};
 use seams::Seams;
 use tokio::time::Instant;
@@ -87,6 +89,8 @@ pub(crate) struct Book {
     drain: Option<DrainConfig>,
     /// Whether a master has (re)registered this agent: only then are updates sent.
     is_connected: bool,
+    /// From the first report to a master until its answer: exits of executors, which that master would ignore for now.
+    held_exits: Option<Vec<ExitedExecutorMessage>>,
     frameworks: BTreeMap<String, Framework>,
     /// Executor id of every task that has an entry: (framework, task) to executor.
     task_index: HashMap<(String, String), String>,
@@ -94,6 +98,9 @@ pub(crate) struct Book {
     completed_tasks: HashMap<(String, String), repeated::Past>,
     loose: BTreeMap<(String, String), LooseStream>,
     denied: Denied,
+    teardowns: shutdown::Teardowns,
+    /// Container ids of recovered runs; empty unless [`planted::AgentBug::KillIgnored`] is injected.
+    recovered_runs: BTreeSet<String>,
     disk: disk::DiskState,
     processes: HashMap<String, ProcessOwner>,
     timers: BTreeSet<(Instant, Timer)>,
@@ -133,11 +140,14 @@ impl Book {
             resource_version,
             drain: None,
             is_connected: false,
+            held_exits: None,
             frameworks: BTreeMap::new(),
             task_index: HashMap::new(),
             completed_tasks: HashMap::new(),
             loose: BTreeMap::new(),
             denied: Denied::default(),
+            teardowns: shutdown::Teardowns::default(),
+            recovered_runs: BTreeSet::new(),
             disk: disk::DiskState::default(),
             processes: HashMap::new(),
             timers: BTreeSet::new(),
@@ -243,6 +253,19 @@ impl Book {
 
     fn executor_mut(&mut self, framework: &str, executor: &str) -> Option<&mut Executor> {
         self.frameworks.get_mut(framework)?.executors.get_mut(executor)
+    }
+
+    /// The entry of a task, with its run.
+    fn task(&self, framework: &str, task: &str) -> Option<(&Executor, &TaskEntry)> {
+        let executor = self.task_index.get(&(framework.to_owned(), task.to_owned()))?;
+        let run = self.frameworks.get(framework)?.executors.get(executor)?;
+        Some((run, run.tasks.get(task)?))
+    }
+
+    /// Whether the master will get an update of this task without asking.
+    fn will_report(&self, framework: &str, task: &str) -> bool {
+        self.task(framework, task)
+            .is_some_and(|(run, entry)| !run.is_abandoned && !entry.completed)
     }
 
     fn task_mut(&mut self, framework: &str, task: &str) -> Option<&mut TaskEntry> {

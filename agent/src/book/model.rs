@@ -125,6 +125,10 @@ pub(crate) struct Executor {
     pub(crate) tasks: BTreeMap<String, TaskEntry>,
     /// A custom executor's stream is open.
     pub(crate) is_subscribed: bool,
+    /// When a custom executor that is awaited counts as lost.
+    pub(crate) subscribe_by: Option<Instant>,
+    /// The master has already ended its tasks; see `shutdown.rs`.
+    pub(crate) is_abandoned: bool,
     /// Process id of a custom executor.
     pub(crate) pid: Option<i32>,
     /// How it ended, as `waitpid` says it.
@@ -161,8 +165,6 @@ pub(crate) struct Framework {
     pub(crate) info: FrameworkInfo,
     /// Where a framework of the old API lives.
     pub(crate) pid: Option<String>,
-    /// The master ended it.
-    pub(crate) is_shut_down: bool,
     /// Runs that are not over, by executor id.
     pub(crate) executors: BTreeMap<String, Executor>,
     /// Runs that are over, oldest first.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use master_core::resources::{Conversion, Resources, upgrade_resource};
+use planted::AgentBug;
 use proto::internal::{AcknowledgeOperationStatusMessage, ApplyOperationMessage, UpdateOperationStatusMessage};
 use proto::v1::{OperationState, OperationStatus, Resource, Uuid};
 use tokio::time::Instant;
@@ -192,6 +193,9 @@ impl Book {
             if !present.contains(&path) {
                 self.remove_volume(path);
             }
+        }
+        if AgentBug::VolumeWiped.is_injected() {
+            present.iter().for_each(|path| self.remove_volume(path.clone()));
         }
         self.effects
             .extend(present.into_iter().map(|path| Effect::CreateVolume { path }));

@@ -164,7 +164,7 @@ impl Book {
     }
 
     /// A member of a task group failed or was killed: the others end with it.
-    fn end_group(&mut self, framework: &str, executor: &str, group: u32) {
+    pub(super) fn end_group(&mut self, framework: &str, executor: &str, group: u32) {
         let Some(run) = self.executor_mut(framework, executor) else {
             return;
         };

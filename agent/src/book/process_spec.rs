@@ -121,10 +121,10 @@ impl Book {
         Ok(())
     }
 
-    /// Orders the process of a custom executor; answers its container id.
+    /// Orders the process of a custom executor.
     ///
     /// Errors: a sentence for its tasks' statuses.
-    pub(super) fn start_executor_process(&mut self, framework: &str, executor: &str) -> Result<String, String> {
+    pub(super) fn start_executor_process(&mut self, framework: &str, executor: &str) -> Result<(), String> {
         let (Some(known), Some(agent)) = (self.frameworks.get(framework), self.agent_id()) else {
             return Err("the framework is unknown".into());
         };
@@ -198,7 +198,7 @@ impl Book {
         let spec = self.containerized(spec, run, None)?;
         let directory = self.layout.process(framework, &container_id, &container_id);
         self.processes.insert(
-            container_id.clone(),
+            container_id,
             ProcessOwner {
                 framework: framework.into(),
                 executor: executor.into(),
@@ -210,7 +210,7 @@ impl Book {
             spec,
             secrets: volumes.secrets,
         })));
-        Ok(container_id)
+        Ok(())
     }
 
     fn ip(&self) -> String {

@@ -2,7 +2,7 @@
 
 use proto::internal::StatusUpdate;
 
-use super::{Book, Executor, TaskEntry};
+use super::{Book, Executor, ExecutorState, TaskEntry};
 use crate::store::record::{self, AgentRecord, ExecutorRecord, FrameworkRecord, TaskRecord};
 
 impl Book {
@@ -27,7 +27,7 @@ impl Book {
         let record = record::encode(&FrameworkRecord {
             info: Some(known.info.clone()),
             pid: known.pid.clone(),
-            shut_down: known.is_shut_down,
+            shut_down: false,
         });
         // Each launch and each failover of the masters brings it again, and would wait for two syncs.
         if known.saved.replace(record.clone()).as_ref() != Some(&record) {
@@ -78,6 +78,8 @@ pub(super) fn executor_record(executor: &Executor) -> ExecutorRecord {
         completed_micros: executor.completed_micros.unwrap_or(0),
         driver: executor.driver.as_ref().map(ToString::to_string),
         token: executor.token.map(libprocess::Token::expose),
+        abandoned: executor.is_abandoned,
+        terminating: executor.state == ExecutorState::Terminating,
     }
 }
 

@@ -4,17 +4,33 @@
 //! id of a task again once that has ended, and then it must start. Our masters say of each launch when they took it: a later
 //! launch has a larger number, also after a failover. Apache Mesos says nothing and sends each launch once.
 
-use super::Book;
-use super::model::TaskEntry;
-use super::updates::last_micros;
+use proto::v1::FrameworkInfo;
+use proto::v1::task_status::Reason;
 
-/// A task that has ended, and whose framework knows.
+use super::Book;
+use super::model::{TaskEntry, Verdict};
+use super::updates::{dropped_or_lost, gone_or_lost, last_micros, status_of};
+
+/// The cause in the status of a task that was abandoned.
+pub(super) const ABANDONED: &str = "The task was stopped because the agent restarted or was shut down";
+
+/// What became of a launch that was here before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Repetition {
+    /// Its updates were or will be delivered.
+    Reported,
+    /// It was stopped without an update, so a master that still asks about it needs one.
+    Abandoned,
+}
+
+/// A task of a completed run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Past {
     /// `None`: the master did not say.
     launched_at: Option<u64>,
     /// Microseconds since 1970.
     ended_at: u64,
+    is_acknowledged: bool,
 }
 
 impl Past {
@@ -22,6 +38,7 @@ impl Past {
         Past {
             launched_at: entry.launched_at,
             ended_at: last_micros(&entry.task),
+            is_acknowledged: entry.completed,
         }
     }
 
@@ -32,25 +49,39 @@ impl Past {
 }
 
 impl Book {
-    /// Whether this launch of a task was here before.
-    pub(super) fn was_launched(&self, framework: &str, task: &str, launched_at: Option<u64>) -> bool {
-        let key = (framework.to_owned(), task.to_owned());
-        let entry = || {
-            self.frameworks
-                .get(framework)?
-                .executors
-                .get(self.task_index.get(&key)?)?
-                .tasks
-                .get(task)
+    /// `None` if this launch of a task was not here before.
+    pub(super) fn repetition(&self, framework: &str, task: &str, launched_at: Option<u64>) -> Option<Repetition> {
+        let past = match self.task(framework, task) {
+            Some((_, entry)) if entry.completed => Past::of(entry),
+            // Also for a later launch: the id is in use until the process has exited.
+            Some((run, _)) if run.is_abandoned => return Some(Repetition::Abandoned),
+            Some((_, entry)) if entry.is_terminal() && is_superseded(entry, launched_at) => return None,
+            Some(_) => return Some(Repetition::Reported),
+            None => *self.completed_tasks.get(&(framework.to_owned(), task.to_owned()))?,
         };
-        match entry() {
-            Some(entry) if entry.completed => !Past::of(entry).is_before(launched_at),
-            Some(entry) => !(entry.is_terminal() && is_superseded(entry, launched_at)),
-            None => self
-                .completed_tasks
-                .get(&key)
-                .is_some_and(|past| !past.is_before(launched_at)),
-        }
+        let repetition = match past.is_acknowledged {
+            true => Repetition::Reported,
+            false => Repetition::Abandoned,
+        };
+        (!past.is_before(launched_at)).then_some(repetition)
+    }
+
+    /// Answers a master that asks about, or kills, a task for which no update is pending.
+    pub(super) fn report_unknown(
+        &mut self,
+        info: &FrameworkInfo,
+        framework: &str,
+        task: &str,
+        launched_at: Option<u64>,
+        (reason, text): (Reason, &str),
+    ) {
+        // `TASK_DROPPED` would promise that it never ran. An undated question is about the latest launch.
+        let verdict = match self.repetition(framework, task, launched_at.or(Some(0))) {
+            Some(Repetition::Abandoned) => Verdict::agent(gone_or_lost(info), Reason::AgentRestarted, ABANDONED),
+            _ => Verdict::agent(dropped_or_lost(info), reason, text),
+        };
+        self.deny(framework, task, launched_at);
+        self.update_unknown_task(framework, status_of(task, verdict));
     }
 
     /// A task is launched whose id was used before. Its master knows that the former task is over: what is still to be acknowledged of it

@@ -11,8 +11,6 @@ use proto::v1::executor::{Event, event};
 use proto::v1::task_status::Reason;
 use proto::v1::{AgentInfo, Resource, Task, Uuid};
 
-use super::model::Verdict;
-use super::updates::{dropped_or_lost, status_of};
 use super::{Book, Effect, ExecutorKind, ExecutorState, Framework, TaskEntry};
 use crate::config::MESOS_VERSION;
 use crate::{messages, resources};
@@ -34,8 +32,9 @@ const COMPLETED_TASKS_REPORTED_MAX: usize = 100;
 
 impl Book {
     /// The message that (re)registers this agent: its name and encoded body.
-    pub(crate) fn registration(&self) -> (&'static str, Vec<u8>) {
+    pub(crate) fn registration(&mut self) -> (&'static str, Vec<u8>) {
         use prost::Message as _;
+        self.held_exits.get_or_insert_default();
         if self.info.id.is_some() {
             (messages::REREGISTER, self.reregister_message().encode_to_vec())
         } else {
@@ -65,12 +64,13 @@ impl Book {
             ..Default::default()
         };
         for framework in self.frameworks.values() {
-            if framework.executors.is_empty() {
+            let runs = || framework.executors.values().filter(|run| !run.is_abandoned);
+            if runs().next().is_none() {
                 message.completed_frameworks.push(completed_framework(framework));
                 continue;
             }
             message.frameworks.push(framework.info.clone());
-            for executor in framework.executors.values() {
+            for executor in runs() {
                 for entry in executor.tasks.values().filter(|entry| !entry.completed) {
                     message.tasks.push(reported_task(entry));
                     message.tasks_launched_at.push(entry.launched_at.unwrap_or(0));
@@ -116,6 +116,9 @@ impl Book {
         };
         self.tell_master(messages::UPDATE_AGENT, &message);
         self.resend_updates(|_| true);
+        for exit in self.held_exits.take().unwrap_or_default() {
+            self.tell_master(messages::EXITED_EXECUTOR, &exit);
+        }
         self.resend_operations();
     }
 
@@ -135,15 +138,11 @@ impl Book {
             .chain(std::iter::repeat(None));
         for (status, launched_at) in message.statuses.iter().zip(launches) {
             let task = &status.task_id.value;
-            if self.task_mut(framework, task).is_some() {
-                continue;
+            if !self.will_report(framework, task) {
+                let info = message.framework.clone().unwrap_or_default();
+                let cause = (Reason::Reconciliation, "Reconciliation: task unknown to the agent");
+                self.report_unknown(&info, framework, task, launched_at, cause);
             }
-            self.deny(framework, task, launched_at);
-            let info = message.framework.clone().unwrap_or_default();
-            let text = "Reconciliation: task unknown to the agent";
-            let verdict = Verdict::agent(dropped_or_lost(&info), Reason::Reconciliation, text);
-            let status = status_of(task, verdict);
-            self.update_task(framework, task, status);
         }
     }
 
@@ -153,7 +152,8 @@ impl Book {
         if !self.is_connected {
             return;
         }
-        if let Some(known) = self.frameworks.get_mut(&id).filter(|known| !known.is_shut_down) {
+        self.teardowns.subscribed(&id);
+        if let Some(known) = self.frameworks.get_mut(&id) {
             known.pid = message.pid.filter(|pid| libprocess::Upid::parse(pid).is_some());
             if let Some(info) = message.framework_info {
                 known.info = info;

@@ -1,12 +1,13 @@
 //! Puts the book together again after a restart of the agent, or of the host.
 
-use proto::v1::FrameworkInfo;
-use tokio::time::Instant;
+use planted::AgentBug;
+use proto::v1::task_status::Reason;
+use proto::v1::{FrameworkInfo, TaskState};
 
 use super::model::KillCause;
 use super::repeated::Past;
 use super::stream::UpdateStream;
-use super::{Book, Effect, Executor, ExecutorKind, ExecutorState, Framework, ProcessOwner, TaskEntry, Timer};
+use super::{Book, Effect, Executor, ExecutorKind, ExecutorState, Framework, ProcessOwner, TaskEntry};
 use crate::store::record::TaskRecord;
 use crate::store::{Recovered, RecoveredExecutor, RecoveredFramework};
 
@@ -23,28 +24,34 @@ impl Book {
         self.denied.restore(recovered.denied);
         let orphans = recovered.orphans.into_iter();
         self.effects.extend(orphans.map(|path| Effect::RemoveSandbox { path }));
+        for path in recovered.incomplete {
+            self.changes.remove(path);
+        }
         for framework in recovered.frameworks {
             self.restore_framework(framework);
         }
+        self.kill_abandoned();
+        self.drain_may_end();
         self.collect_garbage();
     }
 
     fn restore_framework(&mut self, recovered: RecoveredFramework) {
         let Some(info) = recovered.record.info else { return };
         let id = info.id.as_ref().map(|id| id.value.clone()).unwrap_or_default();
-        let forgets = !info.checkpoint.unwrap_or(false);
+        // Masters end the tasks of a framework without checkpointing as soon as the agent's connection breaks.
+        let abandons = recovered.record.shut_down || !info.checkpoint();
         let framework = Framework {
             info,
             pid: recovered.record.pid,
-            is_shut_down: recovered.record.shut_down,
             executors: Default::default(),
             completed: Default::default(),
             saved: None,
         };
         self.frameworks.insert(id.clone(), framework);
         let mut completed = Vec::new();
+        let mut live = Vec::new();
         for found in recovered.executors {
-            let is_completed = found.record.completed;
+            let (is_completed, is_terminating) = (found.record.completed, found.record.terminating);
             let user = self
                 .frameworks
                 .get(&id)
@@ -59,6 +66,7 @@ impl Book {
                 }
                 completed.push(run);
             } else {
+                live.push((run.id().to_owned(), abandons || run.is_abandoned, is_terminating));
                 self.restore_run(&id, run);
             }
         }
@@ -66,9 +74,13 @@ impl Book {
         if let Some(known) = self.frameworks.get_mut(&id) {
             known.completed.extend(completed);
         }
-        // Masters give the tasks of such frameworks up as soon as the agent's connection breaks.
-        if forgets {
-            self.shut_down_for_restart(&id);
+        for (executor, is_abandoned, is_terminating) in live {
+            if is_abandoned {
+                self.abandon(&id, &executor);
+            } else if is_terminating {
+                self.shut_down_executor(&id, &executor);
+            }
+            self.resume_run(&id, &executor);
         }
     }
 
@@ -81,11 +93,6 @@ impl Book {
         };
         if run.kind == ExecutorKind::Custom && run.exit_status.is_none() {
             self.processes.insert(run.container_id.clone(), owner(None));
-            let deadline = Instant::now() + self.config.executor_reregistration_timeout;
-            self.wake_at(
-                deadline,
-                Timer::Registration(framework.to_owned(), run.container_id.clone()),
-            );
         }
         for (task, entry) in &run.tasks {
             let key = (framework.to_owned(), task.clone());
@@ -93,7 +100,8 @@ impl Book {
             if !entry.completed || !self.task_index.contains_key(&key) {
                 self.task_index.insert(key, executor.clone());
             }
-            if let (Some(process), false) = (&entry.process, entry.is_terminal()) {
+            let is_ignored = AgentBug::ExitUnreported.is_injected();
+            if let (Some(process), false) = (&entry.process, entry.is_terminal() || is_ignored) {
                 self.processes.insert(process.clone(), owner(Some(task.clone())));
             }
             // The order may not have reached the supervisor.
@@ -102,38 +110,38 @@ impl Book {
                 self.effects.push(Effect::Kill { directory, grace_ms });
             }
         }
-        if let Some(known) = self.frameworks.get_mut(framework) {
-            known.executors.insert(executor.clone(), run);
+        if AgentBug::KillIgnored.is_injected() {
+            self.recovered_runs.insert(run.container_id.clone());
         }
-        let is_ended = self
-            .executor_mut(framework, &executor)
-            .is_some_and(|run| run.exit_status.is_some());
-        if is_ended {
-            self.complete_executor(framework, &executor);
-        } else {
-            self.built_in_executor_may_end(framework, &executor);
+        if let Some(known) = self.frameworks.get_mut(framework) {
+            known.executors.insert(executor, run);
         }
     }
 
-    fn shut_down_for_restart(&mut self, framework: &str) {
-        let processes: Vec<String> = self
-            .processes
-            .iter()
-            .filter(|(_, owner)| owner.framework == framework)
-            .map(|(process, _)| process.clone())
-            .collect();
-        for process in processes {
-            if let Some(directory) = self.directory_of(&process) {
-                self.effects.push(Effect::Kill { directory, grace_ms: 0 });
+    /// Draws the consequences of a run's records. They are written one by one, so the previous agent may have stored an
+    /// event without what follows from it.
+    fn resume_run(&mut self, framework: &str, executor: &str) {
+        let Some(run) = self.executor_mut(framework, executor) else {
+            return;
+        };
+        let has_failed = |entry: &&TaskEntry| entry.is_terminal() && entry.task.state() != TaskState::TaskFinished;
+        let failed = run.tasks.values().filter(has_failed);
+        let failed_groups: Vec<u32> = failed.filter_map(|entry| entry.group).collect();
+        match (run.kind, run.exit_status) {
+            (ExecutorKind::Custom, None) => {
+                self.await_executor(framework, executor, self.config.executor_reregistration_timeout);
+            }
+            (ExecutorKind::Custom, Some(_)) => {
+                self.fail_executor(framework, executor, Reason::ExecutorTerminated, "Executor terminated");
+            }
+            _ => {
+                for group in failed_groups {
+                    self.end_group(framework, executor, group);
+                }
+                self.built_in_executor_may_end(framework, executor);
             }
         }
-        let is_empty = self
-            .frameworks
-            .get(framework)
-            .is_some_and(|known| known.executors.is_empty());
-        if !is_empty {
-            self.shut_down_framework(framework);
-        }
+        self.complete_executor(framework, executor);
     }
 }
 
@@ -163,6 +171,8 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         },
         tasks,
         is_subscribed: false,
+        subscribe_by: None,
+        is_abandoned: record.abandoned,
         pid: None,
         exit_status: record.exit_status,
         networks: Vec::new(),

@@ -1,6 +1,7 @@
 //! Status updates: made or taken over, kept, sent, retried, acknowledged; and what the end of a task entails.
 
 use bytes::Bytes;
+use planted::AgentBug;
 use proto::internal::{ExitedExecutorMessage, StatusUpdate, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
 use proto::v1::framework_info::capability::Type as FrameworkCapability;
 use proto::v1::task_status::{Reason, Source};
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 use super::model::{LooseStream, Verdict, has_capability};
 use super::repeated::Past;
 use super::stream::{Acknowledged, UpdateStream};
-use super::{Book, Effect, ExecutorKind, ExecutorState, Timer, checks, is_terminal};
+use super::{Book, Effect, ExecutorKind, ExecutorState, TaskEntry, Timer, checks, is_terminal};
 use crate::messages;
 
 /// Most updates about tasks that never were here; beyond it the oldest are forgotten, masters reconcile those anyway.
@@ -42,7 +43,6 @@ impl Book {
         let Some(executor_id) = self.task_index.get(&key).cloned() else {
             return self.update_unknown_task(framework, status);
         };
-        let is_shut_down = self.frameworks.get(framework).is_some_and(|known| known.is_shut_down);
         let Some(executor) = self.executor_mut(framework, &executor_id) else {
             return;
         };
@@ -108,7 +108,7 @@ impl Book {
             latest_state: None,
             status,
         };
-        let is_oldest = !is_shut_down && entry.stream.push(update);
+        let is_oldest = !executor.is_abandoned && entry.stream.push(update);
         self.counts.task(new_state);
         if let Some(cause) = cause {
             *self.counts.updates_by_reason.entry(cause).or_default() += 1;
@@ -116,6 +116,7 @@ impl Book {
         if is_terminal(new_state) {
             self.resize_executor(framework, &executor_id);
             self.link_task_volumes(framework, &executor_id);
+            self.drain_may_end();
         }
         self.save_task(framework, task);
         if is_oldest {
@@ -124,7 +125,7 @@ impl Book {
     }
 
     /// A status about a task that has no entry here: it was refused, or asked about.
-    fn update_unknown_task(&mut self, framework: &str, mut status: TaskStatus) {
+    pub(super) fn update_unknown_task(&mut self, framework: &str, mut status: TaskStatus) {
         let uuid = status.uuid.clone().unwrap_or_else(|| self.uuid());
         let timestamp = status.timestamp.unwrap_or_else(|| self.timestamp());
         status.uuid = Some(uuid.clone());
@@ -183,9 +184,15 @@ impl Book {
         let state = match reason {
             // Trying again would not help.
             Reason::TaskUnauthorized | Reason::TaskGroupUnauthorized => TaskState::TaskError,
+            Reason::AgentRestarted => gone_or_lost(framework),
             _ => dropped_or_lost(framework),
         };
         self.update_unknown_task(&id, status_of(task, Verdict::agent(state, reason, message)));
+    }
+
+    /// The entry of a task if it has pending updates. Otherwise the id may have some about another launch, in `loose`.
+    fn task_with_updates(&mut self, framework: &str, task: &str) -> Option<&mut TaskEntry> {
+        self.task_mut(framework, task).filter(|entry| !entry.stream.is_empty())
     }
 
     /// Sends the oldest pending update of a task, if a master listens, and arranges the next attempt.
@@ -195,7 +202,7 @@ impl Book {
         }
         let now = Instant::now();
         let key = (framework.to_owned(), task.to_owned());
-        let (update, launched_at, at) = if let Some(entry) = self.task_mut(framework, task) {
+        let (update, launched_at, at) = if let Some(entry) = self.task_with_updates(framework, task) {
             let Some(mut update) = entry.stream.oldest().cloned() else {
                 return;
             };
@@ -220,7 +227,7 @@ impl Book {
 
     pub(super) fn retry(&mut self, framework: &str, task: &str, now: Instant) {
         let key = (framework.to_owned(), task.to_owned());
-        let is_due = match self.task_mut(framework, task) {
+        let is_due = match self.task_with_updates(framework, task) {
             Some(entry) => entry.stream.is_due(now),
             None => self.loose.get(&key).is_some_and(|loose| loose.stream.is_due(now)),
         };
@@ -260,7 +267,7 @@ impl Book {
             return;
         }
         let key = (framework.clone(), task.clone());
-        if let Some(entry) = self.task_mut(framework, task) {
+        if let Some(entry) = self.task_with_updates(framework, task) {
             let acknowledged = entry.stream.acknowledge(&message.uuid);
             let Acknowledged::Oldest(state) = acknowledged else {
                 tracing::debug!(
@@ -275,9 +282,8 @@ impl Book {
             self.save_task(framework, task);
             if completed {
                 self.task_completed(framework, task);
-            } else {
-                self.send_oldest(framework, task);
             }
+            self.send_oldest(framework, task);
         } else if let Some(loose) = self.loose.get_mut(&key) {
             loose.stream.acknowledge(&message.uuid);
             if loose.stream.is_empty() {
@@ -370,7 +376,11 @@ impl Book {
             },
             status,
         };
-        self.tell_master(messages::EXITED_EXECUTOR, &message);
+        match &mut self.held_exits {
+            _ if AgentBug::ExecutorUnreported.is_injected() => {}
+            Some(held) => held.push(message),
+            None => self.tell_master(messages::EXITED_EXECUTOR, &message),
+        }
     }
 
     /// Files an executor under the completed ones, once it is over and every update is acknowledged.
@@ -380,7 +390,7 @@ impl Book {
             return;
         };
         let is_over = known.executors.get(executor_id).is_some_and(|executor| {
-            executor.state == ExecutorState::Terminated && (known.is_shut_down || executor.all_completed())
+            executor.state == ExecutorState::Terminated && (executor.is_abandoned || executor.all_completed())
         });
         if !is_over {
             return;
@@ -406,7 +416,6 @@ impl Book {
             self.remember(framework, &task, past);
         }
         self.collect_garbage();
-        self.drain_may_end();
     }
 }
 
@@ -414,6 +423,15 @@ impl Book {
 pub(super) fn dropped_or_lost(framework: &FrameworkInfo) -> TaskState {
     if has_capability(framework, FrameworkCapability::PartitionAware) {
         TaskState::TaskDropped
+    } else {
+        TaskState::TaskLost
+    }
+}
+
+/// The same for a task that may have run.
+pub(super) fn gone_or_lost(framework: &FrameworkInfo) -> TaskState {
+    if has_capability(framework, FrameworkCapability::PartitionAware) {
+        TaskState::TaskGone
     } else {
         TaskState::TaskLost
     }

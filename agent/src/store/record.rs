@@ -69,7 +69,7 @@ pub(crate) struct FrameworkRecord {
     /// Where a framework of the old API lives; absent for HTTP frameworks.
     #[prost(string, optional, tag = "2")]
     pub(crate) pid: Option<String>,
-    /// The master ended it; nothing of it may run any more.
+    /// Set by releases up to 0.3.0 in place of [`ExecutorRecord::abandoned`], for all runs, and never cleared.
     #[prost(bool, tag = "3")]
     pub(crate) shut_down: bool,
 }
@@ -104,6 +104,12 @@ pub(crate) struct ExecutorRecord {
     /// The libprocess address of a v0 executor.
     #[prost(string, optional, tag = "9")]
     pub(crate) driver: Option<String>,
+    /// The master has already ended its tasks, so it is stopped without updates.
+    #[prost(bool, tag = "10")]
+    pub(crate) abandoned: bool,
+    /// It was told to shut down.
+    #[prost(bool, tag = "11")]
+    pub(crate) terminating: bool,
 }
 
 /// One task.

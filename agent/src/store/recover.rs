@@ -38,6 +38,8 @@ pub(crate) struct Recovered {
     pub(crate) denied: DeniedRecord,
     /// Sandboxes of this agent without a record: a former agent ended between removing the two.
     pub(crate) orphans: Vec<PathBuf>,
+    /// Directories of launches that were never stored completely. They must go before the launch is repeated.
+    pub(crate) incomplete: Vec<PathBuf>,
 }
 
 /// Reads the store. A directory whose record was never completed (a crash during a launch, before anything was said
@@ -54,6 +56,7 @@ pub(crate) fn recover(layout: &Layout) -> Result<Recovered, StoreError> {
         frameworks: Vec::new(),
         denied: record::read(&layout.denied())?.unwrap_or_default(),
         orphans: Vec::new(),
+        incomplete: Vec::new(),
     };
     let id = recovered
         .agent
@@ -64,11 +67,13 @@ pub(crate) fn recover(layout: &Layout) -> Result<Recovered, StoreError> {
     }
     for directory in subdirectories(&layout.frameworks())? {
         let Some(record) = record::read::<FrameworkRecord>(&directory.join("framework"))? else {
+            recovered.incomplete.push(directory);
             continue;
         };
         let mut executors = Vec::new();
         for executor in subdirectories(&directory.join("executors"))? {
             let Some(record) = record::read::<ExecutorRecord>(&executor.join("executor"))? else {
+                recovered.incomplete.push(executor);
                 continue;
             };
             executors.push(RecoveredExecutor {

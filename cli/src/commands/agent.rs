@@ -14,6 +14,7 @@ use clap::builder::BoolishValueParser;
 use client::MasterList;
 use credentials::{Credential, Credentials};
 use seams::Seams;
+use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
 use crate::access::{AccessFlags, with_last_lines};
@@ -297,6 +298,7 @@ struct HistoryFlags {
 }
 
 /// Runs the agent until SIGTERM or SIGINT. Its tasks go on running; the next agent with this work directory finds them.
+/// On SIGUSR1 it unregisters and kills them, as an Apache Mesos agent does.
 pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
         let seams = args.seams()?;
@@ -344,6 +346,7 @@ async fn serve(
 ) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
+    let mut departures = signal(SignalKind::user_defined1()).context("cannot catch SIGUSR1")?;
     let mut agent = Agent::start_with(config, options, seams)
         .await
         .context("cannot start the agent")?;
@@ -353,6 +356,12 @@ async fn serve(
     info!(pid = %agent.pid(), "agent started");
     let credentials = agent.credentials();
     tokio::spawn(hangups.handle(move || files.reload(&credentials)));
+    let leave = agent.leave();
+    tokio::spawn(async move {
+        departures.recv().await;
+        info!(signal = "SIGUSR1", "unregistering and killing all tasks");
+        leave.await;
+    });
     let stopped = async {
         let signal = stop.next().await;
         info!(signal, "stopping; tasks keep running");

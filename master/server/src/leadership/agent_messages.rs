@@ -125,6 +125,10 @@ impl Leadership {
             return;
         }
         self.context.metrics.event(Counted::StatusUpdateValid);
+        if self.registry.is_completed_framework(&framework_id) {
+            // The agent has missed the teardown, and would retry this update for ever.
+            return self.shut_down_framework_at(from, &framework_id);
+        }
         if self.acknowledge_former(from, &message) {
             return;
         }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use libprocess::HttpResponse;
+use libprocess::{HttpResponse, Upid};
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::{Applied, Effect, Outcome, Rejection};
 use planted::{Bug, is_planted};
 use proto::internal::{
-    KillTaskMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdate, StatusUpdateAcknowledgementMessage,
-    UpdateFrameworkMessage,
+    DatedShutdownFrameworkMessage, KillTaskMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdate,
+    StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
 };
 use proto::v1::TaskInfo;
 use proto::v1::agent_info::capability::Type as Capability;
@@ -201,11 +201,8 @@ impl Leadership {
             }
             Effect::BroadcastFrameworkUpdate { framework_id } => self.broadcast_framework_update(&framework_id),
             Effect::BroadcastFrameworkShutdown { framework_id } => {
-                let message = ShutdownFrameworkMessage {
-                    framework_id: framework_id.to_proto(),
-                };
                 for pid in self.agents.pids() {
-                    self.send_to_pid(pid, &message);
+                    self.shut_down_framework_at(pid, &framework_id);
                 }
             }
             Effect::ShutdownAgent { agent_id, message } => {
@@ -268,6 +265,16 @@ impl Leadership {
                 operation_uuid,
             } => self.acknowledge_operation(&agent_id, &status_uuid, &operation_uuid),
         }
+    }
+
+    /// ShutdownFrameworkMessage for a removed framework. Its date tells the agent which launches came before.
+    pub(super) fn shut_down_framework_at(&self, pid: &Upid, framework_id: &FrameworkId) {
+        let message = DatedShutdownFrameworkMessage {
+            framework_id: framework_id.to_proto(),
+            removed_at: Some(self.registry.cluster().clock.0),
+        };
+        let body = prost::Message::encode_to_vec(&message);
+        self.send_encoded::<ShutdownFrameworkMessage>(self.names.known_to(pid), pid, body);
     }
 
     /// UPDATE, if the framework is connected; otherwise the agent sends it again, or reconciliation tells it.

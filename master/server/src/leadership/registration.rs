@@ -8,10 +8,7 @@ use libprocess::{Message, Upid};
 use master_core::command::AdmitAgent;
 use master_core::ids::AgentId;
 use master_core::{CommandKind, decide, validate};
-use proto::internal::{
-    MasterSlaveConnection, RegisterSlaveMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage,
-    SlaveReregisteredMessage,
-};
+use proto::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Leadership;
@@ -204,12 +201,7 @@ impl Leadership {
             self.send_drain(&agent_id);
         }
         for framework_id in &decision.shutdown_frameworks {
-            self.send_to_pid(
-                &pid,
-                &ShutdownFrameworkMessage {
-                    framework_id: framework_id.to_proto(),
-                },
-            );
+            self.shut_down_framework_at(&pid, framework_id);
         }
         for framework_id in &decision.framework_updates {
             self.await_framework(framework_id);

@@ -1,0 +1,153 @@
+//! The end of a framework on this agent: its teardown, the agent's own shutdown, or a restart without checkpointing.
+//!
+//! In each case the master has already ended the tasks, so their runs are *abandoned*: they are stopped, and no updates
+//! are sent. That is a property of those runs alone. Only a teardown says something about later launches, and only for
+//! as long as one can be in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use planted::AgentBug;
+
+use super::denied::DENIED_FOR;
+use super::{Book, Effect};
+
+/// Teardowns remembered; the oldest is forgotten first.
+const TEARDOWNS_MAX: usize = 10_000;
+
+/// Recent teardowns. Not stored: a launch that was sent before a restart has an outdated resource version.
+#[derive(Debug, Default)]
+pub(super) struct Teardowns {
+    by_framework: BTreeMap<String, Teardown>,
+    /// Oldest first.
+    order: VecDeque<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Teardown {
+    /// By this agent's clock.
+    expires_at: u64,
+    /// By the clock of the launches; `None` if the master did not say.
+    removed_at: Option<u64>,
+}
+
+/// How a launch relates to a teardown of its framework.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lateness {
+    /// There was none, or the launch was accepted after it, for example by masters that were restored from a backup.
+    Current,
+    /// It was accepted before the teardown, which has ended its tasks.
+    Late,
+    /// The master did not date both.
+    Unknown,
+}
+
+impl Teardowns {
+    fn insert(&mut self, framework: &str, removed_at: Option<u64>, now: u64) {
+        let lifetime = u64::try_from(DENIED_FOR.as_micros()).unwrap_or(u64::MAX);
+        let teardown = Teardown {
+            expires_at: now.saturating_add(lifetime),
+            removed_at,
+        };
+        if self.by_framework.insert(framework.to_owned(), teardown).is_none() {
+            self.order.push_back(framework.to_owned());
+        }
+        if self.order.len() > TEARDOWNS_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.by_framework.remove(&oldest);
+        }
+    }
+
+    pub(super) fn lateness(&self, framework: &str, launched_at: Option<u64>, now: u64) -> Lateness {
+        let Some(teardown) = self.by_framework.get(framework).filter(|it| now < it.expires_at) else {
+            return Lateness::Current;
+        };
+        match (launched_at, teardown.removed_at) {
+            (Some(launched_at), Some(removed_at)) if launched_at > removed_at => Lateness::Current,
+            (Some(_), Some(_)) => Lateness::Late,
+            _ => Lateness::Unknown,
+        }
+    }
+
+    /// The master has announced the framework as subscribed. Without dates, that is the only sign that it exists again.
+    pub(super) fn subscribed(&mut self, framework: &str) {
+        if let Some(teardown) = self.by_framework.get_mut(framework)
+            && teardown.removed_at.is_none()
+        {
+            teardown.expires_at = 0;
+        }
+    }
+}
+
+impl Book {
+    /// The master has removed a framework.
+    pub(crate) fn tear_down(&mut self, framework: &str, removed_at: Option<u64>) {
+        let now = self.seams.clock.now_micros();
+        self.teardowns.insert(framework, removed_at, now);
+        self.loose.retain(|(owner, _), _| owner != framework);
+        let effects = self.effects.len();
+        self.abandon_framework(framework);
+        if AgentBug::ProcessLeft.is_injected() {
+            self.effects.truncate(effects);
+        }
+    }
+
+    /// The agent is to exit, and everything on it ends.
+    pub(crate) fn shut_down_everything(&mut self) {
+        self.loose.clear();
+        let frameworks: Vec<String> = self.frameworks.keys().cloned().collect();
+        for framework in frameworks {
+            self.abandon_framework(&framework);
+        }
+    }
+
+    fn abandon_framework(&mut self, framework: &str) {
+        let Some(known) = self.frameworks.get(framework) else {
+            return;
+        };
+        let executors: Vec<String> = known.executors.keys().cloned().collect();
+        for executor in executors {
+            self.abandon(framework, &executor);
+        }
+    }
+
+    /// Stops a run and discards its updates.
+    pub(super) fn abandon(&mut self, framework: &str, executor: &str) {
+        let Some(run) = self.executor_mut(framework, executor) else {
+            return;
+        };
+        run.is_abandoned = true;
+        let mut changed = Vec::new();
+        for (id, entry) in run.tasks.iter_mut().filter(|(_, entry)| !entry.stream.is_empty()) {
+            entry.stream = Default::default();
+            changed.push(id.clone());
+        }
+        for task in changed {
+            self.save_task(framework, &task);
+        }
+        self.save_executor(framework, executor);
+        self.shut_down_executor(framework, executor);
+        self.complete_executor(framework, executor);
+        self.drain_may_end();
+    }
+
+    /// Kills the processes of abandoned runs without a grace period: a previous agent has left them behind.
+    pub(super) fn kill_abandoned(&mut self) {
+        let processes = self.abandoned_processes();
+        let directories: Vec<_> = processes.filter_map(|process| self.directory_of(process)).collect();
+        let kill = |directory| Effect::Kill { directory, grace_ms: 0 };
+        self.effects.extend(directories.into_iter().map(kill));
+    }
+
+    /// Whether a process still holds resources that the master counts as free.
+    pub(crate) fn has_abandoned_processes(&self) -> bool {
+        self.abandoned_processes().next().is_some()
+    }
+
+    fn abandoned_processes(&self) -> impl Iterator<Item = &String> {
+        self.processes.iter().filter_map(|(process, owner)| {
+            let run = self.frameworks.get(&owner.framework)?.executors.get(&owner.executor)?;
+            run.is_abandoned.then_some(process)
+        })
+    }
+}
