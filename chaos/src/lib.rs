@@ -12,6 +12,7 @@ pub mod fault;
 pub mod history;
 pub mod hollow;
 pub mod launcher;
+pub mod lifecycle;
 pub mod probe;
 pub mod report;
 pub mod run;

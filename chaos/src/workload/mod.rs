@@ -11,7 +11,7 @@
 //! Must never judge what it sees, and never retry a call under the id of the first.
 
 mod agents;
-mod draw;
+pub(crate) mod draw;
 mod events;
 mod frameworks;
 mod kind;
