@@ -157,8 +157,8 @@ enum State {
     /// The log refused the announcement of this replica, which still leads, and is asked again at that time. It may refuse
     /// for as long as a leadership is being handed over, and says so at once: without a pause both would do nothing else.
     Refused { again: Instant },
-    /// This replica won `term` of a new cluster, which first takes over what it was given to begin with.
-    Importing { term: u64 },
+    /// This replica won `term` of a new cluster, which first gets its version and its initial state.
+    Preparing { term: u64 },
     /// This replica won `term` and has proposed its announcement.
     Announcing {
         term: u64,
@@ -193,7 +193,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
         let leading = match &state {
             State::Leading(leadership) => leadership.next_deadline(),
             State::Refused { again } => Some(*again),
-            State::Following | State::Importing { .. } | State::Announcing { .. } => None,
+            State::Following | State::Preparing { .. } | State::Announcing { .. } => None,
         };
         let deadline = leading.into_iter().chain(retired.deadline()).min();
         let backlog = inbox.batches.len() + inbox.completions.len() + inbox.exited.len();
@@ -218,7 +218,12 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 raft_changed(&context, &mut state, &mut retired, &now);
             }
             Ok(()) = inbox.announced.changed() => leader::publish(&context, state.takes_calls()),
-            Ok(()) = survey.changed() => raising::consider(&context, &survey.peek_and_update()),
+            Ok(()) = survey.changed() => {
+                let survey = survey.peek_and_update().clone();
+                if matches!(state, State::Leading(_)) {
+                    raising::consider(&context, &survey);
+                }
+            }
             1.. = inbox.completions.recv_many(&mut completions, INPUTS_PER_TURN) => {
                 for completion in completions.drain(..) {
                     completed(&context, &mut state, &mut retired, completion);
@@ -264,8 +269,8 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
         (State::Leading(leadership), _) if completion.id().term == leadership.term() => {
             leadership.completion(completion)
         }
-        (State::Importing { term }, Completion::Confirmed(_)) if is_first_of(term) => *state = announce(context, *term),
-        (State::Announcing { term, .. } | State::Importing { term }, Completion::Failed(_, error))
+        (State::Preparing { term }, Completion::Confirmed(_)) if is_first_of(term) => *state = announce(context, *term),
+        (State::Announcing { term, .. } | State::Preparing { term }, Completion::Failed(_, error))
             if is_first_of(term) =>
         {
             tracing::info!(node_id = context.config.node_id, %error, "the leader announcement failed");
@@ -382,6 +387,8 @@ fn batch_applied(context: &Arc<Context>, state: &mut State, retired: &mut Retire
         batch.commands.drain(..=at);
         leadership.batch(batch);
         *state = State::Leading(Box::new(leadership));
+        let survey = context.log.survey().peek().clone();
+        raising::consider(context, &survey);
     } else if let State::Leading(leadership) = state {
         leadership.batch(batch);
     }
@@ -392,7 +399,7 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
     let leads = status.role == Role::Leader;
     let current_term = match state {
         State::Following | State::Refused { .. } => None,
-        State::Announcing { term, .. } | State::Importing { term } => Some(*term),
+        State::Announcing { term, .. } | State::Preparing { term } => Some(*term),
         State::Leading(leadership) => Some(leadership.term()),
     };
     if current_term.is_some() && (!leads || current_term != Some(status.term)) {
@@ -414,30 +421,37 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
     leader::publish(context, state.takes_calls());
 }
 
-/// Begins to lead. The first leader of a cluster that was given an initial state imports it before it says that it leads: until
-/// then nobody is served, and whoever leads instead begins anew.
+/// Begins to lead. The first leader of a cluster prepares it before it says that it leads: until then nobody is served, and
+/// whoever leads instead begins anew.
 fn begin(context: &Arc<Context>, term: u64) -> State {
-    let had_a_leader = context.published.load().registry.cluster().leader.is_some();
-    match &context.config.initial_state {
-        Some(initial) if !had_a_leader => {
-            tokio::spawn(import(context.clone(), initial.clone(), ProposalId { term, number: 0 }));
-            State::Importing { term }
-        }
-        _ => announce(context, term),
+    if had_a_leader(context) {
+        return announce(context, term);
     }
+    let (context, id) = (context.clone(), ProposalId { term, number: 0 });
+    tokio::spawn(async move {
+        let completion = match prepare(&context, term).await {
+            Ok(()) => Completion::Confirmed(id),
+            Err(error) => Completion::Failed(id, error),
+        };
+        // Nobody listens any more when the master stops.
+        context.completions.send(completion).ok();
+    });
+    State::Preparing { term }
 }
 
-/// Takes the initial state over and tells the actor when all of it is applied, or that it is not.
-async fn import(context: Arc<Context>, initial: Arc<InitialState>, id: ProposalId) {
-    // It may hold what only a raised version knows.
-    raising::raised(&context, id.term, initial.needed_version()).await;
-    tracing::info!(node_id = context.config.node_id, %initial, "importing");
-    let completion = match take_over(&context, &initial).await {
-        Ok(()) => Completion::Confirmed(id),
-        Err(error) => Completion::Failed(id, error),
+fn had_a_leader(context: &Context) -> bool {
+    context.published.load().registry.cluster().leader.is_some()
+}
+
+/// Raises the cluster version, then imports the initial state, which may need that version.
+async fn prepare(context: &Context, term: u64) -> Result<(), ProposeError> {
+    let initial = context.config.initial_state.as_ref();
+    raising::raise_new_cluster(context, term, initial.map_or(0, |it| it.needed_version())).await?;
+    let Some(initial) = initial.filter(|_| !had_a_leader(context)) else {
+        return Ok(());
     };
-    // Nobody listens any more when the master stops.
-    context.completions.send(completion).ok();
+    tracing::info!(node_id = context.config.node_id, %initial, "importing");
+    take_over(context, initial).await
 }
 
 /// Proposes the parts one after the other.

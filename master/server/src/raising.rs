@@ -4,16 +4,25 @@
 //! when a proposal fails or a leader dies.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use master_core::command::RaiseVersion;
 use master_core::version::ClusterVersion;
 use master_core::{Command, CommandKind, Registry, Timestamp};
-use replicated_log::Survey;
-use seams::{Peek, PeekAndUpdate};
+use replicated_log::{ProposeError, Survey};
+use seams::Peek;
+use tokio::time::Instant;
 
 use crate::actor::Context;
 use crate::state_machine::log_entry;
 use crate::version::VERSION;
+
+/// How long the first leader waits for a member's supported version. All members took part in the bootstrap a moment ago, so
+/// one that stays silent has failed since, and must not keep the cluster from serving.
+const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Looks at what the members have answered last.
 pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
@@ -60,14 +69,17 @@ async fn send_rehearsal(context: Arc<Context>) {
             Ok(()) => return tracing::info!("every member has understood the new message"),
             Err(error) => tracing::warn!(error, "a member has not responded to the new message"),
         }
-        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
     }
+}
+
+fn entry(context: &Context, kind: CommandKind) -> Bytes {
+    log_entry(&Command::new(Timestamp(context.seams.clock.now_micros()), kind))
 }
 
 fn propose(context: &Arc<Context>, kind: CommandKind) {
     let name = kind.name();
-    let command = Command::new(Timestamp(context.seams.clock.now_micros()), kind);
-    let proposed = context.log.propose_with(log_entry(&command), move |result| {
+    let proposed = context.log.propose_with(entry(context, kind), move |result| {
         if let Err(error) = result {
             tracing::info!(command = name, %error, "not committed; retrying after the next poll of the members");
         }
@@ -77,26 +89,32 @@ fn propose(context: &Arc<Context>, kind: CommandKind) {
     }
 }
 
-/// Waits until the cluster has the version that its members support, or until it is known that one of them does not answer; at
-/// least for the version `needed`. Ends, too, when the term does.
-pub(crate) async fn raised(context: &Context, term: u64, needed: u32) {
-    let (mut survey, mut status) = (context.log.survey(), context.log.status());
+/// Raises the version of a new cluster before its first leader serves anybody, so that no request is handled by the rules of
+/// version 0 only because it came early. Waits at least for the version `needed`. Returns at once if the cluster turns out to
+/// have had a leader: its log had not been replayed yet.
+pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
+    let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
     loop {
-        if status.peek_and_update().term != term {
-            return;
+        let status = context.log.status().peek().clone();
+        if !status.is_leader() || status.term != term {
+            return Err(ProposeError::NotLeader { leader: status.leader });
         }
-        let version = context.published.load().registry.version();
-        let asked = survey.peek_and_update().clone();
-        let wanted = asked.supported_by_all().unwrap_or(0).max(needed);
-        if asked.term == term && version >= wanted {
-            return;
+        let published = context.published.load_full();
+        let registry = &published.registry;
+        if registry.cluster().leader.is_some() || registry.version() >= context.config.supported_version.max(needed) {
+            return Ok(());
         }
-        let changed = tokio::select! {
-            changed = survey.changed() => changed,
-            changed = status.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
+        let survey = context.log.survey().peek().clone();
+        if survey.term == term {
+            if let Some(kind) = raise(registry, &survey) {
+                context.log.propose(entry(context, kind)).await?;
+                continue;
+            }
+            let is_final = survey.supported_by_all().is_some() || Instant::now() >= deadline;
+            if is_final && registry.version() >= needed {
+                return Ok(());
+            }
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

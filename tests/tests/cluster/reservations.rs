@@ -373,6 +373,22 @@ fn tasks_of_one_accept_use_a_shared_volume_under_their_own_paths() -> Result<()>
     cluster.passed()
 }
 
+/// The launch above needs cluster version 5, and was rejected if it arrived before the version was raised.
+#[test]
+fn a_new_cluster_has_its_version_before_it_serves() -> Result<()> {
+    for masters in [1, 3] {
+        let cluster = Cluster::builder().masters(masters).agents(0).start()?;
+        let logs: Vec<String> = cluster.masters.iter().map(|master| master.log_text()).collect();
+        let before_leading = Vec::from_iter(logs.iter().filter_map(|log| Some(log.split_once(" leading ")?.0)));
+        ensure!(!before_leading.is_empty(), "no master has logged that it leads");
+        for log in before_leading {
+            ensure!(log.contains("the cluster has a new version"), "led too early:\n{log}");
+        }
+        cluster.passed()?;
+    }
+    Ok(())
+}
+
 #[test]
 #[ignore = "needs root or user namespaces"]
 fn a_volume_is_read_only_for_the_task_that_asks_for_it() -> Result<()> {
