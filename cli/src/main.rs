@@ -69,7 +69,7 @@ enum Command {
     Tasks(commands::tasks::Args),
     /// List, inspect and tear down frameworks
     Frameworks(commands::frameworks::Args),
-    /// Explain why each agent is or is not offered to a role or framework
+    /// Explain why each agent is or is not offered to a role or framework, and list stuck requests
     Explain(commands::explain::Args),
     /// Stream cluster events
     Events(commands::events::Args),

@@ -94,6 +94,11 @@ groups:
         labels: { severity: ticket }
         annotations: { summary: "{{ $value }} frameworks are disconnected; their tasks will be killed when the failover timeout expires." }
 
+      - alert: MesoraftRequestsStuck
+        expr: mesoraft_master_stuck_requests{agent!=""} > 0
+        labels: { severity: ticket }
+        annotations: { summary: "{{ $value }} launches, kills or operations are stuck on agent {{ $labels.agent }}; run mesoraft explain." }
+
       - alert: MesoraftTasksLost
         expr: sum(increase(mesoraft_master_tasks_lost_total[10m])) > 0
         labels: { severity: ticket }

@@ -1,10 +1,10 @@
-//! `mesoraft explain`: why resources are not offered, in the allocator's own reasons.
+//! `mesoraft explain`: why resources are not offered, in the allocator's own reasons, and which requests are stuck.
 
 use std::process::ExitCode;
 
 use pages::path;
-use pages::text::date;
-use pages::view::{Explanation, OfferRecord, Verdict};
+use pages::text::{count, date};
+use pages::view::{ExplanationPage, OfferRecord, StuckRequests, Verdict};
 
 use crate::credential::MasterFlags;
 use crate::output::{columns, listing, shown};
@@ -58,7 +58,8 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     })
 }
 
-fn lines(view: &Explanation) -> Vec<String> {
+fn lines(page: &ExplanationPage) -> Vec<String> {
+    let view = &page.base;
     let counts = view
         .reasons
         .iter()
@@ -70,7 +71,28 @@ fn lines(view: &Explanation) -> Vec<String> {
         agents,
     ];
     parts.extend(view.offers.iter().flat_map(offers));
+    parts.extend(stuck(&page.extra));
     parts.join(&String::new())
+}
+
+fn stuck(requests: &StuckRequests) -> Option<Vec<String>> {
+    let rows = requests.stuck.iter().map(|request| {
+        [
+            request.kind.clone(),
+            request.subject.clone(),
+            request.framework.as_ref().map_or("-", |it| it.label()).to_owned(),
+            request.agent.id.clone(),
+            request.agent.name.clone(),
+            date(request.since),
+            request.cause.clone(),
+        ]
+    });
+    let table = columns(
+        ["request", "subject", "framework", "agent", "host", "sent", "cause"],
+        rows,
+    );
+    let heading = format!("{}:", count(requests.stuck_count as u64, "stuck request"));
+    (requests.stuck_count > 0).then(|| [vec![heading], table].concat())
 }
 
 /// What a framework was offered, and what it made of that.

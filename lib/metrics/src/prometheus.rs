@@ -88,13 +88,18 @@ fn label(name: &str, value: &str) -> String {
 }
 
 /// Families whose next segment is a label: `raft/peer/2/reachable` is `mesoraft_raft_peer_reachable{peer="2"}`.
-const LABELLED: [(&str, &str); 3] = [("raft/health/", "kind"), ("raft/peer/", "peer"), ("tls/", "port")];
+const LABELLED: [(&str, &str); 4] = [
+    ("master/stuck/", "agent"),
+    ("raft/health/", "kind"),
+    ("raft/peer/", "peer"),
+    ("tls/", "port"),
+];
 
 /// The name without the segment that is a label, and that label.
 fn split_label(name: &str) -> Option<(String, String)> {
-    LABELLED.iter().find_map(|(family, label)| {
+    LABELLED.iter().find_map(|(family, label_name)| {
         let (value, rest) = name.strip_prefix(family)?.split_once('/')?;
-        Some((format!("{family}{rest}"), format!("{{{label}=\"{value}\"}}")))
+        Some((format!("{family}{rest}"), label(label_name, value)))
     })
 }
 

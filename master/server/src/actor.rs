@@ -282,8 +282,13 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
 }
 
 fn handle(state: &mut State, input: Input) {
+    // A leadership that the log has refused may still go on. It keeps taking what cannot be redirected, which would be lost.
+    let has_no_caller = matches!(
+        input,
+        Input::Message(..) | Input::StreamClosed(..) | Input::StreamHasRoom(..)
+    );
     let leading = match state {
-        State::Leading(leadership) if leadership.is_accepting() => Some(leadership),
+        State::Leading(leadership) if leadership.is_accepting() || has_no_caller => Some(leadership),
         _ => None,
     };
     let Some(leadership) = leading else {

@@ -51,6 +51,10 @@ pub(crate) enum Event {
     LaunchRedelivered,
     /// A kill that its agent has not carried out was sent to it again.
     KillRedelivered,
+    /// A connected agent's report did not account for a launch, kill or operation that it had been sent.
+    RequestMissed,
+    /// The leader ended such a request itself.
+    RequestAbandoned,
     /// An update waits in the master until its framework has read on.
     UpdateHeldBack,
     /// Committed commands waited until a quorum confirmed that this replica still leads.
@@ -95,7 +99,7 @@ pub(crate) enum Event {
 
 impl Event {
     /// The metrics, in the order of the variants. Those from `slave_registrations` on, and `slave_reregistrations`, are Mesos's.
-    const NAMES: [&'static str; 27] = [
+    const NAMES: [&'static str; 29] = [
         "master/leaderships_begun",
         "master/leaderships_ended",
         "master/slaves_nudged",
@@ -103,6 +107,8 @@ impl Event {
         "master/slave_reregistrations_recovered",
         "master/launches_redelivered",
         "master/kills_redelivered",
+        "master/requests_missed",
+        "master/requests_abandoned",
         "master/updates_held_back",
         "master/leads_doubted",
         "master/slave_registrations",

@@ -31,7 +31,7 @@ pub const FILE: &str = "/ui/file";
 pub const DOWNLOAD: &str = "/ui/download";
 /// [`Roles`](crate::view::Roles).
 pub const ROLES: &str = "/ui/roles";
-/// [`Explanation`](crate::view::Explanation); takes `role`, `resources`, `attributes`, `framework`, `reason`, `offset`, `limit`.
+/// [`ExplanationPage`](crate::view::ExplanationPage); takes `role`, `resources`, `attributes`, `framework`, `reason`, `offset`, `limit`.
 pub const WHY_NOT: &str = "/ui/why-not";
 /// [`Events`](crate::view::Events); takes `q`, `kind`, `limit`.
 pub const EVENTS: &str = "/ui/events";

@@ -24,5 +24,6 @@ mod releases;
 mod reservations;
 mod scheduler_api;
 mod snapshot;
+mod stuck;
 mod zk_commands;
 mod zk_store;

@@ -11,6 +11,8 @@
 //! While the decision is on its way through the log, or a quorum is asked whether its master leads, others are committed: launches, kills and operations for an agent whose
 //! former connection may be dead. [`Reregistration::bring_up_to_date`] takes them in.
 
+mod connected;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

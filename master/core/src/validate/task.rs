@@ -51,7 +51,11 @@ pub(super) fn task(task: &v1::TaskInfo, place: Place<'_>) -> Result<Resources, S
 fn unique(task: &v1::TaskInfo, place: Place<'_>) -> Result<(), String> {
     let id = TaskId::from(&task.task_id);
     let (registry, framework_id) = (place.registry, place.framework_id);
-    if registry.task(framework_id, &id).is_some() || registry.unreachable_task(framework_id, &id).is_some() {
+    // The acknowledgement that frees the id of an ended task may be in flight. `apply` decides that case, in log order.
+    let is_live = registry
+        .task(framework_id, &id)
+        .is_some_and(|known| !known.is_terminal());
+    if is_live || registry.unreachable_task(framework_id, &id).is_some() {
         return Err(format!("Task has duplicate ID: {id}"));
     }
     Ok(())

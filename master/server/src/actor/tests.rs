@@ -5,7 +5,7 @@ use replicated_log::LogPosition;
 use tokio::time::timeout;
 
 use super::*;
-use crate::leadership::fixture::{Led, PATIENCE, TERM, master_among};
+use crate::leadership::fixture::{Led, Listening, PATIENCE, TERM, master_among, status_update};
 
 /// An actor that leads `TERM`, and has heard of no quorum for longer than an election takes.
 struct Doubting {
@@ -97,4 +97,18 @@ async fn a_leader_in_doubt_stops_with_its_log() {
     drop(std::mem::replace(&mut actor.raft, watch::channel(Status::default()).0));
     assert_eq!(actor.dispel(PATIENCE).await, Some(false));
     actor.master.shutdown(false).await;
+}
+
+#[tokio::test]
+async fn a_leadership_that_the_log_has_refused_still_takes_messages() {
+    let mut agent = Listening::start().await;
+    let master = master_among(2, crate::Config::default()).await;
+    let Led { mut leadership, .. } = Led::new(master.context(), Fixture::new());
+    let id = ProposalId { term: TERM, number: 1 };
+    leadership.completion(Completion::Failed(id, ProposeError::NotLeader { leader: None }));
+    assert!(!leadership.is_accepting());
+    let mut state = State::Leading(Box::new(leadership));
+    handle(&mut state, Input::Message(status_update(&"a".into(), &agent.pid), None));
+    assert!(!agent.ping().await, "an unknown agent is asked to reregister");
+    master.shutdown(false).await;
 }

@@ -14,6 +14,7 @@ use seams::Peek;
 use super::answer::{encode, json, parameters};
 use super::gauges::{self, Gauges};
 use crate::actor::{self, Context};
+use crate::leadership::stuck::STUCK_REQUESTS;
 
 /// Counters that exist from the start, so that their first event is an increase and not a new series.
 const COUNTERS: [&str; 29] = [
@@ -114,7 +115,7 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     all.extend(context.mailbox.samples());
     all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));
     let (state, samples) = actor::ask(context, |it| (it.soft_state(), it.samples())).await.unzip();
-    all.extend(samples.unwrap_or_default());
+    all.extend(samples.unwrap_or_else(|| vec![Sample::gauge(STUCK_REQUESTS, 0.0)]));
     all.extend(gauges::cluster(state.as_ref()).into_iter().map(gauge));
     let registry = context.published.load().registry.clone();
     all.extend(

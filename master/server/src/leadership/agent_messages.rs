@@ -101,7 +101,7 @@ impl Leadership {
         }
     }
 
-    fn status_update(&mut self, from: &Upid, message: StatusUpdateMessage) {
+    fn status_update(&mut self, from: &Upid, mut message: StatusUpdateMessage) {
         // Mesos aborts without a pid; nothing we do needs it.
         let Some(agent_id) = message.update.slave_id.as_ref().map(AgentId::from) else {
             return;
@@ -148,6 +148,7 @@ impl Leadership {
         if is_planted(Bug::UpdateBeforeCommit) {
             self.forward_status(&key.framework_id, message.update.clone());
         }
+        self.add_cause(&agent_id, &mut message.update);
         let command = UpdateTaskStatus {
             agent_id,
             update: Encoded::new(&message.update),
@@ -167,13 +168,14 @@ impl Leadership {
         if !self.agents.contains(&agent_id) || !self.is_from_agent(&agent_id, from) || !known {
             return;
         }
+        let pending = Pending::AgentMessage(agent_id.clone());
         let command = RemoveExecutor {
             agent_id,
             framework_id,
             executor_id,
             status: message.status,
         };
-        self.propose(CommandKind::RemoveExecutor(command), Pending::Nobody);
+        self.propose(CommandKind::RemoveExecutor(command), pending);
     }
 
     fn executor_message(&mut self, from: &Upid, message: ExecutorToFrameworkMessage) {

@@ -92,6 +92,8 @@ impl Leadership {
 
     /// Makes the books of those agents anew from the registry.
     pub(super) fn recount_agents(&mut self) {
+        self.agents
+            .release_withheld(|agent_id| !self.proposals.hold_resources_of(agent_id));
         while let Some(agent_id) = self.agents.next_to_recount() {
             self.recount_agent(&agent_id);
         }
@@ -102,6 +104,10 @@ impl Leadership {
             return;
         }
         self.rescind_offers_of_agent(agent_id);
+        if self.proposals.hold_resources_of(agent_id) {
+            // The registry has those resources as free. Offered twice, they would get the second launch rejected.
+            self.agents.withhold(agent_id);
+        }
         self.allocator.remove_agent(agent_id);
         self.add_agent_to_allocator(agent_id);
         self.offer_if_used(agent_id);
@@ -210,7 +216,10 @@ impl Leadership {
             .get(agent_id)
             .is_some_and(|agent| agent.is_away_since(disconnection));
         let why = "agent did not reregister within agent_reregister_timeout";
-        if late && let Err(next) = self.mark_unreachable(agent_id, why, now) {
+        if late {
+            // Again for as long as it is admitted: the proposal may fail, and an agent that responds to pings has no other timer.
+            let next = self.mark_unreachable(agent_id, why, now).err();
+            let next = next.unwrap_or(now + self.context.config.agent_ping_timeout);
             self.timers
                 .at(next, Timer::ReregisterTimeout(agent_id.clone(), disconnection));
         }

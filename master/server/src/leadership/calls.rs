@@ -230,33 +230,22 @@ impl Leadership {
         // One whose agent is unreachable is killed when that is back.
         let known = self.registry.task(framework_id, &task_id);
         let known = known.or_else(|| self.registry.unreachable_task(framework_id, &task_id));
-        let Some(task) = known else {
-            if self.launches.has_task(framework_id, &task_id) {
-                // Ordered behind the launch in the log; apply finds the task there.
-                self.propose_kill(framework_id, &task_id, kill, reply);
-                return;
-            }
-            let task = call::reconcile::Task {
-                task_id: kill.task_id.clone(),
-                agent_id: kill.agent_id.clone(),
+        let is_there = known.is_some_and(|task| agent_id.is_none_or(|agent_id| agent_id == task.agent_id));
+        // Ordered behind a launch in flight, it finds the task in the log.
+        if is_there || self.launches.has_task(framework_id, &task_id) {
+            let command = KillTask {
+                framework_id: framework_id.clone(),
+                task_id,
+                kill_policy: kill.kill_policy.as_ref().map(Encoded::new),
             };
-            self.confirm(Pending::Reconcile(framework_id.clone(), vec![task], reply));
-            return;
-        };
-        if agent_id.is_some_and(|agent_id| agent_id != task.agent_id) {
-            reply.send(HttpResponse::new(202));
-            return;
+            return self.propose_kill(command, reply);
         }
-        self.propose_kill(framework_id, &task_id, kill, reply);
-    }
-
-    fn propose_kill(&mut self, framework_id: &FrameworkId, task_id: &TaskId, kill: &call::Kill, reply: Reply) {
-        let command = KillTask {
-            framework_id: framework_id.clone(),
-            task_id: task_id.clone(),
-            kill_policy: kill.kill_policy.as_ref().map(Encoded::new),
+        // The framework learns that the task is unknown, or on which agent it really is.
+        let task = call::reconcile::Task {
+            task_id: kill.task_id.clone(),
+            agent_id: kill.agent_id.clone(),
         };
-        self.propose(CommandKind::KillTask(command), Pending::Call(reply));
+        self.confirm(Pending::Reconcile(framework_id.clone(), vec![task], reply));
     }
 
     /// Only the acknowledgement of a terminal update changes the registry; the others go straight to the agent, which

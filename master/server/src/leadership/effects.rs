@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use libprocess::{HttpResponse, Upid};
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::outcome::StatusChange;
 use master_core::{Applied, Effect, Outcome, Rejection};
 use planted::{Bug, is_planted};
 use proto::internal::{
@@ -27,7 +28,7 @@ impl Leadership {
     pub(super) fn outcome(&mut self, mut pending: Option<Pending>, applied: Applied) {
         let Applied {
             outcome,
-            effects,
+            mut effects,
             events: _,
         } = applied;
         if let Some(Pending::StatusUpdate(update)) = &pending {
@@ -48,6 +49,16 @@ impl Leadership {
             (Some(Pending::OperatorOperation(operation)), outcome) => self.account_operator(operation, outcome),
             // Of an earlier leadership of this replica.
             (_, Outcome::OperationApplied { agent_id }) => self.agent_total_changed(agent_id),
+            // Counting the agent again would rescind its offers for nothing.
+            (Some(Pending::Reregister(it)), _) if it.keeps_resources => {
+                effects.retain(|effect| !matches!(effect, Effect::AgentTotalChanged { .. }));
+            }
+            (
+                _,
+                Outcome::TaskStatusUpdated {
+                    change: StatusChange::UnknownTask,
+                },
+            ) => self.unknown_task_updated(&effects),
             _ => {}
         }
         if let Some(subscribe) = pending.take_if(|pending| matches!(pending, Pending::Subscribe(_))) {
@@ -125,6 +136,8 @@ impl Leadership {
                 | Pending::Refused(..)
                 | Pending::StatusUpdate(..)
                 | Pending::Reconcile(..)
+                | Pending::DriverCall(_)
+                | Pending::AgentMessage(_)
                 | Pending::Nobody,
                 _,
             ) => {}
@@ -174,8 +187,14 @@ impl Leadership {
 
     fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::SendTasks(launch) => self.send_tasks(&launch),
-            Effect::SendKill(kill) => self.send_kill(&kill),
+            Effect::SendTasks(launch) => {
+                self.send_tasks(&launch);
+                self.expect_launches(&launch.tasks);
+            }
+            Effect::SendKill(kill) => {
+                self.send_kill(&kill);
+                self.expect_kill(&kill);
+            }
             Effect::ForwardStatus { framework_id, update } => {
                 if is_planted(Bug::AcknowledgeForFramework) {
                     planted_bugs::acknowledge(self, &update);
@@ -364,7 +383,7 @@ impl Leadership {
                 framework_id = %launch.framework_id,
                 agent_id = %launch.agent_id,
                 problem,
-                "a launch cannot be sent to its agent and stays in staging"
+                "a launch cannot be sent to its agent"
             ),
         };
         match &launch.group {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Leadership;
+use super::driver_retries::DriverCall;
 use super::proposals::Pending;
 use super::registration::NO_PID;
 use super::reply::Reply;
@@ -197,12 +198,17 @@ impl Leadership {
     /// TEARDOWN, by the framework itself or by an operator.
     pub(super) fn teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
         self.frameworks.begin_removal(framework_id);
+        let pending = if reply.is_heard() {
+            Pending::Call(reply)
+        } else {
+            Pending::DriverCall(Box::new(DriverCall::Teardown(framework_id.clone())))
+        };
         self.propose(
             CommandKind::RemoveFramework(RemoveFramework {
                 framework_id: framework_id.clone(),
                 reason: FrameworkRemoval::Teardown,
             }),
-            Pending::Call(reply),
+            pending,
         );
     }
 

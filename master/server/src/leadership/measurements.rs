@@ -2,6 +2,7 @@
 
 use master_core::{Applied, Effect, Outcome};
 use metrics::Sample;
+use tokio::time::Instant;
 
 use super::Leadership;
 use crate::metrics::Event;
@@ -42,9 +43,10 @@ impl Leadership {
         }
     }
 
-    /// The metrics per principal and per role.
+    /// The metrics per principal, agent and role.
     pub(crate) fn samples(&self) -> Vec<Sample> {
         let mut samples = self.traffic();
+        samples.extend(self.stuck_samples(Instant::now()));
         for (role, it) in self.allocator.role_statistics(self.now_micros()) {
             samples.extend([
                 Sample::gauge(

@@ -19,6 +19,7 @@ mod calls;
 mod deactivation;
 mod driver;
 mod driver_messages;
+mod driver_retries;
 mod effects;
 mod explanations;
 #[cfg(test)]
@@ -44,17 +45,23 @@ mod removals;
 mod reoffers;
 pub(crate) mod reply;
 pub(crate) mod retired;
+#[cfg(test)]
+mod scenario;
 mod senders;
 pub(crate) mod settings;
 pub(crate) mod soft_state;
 mod state;
 pub(crate) mod stream;
+pub(crate) mod stuck;
 mod subscribe;
 mod subscriber;
 #[cfg(test)]
 mod tests;
 mod throttling;
 mod timers;
+#[cfg(test)]
+mod timing_tests;
+mod unconfirmed;
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
@@ -88,6 +95,7 @@ use state::roll_call::RollCall;
 use state::senders::Senders;
 use state::tenure::Tenure;
 use state::throttle::Throttle;
+use state::unconfirmed::Unconfirmed;
 use throttling::Throttled;
 use timers::{Timer, Timers};
 
@@ -117,9 +125,13 @@ pub(crate) struct Leadership {
     reoffers: reoffers::Reoffers,
     launches: Launches,
     remainders: Remainders,
+    unconfirmed: Unconfirmed,
     proposals: Proposals,
     roll_call: RollCall,
     timers: Timers,
+    /// The commands that were proposed, for tests to commit.
+    #[cfg(test)]
+    proposed: Vec<(u64, master_core::CommandKind)>,
 }
 
 impl Leadership {
@@ -146,9 +158,12 @@ impl Leadership {
             reoffers: reoffers::Reoffers::default(),
             launches: Launches::default(),
             remainders: Remainders::default(),
+            unconfirmed: Unconfirmed::default(),
             proposals: Proposals::new(term),
             roll_call: RollCall::new(term, &registry, context.log.leader_silence()),
             timers: Timers::default(),
+            #[cfg(test)]
+            proposed: Vec::new(),
             tenure,
             registry,
             context,
@@ -195,6 +210,8 @@ impl Leadership {
                 Timer::ReregisterTimeout(agent_id, generation) => self.reregister_timeout(&agent_id, generation, now),
                 Timer::RecoveredAgents => self.recovered_agents_due(now),
                 Timer::Nudge(after) => self.nudge_due(after.as_ref(), now),
+                Timer::CheckAgent(agent_id) => self.check_agent(&agent_id, now),
+                Timer::Retry(call) => self.retry(call),
                 Timer::OfferTimeout(offer_id) => self.rescind(&offer_id),
                 Timer::Authentication(number) => self.authentication_timeout(number),
                 Timer::WeakPeers => {
@@ -205,6 +222,7 @@ impl Leadership {
                 Timer::SweepProposals => {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
                     self.settle_doubtful();
+                    self.sweep_unconfirmed(now);
                     if let Some(report) = self.roll_call.report(&self.registry, now) {
                         self.propose(report.into(), Pending::Nobody);
                     }

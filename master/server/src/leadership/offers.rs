@@ -20,7 +20,7 @@ use super::stream::event;
 use super::timers::Timer;
 
 /// So many waiting messages keep the actor busy for a tenth of a second, if they are reports of agents.
-const LONG_LINE: usize = 1_000;
+pub(super) const LONG_LINE: usize = 1_000;
 
 /// While they do, one of so many is offered at once.
 const OFFERED_ONE_OF: usize = 8;

@@ -25,6 +25,7 @@ use super::accept::{Pool, allocate_to};
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::remainders::{Rest, Settled};
+use super::state::unconfirmed::Request;
 use super::stream::event;
 pub(crate) use operator::{HeldOperation, OperatorOperation};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 pub(crate) struct AcceptedOperation {
     accept: u64,
     framework_id: FrameworkId,
-    agent_id: AgentId,
+    pub(super) agent_id: AgentId,
     conversions: Vec<Conversion>,
     pub(super) reply: SharedReply,
 }
@@ -267,7 +268,9 @@ impl Leadership {
 
     /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it
     /// has missed: without them it could not carry it out.
-    pub(super) fn send_new_operation(&self, operation: &Operation) {
+    pub(super) fn send_new_operation(&mut self, operation: &Operation) {
+        self.unconfirmed
+            .sent(&operation.agent_id, Request::operation(operation));
         if self.agents.awaits_operation(&operation.agent_id, operation.number) {
             self.send_operation(operation);
         }
@@ -367,11 +370,13 @@ impl Leadership {
             }
             return;
         };
-        if known.latest_status() == message.status {
+        // A removed framework acknowledges nothing. The command then ends the operation, which would block a drain for ever.
+        let listener = known.framework_id.clone();
+        if let Some(framework_id) = listener.filter(|id| self.registry.framework(id).is_some())
+            && known.latest_status() == message.status
+        {
             // On record; its framework has not acknowledged it.
-            if let Some(framework_id) = known.framework_id.clone() {
-                self.forward_operation_status(&framework_id, message.status);
-            }
+            self.forward_operation_status(&framework_id, message.status);
             return;
         }
         let command = UpdateOperationStatus {
@@ -483,7 +488,7 @@ fn translate(operation: &mut offer::Operation, known: &Resources) {
     }
 }
 
-fn uuid(bytes: &[u8; 16]) -> Uuid {
+pub(super) fn uuid(bytes: &[u8; 16]) -> Uuid {
     Uuid {
         value: bytes.to_vec().into(),
     }

@@ -65,8 +65,24 @@ pub(crate) enum Pending {
     Unreachable(AgentId),
     /// UpdateTaskStatus.
     StatusUpdate(super::state::proposals::UpdateKey),
+    /// A call of a v0 driver that is retried if it fails.
+    DriverCall(Box<super::driver_retries::DriverCall>),
+    /// A message that this agent sends only once.
+    AgentMessage(AgentId),
     /// Nobody waits.
     Nobody,
+}
+
+impl Pending {
+    /// The agent of which it holds resources that the registry still has as free.
+    pub(super) fn holds_resources_of(&self) -> Option<&AgentId> {
+        match self {
+            Pending::Launch { agent_id, .. } => Some(agent_id),
+            Pending::Operation(operation) => Some(&operation.agent_id),
+            Pending::OperatorOperation(operation) => Some(&operation.agent_id),
+            _ => None,
+        }
+    }
 }
 
 /// What becomes of a proposal outside the applied feed, or of a confirmed read.
@@ -127,6 +143,8 @@ impl Leadership {
             }
         };
         crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
+        #[cfg(test)]
+        self.proposed.push((id.number, kind.clone()));
         let now = Timestamp(self.context.seams.clock.now_micros());
         let command = Command {
             proposed_at: self.proposals.next_time(now, self.registry.cluster().clock),
@@ -296,7 +314,9 @@ impl Leadership {
                 // The agent sends it again.
                 self.proposals.end_update(&update);
             }
-            Pending::Nobody => {}
+            Pending::DriverCall(call) if !is_too_large => self.retry_later(call),
+            Pending::AgentMessage(agent_id) => self.require_report(&agent_id),
+            Pending::DriverCall(_) | Pending::Nobody => {}
         }
     }
 }

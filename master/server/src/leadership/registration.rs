@@ -7,8 +7,10 @@
 use libprocess::{Message, Upid};
 use master_core::command::AdmitAgent;
 use master_core::ids::AgentId;
+use master_core::registry::uuid_bytes;
 use master_core::{CommandKind, decide, validate};
 use proto::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Leadership;
@@ -26,6 +28,10 @@ pub(crate) struct Reregistering {
     pub(super) decision: decide::Reregistration,
     /// Whether a former leadership knew the agent, and this one has not seen it yet.
     pub(super) is_recovered: bool,
+    /// The same agent process has been connected all along, so it gets everything that was sent, in order.
+    is_continuous: bool,
+    /// It is continuous, and its report changes neither the agent's resources nor their use.
+    pub(super) keeps_resources: bool,
     /// Of the report.
     digest: u64,
 }
@@ -142,6 +148,9 @@ impl Leadership {
             return;
         }
         self.forget_former(message);
+        let version = uuid_bytes(message.resource_version_uuid.as_ref().map(|uuid| &*uuid.value));
+        let is_continuous = self.connected_at(&agent_id) == Some(from)
+            && (self.registry.agent(&agent_id)).is_some_and(|agent| agent.resource_version == version);
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
         let decision = report.decide(&self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
         if let Some(refusal) = &decision.refuse {
@@ -153,15 +162,36 @@ impl Leadership {
         let command = decision.command.clone();
         let reregistering = Box::new(Reregistering {
             is_recovered: self.registry.agent(&agent_id).is_some() && !self.agents.contains(&agent_id),
+            is_continuous,
+            keeps_resources: is_continuous
+                && !self.is_abandoning(&agent_id)
+                && decision.keeps_resources(&self.registry),
             agent_id,
             pid: from.clone(),
             decision,
             digest,
         });
-        self.agents.begin_registration(from);
+        if is_continuous {
+            self.agents.begin_repeated_registration(from);
+        } else {
+            self.agents.begin_registration(from);
+        }
         match command {
             Some(command) => self.propose(command, Pending::Reregister(reregistering)),
             None => self.confirm(Pending::Reregister(reregistering)),
+        }
+    }
+
+    /// An Apache Mesos agent applies an operation as often as it gets it, and a report that lacks one may have crossed it.
+    fn omit_operations_in_flight(&self, agent_id: &AgentId, decision: &mut decide::Reregistration) {
+        if (self.registry.agent(agent_id)).is_some_and(|agent| agent.deduplicates_launches) {
+            return;
+        }
+        decision.operations_after = u64::MAX;
+        for operation in self.registry.operations_of_agent(agent_id) {
+            if !self.was_asked_about(operation) {
+                decision.missing_operations.remove(&operation.number);
+            }
         }
     }
 
@@ -172,17 +202,25 @@ impl Leadership {
             pid,
             mut decision,
             is_recovered,
+            is_continuous,
+            keeps_resources,
             digest,
         } = reregistering;
+        let is_connected = self.connected_at(&agent_id) == Some(&pid);
         decision.bring_up_to_date(&self.registry, &agent_id);
+        if is_continuous && is_connected {
+            self.omit_operations_in_flight(&agent_id, &mut decision);
+        }
+        self.conclude_from_report(&agent_id, &mut decision, Instant::now());
+        self.expect_all(&agent_id, &decision);
         self.agents.end_registration(&pid);
         tracing::info!(%agent_id, %pid, "agent reregistered");
         let was_here = self.agents.contains(&agent_id);
         if is_recovered && !was_here {
             self.roll_call.agent_back();
         }
-        if decision.command.is_none() && self.connected_at(&agent_id) == Some(&pid) {
-            // Repeated, perhaps because the answer took long: what it is offered and how it is pinged stay as they are.
+        if is_connected && (keeps_resources || decision.command.is_none()) {
+            // Requested, or repeated because the answer took long: what it is offered and how it is pinged stay as they are.
             self.agents.pong(&pid);
         } else {
             self.agent_connected(&agent_id, &pid);

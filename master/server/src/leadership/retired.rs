@@ -71,6 +71,8 @@ impl Retired {
             | Pending::Reregister(_)
             | Pending::Unreachable(_)
             | Pending::StatusUpdate(..)
+            | Pending::DriverCall(_)
+            | Pending::AgentMessage(_)
             | Pending::Nobody => {}
         }
     }
@@ -122,6 +124,8 @@ fn refuse(pending: Pending, is_certain: bool) {
         | Pending::Reregister(_)
         | Pending::Unreachable(_)
         | Pending::StatusUpdate(..)
+        | Pending::DriverCall(_)
+        | Pending::AgentMessage(_)
         | Pending::Nobody => {}
     }
 }

@@ -8,10 +8,11 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::driver_retries::DriverCall;
 use super::state::throttle::QueueId;
 
 /// What is due.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Timer {
     /// Run the allocator over all agents.
     Allocate,
@@ -27,6 +28,10 @@ pub(crate) enum Timer {
     RecoveredAgents,
     /// Recovered agents behind this one are asked to come back.
     Nudge(Option<AgentId>),
+    /// An agent has not confirmed something in time.
+    CheckAgent(AgentId),
+    /// The log has rejected a driver's call.
+    Retry(Box<DriverCall>),
     /// An offer grew old.
     OfferTimeout(OfferId),
     /// An authentication session has lasted too long, if it is still open.

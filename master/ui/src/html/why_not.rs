@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, field};
 use super::{Page, Visit};
-use crate::view::{Explanation, OfferRecord, Verdict};
+use crate::view::{Explanation, Extended, OfferRecord, StuckRequests, Verdict};
 use crate::{path, text};
 
 pub(super) fn form(visit: &Visit<'_>) -> Markup {
@@ -88,6 +88,31 @@ impl Page for Option<Explanation> {
             } @else {
                 p.lead { "Enter a role and a task's resources to see, for each agent, why they are not offered." }
             }
+        }
+    }
+}
+
+impl Page for Extended<Option<Explanation>, StuckRequests> {
+    fn title(&self) -> String {
+        self.base.title()
+    }
+
+    fn content(&self, visit: &Visit<'_>) -> Markup {
+        let StuckRequests { stuck_count, stuck } = &self.extra;
+        html! {
+            @if !stuck.is_empty() {
+                h2 { (text::count(*stuck_count as u64, "stuck request")) }
+                (parts::table(&["Subject", "Request", "Agent", "Framework", "Sent", "Cause"], stuck, "", |request| html! {
+                    td.subject { (parts::name(&request.subject)) }
+                    td { (badge(&request.kind)) }
+                    td { (parts::link(path::AGENT, &request.agent)) }
+                    td { (parts::optional(request.framework.as_ref().map(|it| parts::link(path::FRAMEWORK, it)))) }
+                    td { (parts::time(request.since, visit)) }
+                    td { (parts::prose(&request.cause)) }
+                }))
+                h2 { "Offers" }
+            }
+            (self.base.content(visit))
         }
     }
 }

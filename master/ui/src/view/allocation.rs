@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Amounts, List, Named, Time};
+use super::{Amounts, Extended, List, Named, Time};
 
 /// The tree of roles.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -100,4 +100,33 @@ pub struct Filter {
     pub role: String,
     pub resources: String,
     pub until: Time,
+}
+
+/// An explanation, and the requests that are stuck behind the allocator.
+pub type ExplanationPage = Extended<Explanation, StuckRequests>;
+
+/// Launches, kills and operations that their agents do not carry out. Masters up to 0.3.0 send none.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StuckRequests {
+    pub stuck_count: usize,
+    /// The oldest of them.
+    pub stuck: Vec<StuckRequest>,
+}
+
+/// One launch, kill or operation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StuckRequest {
+    /// `launch`, `kill` or `operation`.
+    pub kind: String,
+    /// The task's id, or the operation's type and id.
+    pub subject: String,
+    /// `None` for an operator's operation.
+    pub framework: Option<Named>,
+    pub agent: Named,
+    /// When this leader first sent it.
+    pub since: Time,
+    pub cause: String,
 }

@@ -24,6 +24,7 @@ mod respond;
 mod roles;
 mod sandbox;
 mod scene;
+mod stuck;
 mod task_index;
 mod tasks;
 mod totals;
@@ -35,6 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
 use pages::path;
+use pages::view::Extended;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::derived::Derived;
@@ -147,10 +149,18 @@ impl Web {
 
     async fn view(self: &Arc<Self>, query: &Query) -> Result<Box<dyn View>, Answer> {
         Ok(match query.path.as_str() {
-            path::OVERVIEW => Box::new(self.scene(query).await?.read(overview::overview).await?),
+            path::OVERVIEW => {
+                let mut page = self.scene(query).await?.read(overview::overview).await?;
+                let stuck = stuck::requests(self, &query.reader()).await?;
+                page.base.problems.extend(stuck::problem(&stuck));
+                Box::new(page)
+            }
             path::MASTERS => Box::new(masters::with_health(self)),
             path::FAILOVERS => Box::new(failovers::history(self)),
-            path::WHY_NOT => Box::new(why_not::explanation(self, query).await?),
+            path::WHY_NOT => Box::new(Extended {
+                base: why_not::explanation(self, query).await?,
+                extra: stuck::requests(self, query).await?,
+            }),
             path::AGENTS => Box::new(agents::list(self.scene(query).await?).await?),
             path::AGENT => Box::new(agents::one(self.scene(query).await?).await?),
             path::FRAMEWORKS => Box::new(self.scene(query).await?.read(frameworks::list).await?),

@@ -38,7 +38,7 @@ pub(crate) struct OperatorOperation {
 /// The same on its way through the log.
 #[derive(Debug)]
 pub(crate) struct HeldOperation {
-    agent_id: AgentId,
+    pub(in crate::leadership) agent_id: AgentId,
     /// What of the agent's free resources changes.
     change: Conversion,
     /// `None` once the caller was told that the outcome is unknown.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an address belongs to one agent at most, the one that connected from there last.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use libprocess::Upid;
@@ -54,6 +54,10 @@ impl AgentConnection {
         self.disconnection == Some(disconnection)
     }
 
+    pub(crate) fn was_heard_since(&self, moment: Instant) -> bool {
+        self.heard_at >= moment
+    }
+
     /// Unanswered pings in a row.
     pub(crate) fn missed_pings(&self) -> u32 {
         self.missed
@@ -97,10 +101,12 @@ pub(crate) enum Contest {
 pub(crate) struct Agents {
     by_id: BTreeMap<AgentId, AgentConnection>,
     by_pid: HashMap<Upid, AgentId>,
-    /// Pids whose registration is on its way through the log.
-    registering: HashSet<Upid>,
+    /// Pids whose registration is on its way through the log, and whether their operations wait for its end.
+    registering: HashMap<Upid, bool>,
     /// Those whose books in the allocator are made anew before it is asked again.
     to_recount: BTreeSet<AgentId>,
+    /// Those that were counted anew without their launches and operations in flight, and are not offered until these end.
+    withheld: BTreeSet<AgentId>,
     /// When `--agent_removal_rate_limit` lets the next one be given up.
     next_removal: Option<Instant>,
     /// Counts registrations and disconnections, so that a late timer knows it is late.
@@ -142,11 +148,16 @@ impl Agents {
     }
 
     pub(crate) fn is_registering(&self, pid: &Upid) -> bool {
-        self.registering.contains(pid)
+        self.registering.contains_key(pid)
     }
 
     pub(crate) fn begin_registration(&mut self, pid: &Upid) {
-        self.registering.insert(pid.clone());
+        self.registering.insert(pid.clone(), true);
+    }
+
+    /// The same for an agent that has stayed connected. It keeps getting launches, and so the operations that they need.
+    pub(crate) fn begin_repeated_registration(&mut self, pid: &Upid) {
+        self.registering.insert(pid.clone(), false);
     }
 
     /// It is through, refused, or cannot be decided now: the agent is heard when it asks again.
@@ -270,13 +281,27 @@ impl Agents {
     /// Whether this operation, sent now, would reach the agent once and behind all earlier ones.
     pub(crate) fn awaits_operation(&self, agent_id: &AgentId, number: u64) -> bool {
         self.get(agent_id).is_some_and(|agent| {
-            agent.is_connected() && number >= agent.operations_from && !self.is_registering(&agent.pid)
+            agent.is_connected() && number >= agent.operations_from && self.registering.get(&agent.pid) != Some(&true)
         })
     }
 
     /// The allocator's books of this agent are out of date.
     pub(crate) fn recount_later(&mut self, agent_id: &AgentId) {
         self.to_recount.insert(agent_id.clone());
+    }
+
+    pub(crate) fn withhold(&mut self, agent_id: &AgentId) {
+        self.withheld.insert(agent_id.clone());
+    }
+
+    pub(crate) fn is_withheld(&self, agent_id: &AgentId) -> bool {
+        self.withheld.contains(agent_id)
+    }
+
+    /// Has the withheld agents counted again that are settled.
+    pub(crate) fn release_withheld(&mut self, is_settled: impl Fn(&AgentId) -> bool) {
+        self.to_recount
+            .extend(self.withheld.extract_if(.., |id| is_settled(id)));
     }
 
     pub(crate) fn next_to_recount(&mut self) -> Option<AgentId> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use master_core::Timestamp;
-use master_core::ids::{FrameworkId, TaskId};
+use master_core::ids::{AgentId, FrameworkId, TaskId};
 use tokio::time::Instant;
 
 use crate::leadership::{Pending, unknown_outcome};
@@ -37,6 +37,8 @@ pub(crate) struct Proposals {
     unasked: Vec<ProposalId>,
     /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
     doubtful: BTreeMap<ProposalId, Pending>,
+    /// Waiting and doubtful launches and operations, counted by agent.
+    holding: BTreeMap<AgentId, usize>,
     /// Status updates under way, so that a resent one is not proposed twice.
     updates: BTreeSet<UpdateKey>,
     /// Of the last command that was proposed.
@@ -51,6 +53,7 @@ impl Proposals {
             waiting: BTreeMap::new(),
             unasked: Vec::new(),
             doubtful: BTreeMap::new(),
+            holding: BTreeMap::new(),
             updates: BTreeSet::new(),
             latest_time: Timestamp::default(),
         }
@@ -62,6 +65,7 @@ impl Proposals {
             return Err(pending);
         }
         self.next += 1;
+        self.hold(&pending);
         let id = ProposalId {
             term: self.term,
             number: self.next,
@@ -91,7 +95,31 @@ impl Proposals {
 
     pub(crate) fn take(&mut self, id: ProposalId) -> Option<Pending> {
         let waiting = self.waiting.remove(&id).map(|waiting| waiting.pending);
-        waiting.or_else(|| self.doubtful.remove(&id))
+        let pending = waiting.or_else(|| self.doubtful.remove(&id))?;
+        self.release(&pending);
+        Some(pending)
+    }
+
+    fn hold(&mut self, pending: &Pending) {
+        if let Some(agent_id) = pending.holds_resources_of() {
+            *self.holding.entry(agent_id.clone()).or_default() += 1;
+        }
+    }
+
+    fn release(&mut self, pending: &Pending) {
+        if let Some(agent_id) = pending.holds_resources_of()
+            && let Some(count) = self.holding.get_mut(agent_id)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.holding.remove(agent_id);
+            }
+        }
+    }
+
+    /// Whether a launch or an operation on this agent is in flight.
+    pub(crate) fn hold_resources_of(&self, agent_id: &AgentId) -> bool {
+        self.holding.contains_key(agent_id)
     }
 
     /// The time of the next command. Later than that of every other command in the log, of which `applied` is the latest, also when
@@ -114,13 +142,16 @@ impl Proposals {
 
     /// Keeps a launch that the log gave up waiting for, until its fate is known.
     pub(crate) fn doubt(&mut self, id: ProposalId, launch: Pending) {
+        self.hold(&launch);
         self.doubtful.insert(id, launch);
     }
 
     /// The doubtful launches before a command that has been applied. The log keeps the order of proposals: they are not in it.
     pub(crate) fn overtaken_by(&mut self, applied: ProposalId) -> impl Iterator<Item = Pending> + use<> {
         let later = self.doubtful.split_off(&applied);
-        std::mem::replace(&mut self.doubtful, later).into_values()
+        let overtaken = std::mem::replace(&mut self.doubtful, later);
+        overtaken.values().for_each(|launch| self.release(launch));
+        overtaken.into_values()
     }
 
     /// A doubtful launch behind which nothing is on its way that would settle it.
@@ -184,6 +215,8 @@ impl Proposals {
                 | Pending::Reregister(_)
                 | Pending::Unreachable(_)
                 | Pending::StatusUpdate(..)
+                | Pending::DriverCall(_)
+                | Pending::AgentMessage(_)
                 | Pending::Nobody => {}
             }
         }
