@@ -30,13 +30,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::AgentError;
 use crate::authentication::Authentication;
-use crate::book::{Book, ListedContainer, Ownership, Refusal, TaskContainer, view};
+use crate::book::{Book, Effect, ListedContainer, Ownership, Refusal, TaskContainer, view};
 use crate::config::Config;
 use crate::detector::Leader;
-use crate::processes::{self, Change, Supervisors};
+use crate::host::Host;
+use crate::processes::Change;
 use crate::registration::Registration;
 use crate::supervisor::counter::Counter;
-use crate::supervisor::spec::{Phase, ProcessStatus};
+use crate::supervisor::spec::Phase;
 
 /// Time without a ping after which the agent looks for the leader anew, unless the master says otherwise.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
@@ -159,7 +160,7 @@ pub(crate) struct Actor {
     pub(crate) book: Book,
     links: Links,
     suspicion: mpsc::Sender<String>,
-    supervisors: Supervisors,
+    host: Box<dyn Host>,
     leader: Option<Leader>,
     /// Which link to the leader is the present one.
     link_generation: u64,
@@ -185,7 +186,8 @@ pub(crate) struct Actor {
     next_heartbeat: Instant,
     next_garbage: Instant,
     disk: disk::DiskWatch,
-    unsettled: effects::Unsettled,
+    /// Effects that wait for a commit.
+    unsettled: Vec<Effect>,
     /// The master told the agent to end; until then its processes may end.
     ends_by: Option<Instant>,
     /// The agent has unregistered, and does not exit before this.
@@ -202,14 +204,15 @@ impl Actor {
         book: Book,
         links: Links,
         suspicion: mpsc::Sender<String>,
-        changed: mpsc::Sender<Change>,
+        host: Box<dyn Host>,
         authentication: Option<Authentication>,
     ) -> Self {
         let now = Instant::now();
+        host.clear_cache();
         Actor {
-            disk: disk::DiskWatch::new(&book.options.tasks, &config.work_dir),
-            unsettled: effects::Unsettled::default(),
-            supervisors: Supervisors::new(config.supervisor.clone(), config.work_dir.clone(), changed),
+            disk: disk::DiskWatch::new(now),
+            unsettled: Vec::new(),
+            host,
             config,
             seams,
             book,
@@ -240,10 +243,14 @@ impl Actor {
         }
     }
 
+    pub(crate) fn host(&self) -> &dyn Host {
+        self.host.as_ref()
+    }
+
     /// Looks at every process a former agent left; `rebooted` says that none of them can live.
     pub(crate) fn recover_processes(&mut self, rebooted: bool) -> Result<(), AgentError> {
         for (process, directory) in self.book.live_processes() {
-            match ProcessStatus::read(&directory) {
+            match self.host.status(&directory) {
                 Ok(Some(status)) if status.phase == Phase::Exited || !rebooted => {
                     self.book.process_changed(&process, &status);
                 }
@@ -365,7 +372,7 @@ impl Actor {
                 }
             }
             Input::Metrics { reply } => {
-                if reply.send(self.book.metrics(self.disk.cache_bytes())).is_err() {
+                if reply.send(self.book.metrics(self.host.cache_bytes())).is_err() {
                     tracing::debug!("the metrics request was cancelled");
                 }
             }
@@ -445,12 +452,12 @@ impl Actor {
         let Some(directory) = self.book.directory_of(&change.process) else {
             return;
         };
-        match ProcessStatus::read(&directory) {
+        match self.host.status(&directory) {
             Ok(Some(status)) => {
                 let is_running = status.phase == Phase::Running;
                 self.book.process_changed(&change.process, &status);
                 if is_running && change.has_ended {
-                    processes::kill_orphan(&status);
+                    self.host.kill_orphan(&status);
                     self.book.process_lost(&change.process, "Executor terminated");
                 }
             }
@@ -475,7 +482,7 @@ impl Actor {
             self.lingers_until.filter(|until| *until > Instant::now()),
             Some(self.disk.next_check),
             self.drivers.next_due(),
-            self.supervisors.spare_due(),
+            self.host.spare_due(),
         ];
         others.into_iter().flatten().fold(fixed, Instant::min)
     }
@@ -499,8 +506,8 @@ impl Actor {
             self.suspect();
         }
         self.recheck_leader(now);
-        if self.supervisors.spare_due().is_some_and(|at| at <= now) {
-            self.supervisors.load_spare();
+        if self.host.spare_due().is_some_and(|at| at <= now) {
+            self.host.load_spare();
         }
         if self.next_sweep <= now {
             self.next_sweep = now + SWEEP_INTERVAL;
@@ -555,7 +562,7 @@ impl Actor {
     fn sweep(&mut self, now: Instant) {
         self.started.retain(|_, at| *at + START_GRACE > now);
         for (process, directory) in self.book.live_processes() {
-            if self.started.contains_key(&process) || processes::is_supervised(&directory) {
+            if self.started.contains_key(&process) || self.host.is_supervised(&directory) {
                 continue;
             }
             self.process_changed(&Change {

@@ -1,10 +1,8 @@
 //! Starting an agent: check the settings, recover what a former one left, open the port, run the loop.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,23 +13,19 @@ use proto::v1::AgentInfo;
 use seams::Seams;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
 
 use crate::ACTOR_ID;
 use crate::actor::{Actor, Inbox, Input};
 use crate::authentication::Authentication;
 use crate::book::Book;
 use crate::config::{Config, ConfigError};
-use crate::containers::sweeper::Sweeper;
 use crate::detector;
-use crate::disk::Reserve;
+use crate::host::{Host, Linux};
 use crate::http::Port;
 use crate::options::Options;
-use crate::processes::Listener;
+use crate::processes::Change;
 use crate::reload::CredentialsHandle;
-use crate::store::{Layout, Recovered, StoreError, atomic, create_directories, recover};
-use crate::supervisor::cgroup::{self, Groups};
-use crate::supervisor::shelter;
+use crate::store::{Files, Layout, Recovered, StoreError, recover};
 
 /// Inputs that may wait for the loop; a peer whose message finds no place waits with it.
 const INPUTS_MAX: usize = 4_096;
@@ -40,14 +34,10 @@ const INPUTS_MAX: usize = 4_096;
 const SIGNALS_MAX: usize = 64;
 
 /// Changes of processes that may wait; supervisors wait with theirs.
-const CHANGES_MAX: usize = 4_096;
+pub(crate) const CHANGES_MAX: usize = 4_096;
 
 /// How long requests in progress may take when the agent stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-
-/// How long another agent may keep the work directory before the start fails, and how often it is tried.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Why an agent cannot start, or cannot go on.
 #[derive(Debug, thiserror::Error)]
@@ -110,9 +100,8 @@ pub struct Agent {
     server: Server,
     detector: JoinHandle<()>,
     pid: Upid,
-    listener: Listener,
-    sweeper: Sweeper,
-    lock: File,
+    /// `None` on a simulated machine.
+    lock: Option<File>,
     credentials: CredentialsHandle,
     inputs: mpsc::Sender<Input>,
 }
@@ -136,15 +125,27 @@ impl Agent {
         config.validate().map_err(AgentError::Config)?;
         options.tasks.validate().map_err(AgentError::Config)?;
         let config = Arc::new(config);
+        let (changed, changes) = mpsc::channel(CHANGES_MAX);
+        let (host, lock) = Linux::claim(config.clone(), options.clone(), changed).await?;
+        let agent = Self::open_on(Box::new(host), changes, config, options, seams).await?;
+        Ok(Agent {
+            lock: Some(lock),
+            ..agent
+        })
+    }
+
+    /// `changes` is where `host` reports on its processes.
+    pub(crate) async fn open_on(
+        mut host: Box<dyn Host>,
+        changes: mpsc::Receiver<Change>,
+        config: Arc<Config>,
+        options: Options,
+        seams: Seams,
+    ) -> Result<Agent, AgentError> {
         let layout = Layout::new(config.work_dir.clone());
-        create_directories(&layout.meta())?;
-        // Work orders hold the environments of tasks.
-        std::fs::set_permissions(layout.meta(), Permissions::from_mode(0o700))
-            .map_err(StoreError::io("protect", &layout.meta()))?;
-        let lock = lock(&layout).await?;
         let recovery_start = tokio::time::Instant::now();
-        let mut recovered = recover(&layout)?;
-        let boot_id = current_boot_id(&config.boot_id_file);
+        let mut recovered = recover(host.files(), &layout)?;
+        let boot_id = host.boot_id();
         let is_same_boot = recovered.boot_id.as_ref() == Some(&boot_id);
         let rebooted = recovered.boot_id.as_ref().is_some_and(|former| *former != boot_id);
 
@@ -168,12 +169,11 @@ impl Agent {
                 return Err(change);
             }
             tracing::warn!("{change}; the host was restarted, so this agent registers as a new one");
-            forget(&layout)?;
+            forget(host.files(), &layout)?;
             recovered = Recovered::default();
         }
 
-        let groups = cgroups(&config, &options, listens_on);
-        let sweeper = Sweeper::start(layout.containers(), options.containers.clone(), config.gc_delay);
+        let groups = host.attach(listens_on)?;
         let mut book = Book::new(
             config.clone(),
             layout.clone(),
@@ -185,10 +185,8 @@ impl Agent {
         book.options = options;
         book.restore(recovered);
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
-        let (changed, changes) = mpsc::channel(CHANGES_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
-        let listener = Listener::start(layout.notify(), changed.clone())?;
         let links = Links::new(seams.clone(), own, exited_sender);
         let masters = config.masters.join(",").parse::<MasterList>();
         let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
@@ -206,14 +204,14 @@ impl Agent {
             book,
             links,
             suspicion.clone(),
-            changed,
+            host,
             authentication,
         );
         actor.recover_processes(rebooted)?;
         actor.book.set_recovery_time(recovery_start.elapsed());
         // Only now: until the processes of the former boot are settled, one of this boot may be taken for them.
         if !is_same_boot {
-            record_boot(&layout, &boot_id)?;
+            record_boot(actor.host(), &layout, &boot_id)?;
         }
         let detector = tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
         let inbox = Inbox {
@@ -228,9 +226,7 @@ impl Agent {
             server,
             detector,
             pid,
-            listener,
-            sweeper,
-            lock,
+            lock: None,
             credentials,
             inputs: inputs_sender,
         })
@@ -284,14 +280,12 @@ impl Agent {
     }
 
     async fn run_and_close(self, stopped: oneshot::Receiver<()>) -> Result<(), AgentError> {
-        // The lock and the pipe's listener end with this function.
+        // The lock ends with this function.
         let Agent {
             actor,
             inbox,
             server,
             detector,
-            listener: _listener,
-            sweeper: _sweeper,
             lock: _lock,
             ..
         } = self;
@@ -302,51 +296,25 @@ impl Agent {
     }
 }
 
-/// Makes the work directory this agent's own. A killed agent keeps it until the kernel has cleared it away.
-async fn lock(layout: &Layout) -> Result<File, StoreError> {
-    let path = layout.lock();
-    let file = File::create(&path).map_err(StoreError::io("create", &path))?;
-    let began = Instant::now();
-    loop {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(std::fs::TryLockError::WouldBlock) if began.elapsed() < LOCK_PATIENCE => sleep(LOCK_PAUSE).await,
-            Err(std::fs::TryLockError::WouldBlock) => return Err(StoreError::Locked { path }),
-            Err(std::fs::TryLockError::Error(error)) => return Err(StoreError::io("lock", &path)(error)),
-        }
-    }
-}
-
 /// Forgets the former agent of this work directory: none of its processes live, and its master gives its tasks up when
 /// the new agent registers. Sandboxes stay.
-fn forget(layout: &Layout) -> Result<(), StoreError> {
-    match std::fs::remove_dir_all(layout.frameworks()) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(StoreError::io("remove", &layout.frameworks())(error));
-        }
-        _ => {}
+fn forget(files: &dyn Files, layout: &Layout) -> Result<(), StoreError> {
+    for path in [layout.frameworks(), layout.denied(), layout.agent()] {
+        files.remove(&path).map_err(StoreError::io("remove", &path))?;
     }
-    match std::fs::remove_file(layout.denied()) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(StoreError::io("remove", &layout.denied())(error));
-        }
-        _ => {}
-    }
-    std::fs::remove_file(layout.agent()).map_err(StoreError::io("remove", &layout.agent()))?;
-    atomic::sync_directory(&layout.meta()).map_err(StoreError::io("sync", &layout.meta()))
+    files
+        .sync_directory(&layout.meta())
+        .map_err(StoreError::io("sync", &layout.meta()))
 }
 
-fn record_boot(layout: &Layout, boot_id: &str) -> Result<(), StoreError> {
+fn record_boot(host: &dyn Host, layout: &Layout, boot_id: &str) -> Result<(), StoreError> {
     let path = layout.boot_id();
-    let written = Reserve::beside(&layout.notify()).retry(|| atomic::write(&path, boot_id.as_bytes()));
-    written.map_err(StoreError::io("write", &path))
-}
-
-/// The kernel's id of this boot; empty where the kernel has none, which then never changes.
-fn current_boot_id(file: &Path) -> String {
-    std::fs::read_to_string(file)
-        .map(|text| text.trim().to_owned())
-        .unwrap_or_default()
+    loop {
+        match host.files().write(&path, boot_id.as_bytes()) {
+            Err(error) if crate::disk::is_full(&error) && host.release_reserve() => {}
+            written => return written.map_err(StoreError::io("write", &path)),
+        }
+    }
 }
 
 fn agent_info(config: &Config, own: SocketAddrV4) -> Result<AgentInfo, AgentError> {
@@ -380,48 +348,4 @@ fn incompatible(config: &Config, former: &AgentInfo, present: &AgentInfo, layout
         present: change.present,
         path: layout.agent().display().to_string(),
     })
-}
-
-fn cgroups(config: &Config, options: &Options, port: u16) -> Groups {
-    let mut groups = Groups {
-        limits: cgroup_root(config, &options.tasks, port),
-        containers: None,
-        supervisors: shelter::prepare(),
-    };
-    if groups.limits.is_none() && options.containers.containerd.is_some() {
-        match cgroup::prepare_v1(&config.cgroups_hierarchy, &port.to_string()) {
-            Ok(root) => groups.containers = Some(root),
-            Err(reason) => tracing::warn!(reason, "containerd's containers need cgroups, and will fail"),
-        }
-    }
-    groups
-}
-
-fn cgroup_root(config: &Config, tasks: &crate::TaskSettings, port: u16) -> Option<cgroup::Root> {
-    let allows_v1 = config.cgroups_v1 || tasks.cgroups_v1_cpu;
-    let (mount, name) = (&config.cgroups_hierarchy, port.to_string());
-    let root = cgroup::prepare(mount, &name).or_else(|reason| match allows_v1 {
-        true => cgroup::prepare_v1(mount, &name).map_err(|other| format!("{reason}; {other}")),
-        false => Err(format!("{reason}; cgroups v1 need --isolation=cgroups/cpu,cgroups/mem")),
-    });
-    match root {
-        Ok(root) => {
-            tracing::info!(path = %root.path.display(), "tasks are limited by cgroups");
-            Some(root)
-        }
-        Err(reason) if allows_v1 || tasks.cgroups_enable_cfs || tasks.cgroups_limit_swap => {
-            tracing::warn!(
-                reason,
-                "tasks run without cgroups: the requested limits are not enforced"
-            );
-            None
-        }
-        Err(reason) => {
-            tracing::info!(
-                reason,
-                "tasks run without cgroups: memory is not limited, and kills signal process groups"
-            );
-            None
-        }
-    }
 }

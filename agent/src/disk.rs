@@ -19,7 +19,7 @@ pub(crate) struct Space {
     /// The used fraction of its blocks or its inodes, whichever is larger.
     pub(crate) usage: f64,
     pub(crate) is_exhausted: bool,
-    available_bytes: u64,
+    pub(crate) available_bytes: u64,
 }
 
 impl Space {

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | `book/` | what is known and what follows from each event; no I/O |
 //! | `actor/` | the one loop; nothing leaves before it is on disk |
+//! | `host/` | all that the loop does to its machine, on Linux or simulated |
 //! | `store/` | records below `work_dir/meta` |
 //! | `supervisor/` | the process that owns one task process and outlives the agent |
 //! | `containers/` | containers through containerd, and CNI networks |
@@ -32,6 +33,7 @@ mod containers;
 mod decoding;
 mod detector;
 mod disk;
+mod host;
 mod http;
 mod messages;
 mod options;
@@ -50,6 +52,8 @@ mod terminal;
 pub use agent::{Agent, AgentError};
 pub use config::{Config, ConfigError};
 pub use containers::settings::ContainerSettings;
+#[cfg(any(test, feature = "fixture"))]
+pub use host::simulated;
 pub use options::Options;
 pub use reconfiguration::ReconfigurationPolicy;
 pub use reload::CredentialsHandle;

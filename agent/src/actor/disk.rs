@@ -1,7 +1,6 @@
 //! Watches the disk: removes old sandboxes as it fills, measures containers, and outlasts a full disk.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use recurring::Recurring;
@@ -9,12 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Actor, SWEEP_INTERVAL};
-use crate::book::DiskQuota;
-use crate::disk::{self, Reserve, Space};
-use crate::store::layout::{SANDBOX_LEVELS, file_name};
-use crate::store::{Changes, Layout, StoreError, remove_with_empty_parents};
-use crate::supervisor::fetch::cache::Cache;
-use crate::{AgentError, TaskSettings, beneath};
+use crate::book::{DiskQuota, Effect};
+use crate::store::{Changes, Files, StoreError};
+use crate::{AgentError, disk};
 
 /// Keeps a flag of 0 from making a busy loop.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -26,8 +22,6 @@ pub(super) struct DiskWatch {
     pub(super) next_check: Instant,
     /// At most one round is in flight.
     pub(super) measurements: JoinSet<Vec<(DiskQuota, u64)>>,
-    cache: Cache,
-    reserve: Reserve,
     started: Instant,
     last_pruned: Instant,
     last_measured: Instant,
@@ -36,31 +30,15 @@ pub(super) struct DiskWatch {
 }
 
 impl DiskWatch {
-    pub(super) fn new(settings: &TaskSettings, work_dir: &Path) -> Self {
-        let now = Instant::now();
-        let watch = DiskWatch {
+    pub(super) fn new(now: Instant) -> Self {
+        DiskWatch {
             next_check: now,
             measurements: JoinSet::new(),
-            cache: Cache::new(settings, work_dir),
-            reserve: Reserve::beside(&Layout::new(work_dir.to_owned()).notify()),
             started: now,
             last_pruned: now,
             last_measured: now,
             had_headroom: false,
             errors: Recurring::default(),
-        };
-        watch.clear_cache();
-        watch
-    }
-
-    /// An unreadable cache is bypassed, and was reported at startup.
-    pub(super) fn cache_bytes(&self) -> u64 {
-        self.cache.used_bytes().unwrap_or(0)
-    }
-
-    fn clear_cache(&self) {
-        if let Err(error) = self.cache.shrink_to(0) {
-            tracing::warn!(%error, "cannot empty the fetcher cache");
         }
     }
 }
@@ -90,7 +68,7 @@ impl Actor {
     }
 
     fn keep_headroom(&mut self, now: Instant) -> io::Result<()> {
-        let space = Space::of(&self.config.work_dir)?;
+        let space = self.host.space()?;
         let settings = &self.book.options.tasks;
         let slack = match space.is_exhausted {
             true => 0.0,
@@ -106,42 +84,25 @@ impl Actor {
             if count > 0 {
                 tracing::info!(count, disk_usage = space.usage, max_age = ?age, "removing old sandboxes");
             }
-            if now - self.disk.started >= age {
-                self.remove_former_agents()?;
+            // Sandboxes of earlier agent ids have no records, so their age counts from this agent's start.
+            if let Some(id) = self.book.agent_id().filter(|_| now - self.disk.started >= age) {
+                self.host.remove_former_agents(id)?;
             }
         }
         if space.is_exhausted {
-            self.disk.clear_cache();
+            self.host.clear_cache();
         }
-        self.disk.reserve.refill(space)
-    }
-
-    /// Sandboxes of earlier agent ids have no records, so their age counts from this agent's start.
-    fn remove_former_agents(&self) -> io::Result<()> {
-        let agents = self.config.work_dir.join("slaves");
-        let Some(own) = self.book.agent_id().filter(|_| agents.exists()).map(file_name) else {
-            return Ok(());
-        };
-        for entry in std::fs::read_dir(agents)? {
-            let path = entry?.path();
-            // An Apache Mesos agent may have left persistent volumes mounted in its sandboxes.
-            if path.ends_with(&own) || has_mounts(&path)? {
-                continue;
-            }
-            tokio::task::spawn_blocking(move || {
-                if let Err(error) = beneath::remove(&path) {
-                    tracing::warn!(%error, path = %path.display(), "cannot remove the sandboxes of a former agent");
-                }
-            });
-        }
-        Ok(())
+        self.host.refill_reserve(space)
     }
 
     /// Runs a step of the store, drawing on the reserve if the disk is full.
-    pub(super) fn persist(&mut self, step: fn(&mut Changes) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    pub(super) fn persist(
+        &mut self,
+        step: fn(&mut Changes, &dyn Files) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         loop {
-            match step(self.book.changes()) {
-                Err(error) if error.is_disk_full() && self.disk.reserve.release() => {}
+            match step(self.book.changes(), self.host.files()) {
+                Err(error) if error.is_disk_full() && self.host.release_reserve() => {}
                 result => return result,
             }
         }
@@ -161,27 +122,15 @@ impl Actor {
                     error,
                     "the disk is full: tasks keep running, and the agent waits for free space"
                 );
-                self.disk.clear_cache();
+                self.host.clear_cache();
                 let mut sandboxes = self.book.completed_sandboxes();
-                sandboxes.extend(self.unsettled.sandbox_removals());
-                tokio::task::spawn_blocking(move || remove_sandboxes(&sandboxes));
+                sandboxes.extend(self.unsettled.iter().filter_map(|effect| match effect {
+                    Effect::RemoveSandbox { path } => Some(path.clone()),
+                    _ => None,
+                }));
+                self.host.remove_sandboxes(sandboxes, Box::new(drop));
             }
             tokio::time::sleep(FULL_DISK_RETRY).await;
-        }
-    }
-}
-
-fn has_mounts(directory: &Path) -> io::Result<bool> {
-    let table = std::fs::read("/proc/self/mounts")?;
-    let name = directory.file_name().unwrap_or_default();
-    Ok(String::from_utf8_lossy(&table).contains(&format!("/{}/", name.display())))
-}
-
-fn remove_sandboxes(sandboxes: &[PathBuf]) {
-    for path in sandboxes {
-        if let Err(error) = remove_with_empty_parents(path, SANDBOX_LEVELS) {
-            let error: &dyn std::error::Error = &error;
-            tracing::warn!(error, "cannot remove a sandbox");
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Carries out what the book decided, after it is on disk.
 
-use std::collections::VecDeque;
-
 use client::Encoding;
 use libprocess::Upid;
 use proto::v1::executor::{Event, event};
@@ -11,10 +9,7 @@ use tokio::time::Instant;
 use super::{Actor, Answer, ExecutorStream, OpenStream};
 use crate::AgentError;
 use crate::book::Effect;
-use crate::processes::{self, Held};
-use crate::store::layout::SANDBOX_LEVELS;
-use crate::store::{Changes, create_directories, remove_with_empty_parents};
-use crate::supervisor::cgroup::Cgroup;
+use crate::store::Changes;
 use crate::supervisor::spec::ProcessStatus;
 
 /// Events that may wait for a subscribed executor; one that is further behind is cut off and subscribes again.
@@ -23,22 +18,6 @@ const STREAM_EVENTS_MAX: usize = 1_024;
 /// Rounds of effects that cause changes that cause effects; a start that fails takes two.
 const ROUNDS_MAX: usize = 64;
 
-/// Effects that wait for a commit, and a supervisor for each start among them.
-#[derive(Debug, Default)]
-pub(super) struct Unsettled {
-    effects: Vec<Effect>,
-    supervisors: VecDeque<Result<Held, String>>,
-}
-
-impl Unsettled {
-    pub(super) fn sandbox_removals(&self) -> impl Iterator<Item = std::path::PathBuf> {
-        self.effects.iter().filter_map(|effect| match effect {
-            Effect::RemoveSandbox { path } => Some(path.clone()),
-            _ => None,
-        })
-    }
-}
-
 impl Actor {
     /// Makes every change durable, then acts on it and answers. Can be repeated after an error.
     pub(super) fn settle(&mut self) -> Result<(), AgentError> {
@@ -46,24 +25,21 @@ impl Actor {
             self.persist(Changes::make_way)?;
             let effects = self.book.take_effects();
             // They get ready during the syncs.
-            let hold = |effect: &Effect| match effect {
-                Effect::Start(order) => Some(self.supervisors.hold(order)),
-                _ => None,
-            };
-            self.unsettled.supervisors.extend(effects.iter().filter_map(hold));
-            self.unsettled.effects.extend(effects);
+            for effect in &effects {
+                if let Effect::Start(order) = effect {
+                    self.host.prepare(order);
+                }
+            }
+            self.unsettled.extend(effects);
             if !self.book.changes().is_empty() {
                 self.persist(Changes::commit)?;
             }
-            let Unsettled {
-                effects,
-                mut supervisors,
-            } = std::mem::take(&mut self.unsettled);
+            let effects = std::mem::take(&mut self.unsettled);
             if effects.is_empty() {
                 break;
             }
             for effect in effects {
-                self.carry_out(effect, &mut supervisors);
+                self.carry_out(effect);
             }
         }
         for answer in std::mem::take(&mut self.answers) {
@@ -75,8 +51,7 @@ impl Actor {
         Ok(())
     }
 
-    /// `supervisors` has one for each start, in their order.
-    fn carry_out(&mut self, effect: Effect, supervisors: &mut VecDeque<Result<Held, String>>) {
+    fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::ToMaster { name, body } => match &self.leader {
                 Some(leader) => self.send(&leader.pid, name, body),
@@ -88,8 +63,7 @@ impl Actor {
             },
             Effect::Start(order) => {
                 let process = order.spec.container_id.clone();
-                let supervisor = supervisors.pop_front().expect("each start has been prepared");
-                match supervisor.and_then(|held| held.release(*order, &self.config.work_dir)) {
+                match self.host.start(*order) {
                     Ok(()) => {
                         self.started.insert(process, Instant::now());
                     }
@@ -99,44 +73,31 @@ impl Actor {
                     }
                 }
             }
-            Effect::Resize(limits) => {
-                // The group of an executor that has just ended is gone.
-                if let Err(error) = Cgroup(&limits).resize()
-                    && limits.path.exists()
-                {
-                    tracing::warn!(%error, path = %limits.path.display(), "cannot change the limits of an executor");
-                }
-            }
+            Effect::Resize(limits) => self.host.resize(&limits),
             Effect::LinkVolumes(links) => {
-                if let Err(text) = processes::link_volumes(&links, &self.config.work_dir).map_err(processes::chain) {
+                if let Err(text) = self.host.link_volumes(&links) {
                     tracing::error!("{text}");
                     self.book.linking_failed(&links, &text);
                 }
             }
-            Effect::Kill { directory, grace_ms } => processes::kill(&directory, grace_ms),
+            Effect::Kill { directory, grace_ms } => self.host.kill(&directory, grace_ms),
             Effect::ToExecutor { container_id, event } => self.send_event(&container_id, &event),
             Effect::CloseExecutor { container_id } => {
                 self.streams.remove(&container_id);
                 self.close_driver(&container_id);
             }
             Effect::CreateVolume { path } => {
-                if let Err(error) = create_directories(&path) {
+                if let Err(error) = self.host.create_volume(&path) {
                     // Tried again when a task needs it, which then fails with the reason.
                     let error: &dyn std::error::Error = &error;
                     tracing::error!(error, path = %path.display(), "cannot create a volume");
                 }
             }
-            Effect::RemoveVolume { path, aside } => processes::remove_volume(&path, aside),
+            Effect::RemoveVolume { path, aside } => self.host.remove_volume(&path, aside),
             Effect::RemoveSandbox { path } => {
                 let removals = self.book.begin_sandbox_removal();
-                tokio::task::spawn_blocking(move || {
-                    let removed = remove_with_empty_parents(&path, SANDBOX_LEVELS);
-                    removals.end(removed.is_ok());
-                    if let Err(error) = removed {
-                        let error: &dyn std::error::Error = &error;
-                        tracing::warn!(error, path = %path.display(), "cannot remove a sandbox");
-                    }
-                });
+                let count = Box::new(move |is_removed| removals.end(is_removed));
+                self.host.remove_sandboxes(vec![path], count);
             }
         }
     }

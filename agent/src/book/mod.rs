@@ -29,6 +29,8 @@ mod setup;
 mod shutdown;
 pub(crate) mod stream;
 mod task_volumes;
+#[cfg(test)]
+mod tests;
 mod updates;
 pub(crate) mod view;
 mod volumes;

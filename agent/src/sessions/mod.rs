@@ -91,16 +91,20 @@ struct Table {
 }
 
 impl Sessions {
-    /// No sessions yet; what is left of those of a former agent is removed.
-    pub(crate) fn new(layout: &Layout, supervisor: Vec<OsString>) -> Self {
+    /// Removes what is left of the sessions of a former agent.
+    pub(crate) fn remove_stale(layout: &Layout) {
         let directory = layout.sessions();
         if let Err(error) = std::fs::remove_dir_all(&directory)
             && error.kind() != std::io::ErrorKind::NotFound
         {
             tracing::warn!(%error, path = %directory.display(), "cannot remove stale sessions");
         }
+    }
+
+    /// No sessions yet.
+    pub(crate) fn new(layout: &Layout, supervisor: Vec<OsString>) -> Self {
         Sessions {
-            directory,
+            directory: layout.sessions(),
             supervisor: Arc::new(supervisor),
             table: Arc::default(),
         }

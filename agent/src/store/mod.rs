@@ -18,6 +18,7 @@
 //! ```
 
 pub(crate) mod atomic;
+mod files;
 pub(crate) mod layout;
 pub(crate) mod record;
 mod recover;
@@ -31,6 +32,7 @@ use bytes::Bytes;
 
 use crate::beneath;
 
+pub(crate) use files::{Files, LocalFiles};
 pub(crate) use layout::Layout;
 pub(crate) use recover::{Recovered, RecoveredExecutor, RecoveredFramework, recover};
 
@@ -111,42 +113,41 @@ impl Changes {
 
     /// Prepares the directories of the records. Others may make their own in them only afterwards: those would be removed, or
     /// make a new directory pass for one that is durable.
-    pub(crate) fn make_way(&mut self) -> Result<(), StoreError> {
-        self.renewed.iter().try_for_each(|path| remove(path))?;
+    pub(crate) fn make_way(&mut self, files: &dyn Files) -> Result<(), StoreError> {
+        self.renewed.iter().try_for_each(|path| remove(files, path))?;
         self.renewed.clear();
         for directory in self.writes.keys().filter_map(|path| path.parent()) {
             // Noted first: a failed attempt may create some of them.
-            let missing = directory.ancestors().take_while(|it| !it.is_dir());
+            let missing = directory.ancestors().take_while(|it| !files.is_dir(it));
             self.unsynced
                 .extend(missing.filter_map(Path::parent).map(Path::to_path_buf));
-            create_volatile(directory)?;
+            files.create_directory(directory)?;
         }
         Ok(())
     }
 
     /// Makes every change durable, removals last: what they hold may be needed until its successor is there.
     /// Can be repeated after an error.
-    pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
-        self.make_way()?;
+    pub(crate) fn commit(&mut self, files: &dyn Files) -> Result<(), StoreError> {
+        self.make_way(files)?;
         while let Some(record) = self.writes.first_entry() {
             let path = record.key();
-            atomic::write(path, record.get()).map_err(StoreError::io("write", path))?;
+            files.write(path, record.get()).map_err(StoreError::io("write", path))?;
             if let Some(synced) = path.parent() {
                 self.unsynced.remove(synced);
             }
             record.remove();
         }
-        sync_directories(self.unsynced.iter().map(PathBuf::as_path))?;
+        sync_directories(files, self.unsynced.iter().map(PathBuf::as_path))?;
         self.unsynced.clear();
-        self.removals.iter().try_for_each(|path| remove(path))?;
+        self.removals.iter().try_for_each(|path| remove(files, path))?;
         self.removals.clear();
         Ok(())
     }
 }
 
-fn remove(path: &Path) -> Result<(), StoreError> {
-    // What a task has changed of its image may be left in there.
-    beneath::remove(path).map_err(StoreError::io("remove", path))
+fn remove(files: &dyn Files, path: &Path) -> Result<(), StoreError> {
+    files.remove(path).map_err(StoreError::io("remove", path))
 }
 
 /// Attempts at a directory whose parents [`remove_with_empty_parents`] may take away meanwhile: it takes each once.
@@ -154,7 +155,7 @@ const CREATE_ATTEMPTS: u32 = 16;
 
 /// Creates a directory with its missing parents, durably.
 pub(crate) fn create_directories(path: &Path) -> Result<(), StoreError> {
-    sync_directories(create_volatile(path)?)
+    sync_directories(&LocalFiles, create_volatile(path)?)
 }
 
 /// The same, but a power failure may undo it until the directories that this returns are synced.
@@ -182,8 +183,12 @@ fn create_missing(path: &Path) -> Result<Vec<&Path>, StoreError> {
     Ok(missing.iter().filter_map(|path| path.parent()).collect())
 }
 
-fn sync_directories<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Result<(), StoreError> {
-    let sync = |directory| atomic::sync_directory(directory).map_err(StoreError::io("sync", directory));
+fn sync_directories<'a>(files: &dyn Files, directories: impl IntoIterator<Item = &'a Path>) -> Result<(), StoreError> {
+    let sync = |directory| {
+        files
+            .sync_directory(directory)
+            .map_err(StoreError::io("sync", directory))
+    };
     directories.into_iter().try_for_each(sync)
 }
 
@@ -211,12 +216,12 @@ mod tests {
         let file = root.path().join("a/b/record");
         let mut changes = Changes::default();
         changes.write(file.clone(), Bytes::from_static(b"one"));
-        changes.commit().unwrap();
+        changes.commit(&LocalFiles).unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"one");
 
         changes.write(file.clone(), Bytes::from_static(b"two"));
         changes.remove(root.path().join("a"));
-        changes.commit().unwrap();
+        changes.commit(&LocalFiles).unwrap();
         assert!(!root.path().join("a").exists());
         assert!(changes.is_empty());
     }
@@ -227,11 +232,11 @@ mod tests {
         let [old, new] = ["old", "new"].map(|run| root.path().join("framework/executors").join(run));
         let mut changes = Changes::default();
         changes.write(old.clone(), Bytes::from_static(b"ended"));
-        changes.commit().unwrap();
+        changes.commit(&LocalFiles).unwrap();
 
         changes.remove(root.path().join("framework"));
         changes.write(new.clone(), Bytes::from_static(b"runs"));
-        changes.commit().unwrap();
+        changes.commit(&LocalFiles).unwrap();
         assert!(!old.exists());
         assert_eq!(fs::read(&new).unwrap(), b"runs");
     }
@@ -242,11 +247,11 @@ mod tests {
         let (executors, run) = (root.path().join("executors"), root.path().join("executors/run"));
         let mut changes = Changes::default();
         changes.write(run.join("executor"), Bytes::from_static(b"record"));
-        changes.make_way().unwrap();
+        changes.make_way(&LocalFiles).unwrap();
         create_volatile(&run.join("processes/first")).unwrap();
-        changes.make_way().unwrap();
+        changes.make_way(&LocalFiles).unwrap();
         assert_eq!(changes.unsynced, BTreeSet::from([root.path().to_path_buf(), executors]));
-        changes.commit().unwrap();
+        changes.commit(&LocalFiles).unwrap();
         assert!(changes.is_empty());
         assert!(run.join("processes/first").is_dir());
     }

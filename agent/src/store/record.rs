@@ -7,7 +7,7 @@ use prost::Message;
 use proto::internal::{StatusUpdate, UpdateOperationStatusMessage};
 use proto::v1::{AgentInfo, DrainConfig, ExecutorInfo, FrameworkInfo, Resource, Task, TaskInfo};
 
-use super::StoreError;
+use super::{Files, StoreError};
 
 /// First bytes of every record: what it is and the version of the frame.
 const MAGIC: &[u8; 8] = b"msragnt1";
@@ -158,11 +158,9 @@ pub(crate) fn encode(record: &impl Message) -> Bytes {
 }
 
 /// Reads a record; `None` when there is no such file.
-pub(crate) fn read<R: Message + Default>(path: &Path) -> Result<Option<R>, StoreError> {
-    let content = match std::fs::read(path) {
-        Ok(content) => content,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StoreError::io("read", path)(error)),
+pub(crate) fn read<R: Message + Default>(files: &dyn Files, path: &Path) -> Result<Option<R>, StoreError> {
+    let Some(content) = files.read(path).map_err(StoreError::io("read", path))? else {
+        return Ok(None);
     };
     decode(&content).map(Some).map_err(|detail| StoreError::Damaged {
         path: path.to_path_buf(),

@@ -1,11 +1,10 @@
 //! Reads everything back after a restart.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::record::{self, AgentRecord, DeniedRecord, ExecutorRecord, FrameworkRecord, TaskRecord};
-use super::{Layout, StoreError, atomic};
+use super::{Files, Layout, StoreError, atomic};
 
 /// One run of an executor as found on disk.
 #[derive(Debug)]
@@ -44,17 +43,16 @@ pub(crate) struct Recovered {
 
 /// Reads the store. A directory whose record was never completed (a crash during a launch, before anything was said
 /// about it) is skipped; a damaged record is an error, because going on would forget a running task.
-pub(crate) fn recover(layout: &Layout) -> Result<Recovered, StoreError> {
-    let boot_id = match fs::read_to_string(layout.boot_id()) {
-        Ok(text) => Some(text.trim().to_owned()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(StoreError::io("read", &layout.boot_id())(error)),
-    };
+pub(crate) fn recover(files: &dyn Files, layout: &Layout) -> Result<Recovered, StoreError> {
+    let boot_id = files
+        .read(&layout.boot_id())
+        .map_err(StoreError::io("read", &layout.boot_id()))?;
+    let boot_id = boot_id.map(|text| String::from_utf8_lossy(&text).trim().to_owned());
     let mut recovered = Recovered {
-        agent: record::read(&layout.agent())?,
+        agent: record::read(files, &layout.agent())?,
         boot_id,
         frameworks: Vec::new(),
-        denied: record::read(&layout.denied())?.unwrap_or_default(),
+        denied: record::read(files, &layout.denied())?.unwrap_or_default(),
         orphans: Vec::new(),
         incomplete: Vec::new(),
     };
@@ -63,22 +61,22 @@ pub(crate) fn recover(layout: &Layout) -> Result<Recovered, StoreError> {
         .as_ref()
         .and_then(|agent| agent.info.as_ref()?.id.as_ref());
     if let Some(id) = id {
-        recovered.orphans = orphans(layout, &id.value)?;
+        recovered.orphans = orphans(files, layout, &id.value)?;
     }
-    for directory in subdirectories(&layout.frameworks())? {
-        let Some(record) = record::read::<FrameworkRecord>(&directory.join("framework"))? else {
+    for directory in subdirectories(files, &layout.frameworks())? {
+        let Some(record) = record::read::<FrameworkRecord>(files, &directory.join("framework"))? else {
             recovered.incomplete.push(directory);
             continue;
         };
         let mut executors = Vec::new();
-        for executor in subdirectories(&directory.join("executors"))? {
-            let Some(record) = record::read::<ExecutorRecord>(&executor.join("executor"))? else {
+        for executor in subdirectories(files, &directory.join("executors"))? {
+            let Some(record) = record::read::<ExecutorRecord>(files, &executor.join("executor"))? else {
                 recovered.incomplete.push(executor);
                 continue;
             };
             executors.push(RecoveredExecutor {
                 record,
-                tasks: tasks(&executor.join("tasks"))?,
+                tasks: tasks(files, &executor.join("tasks"))?,
             });
         }
         recovered.frameworks.push(RecoveredFramework { record, executors });
@@ -87,13 +85,13 @@ pub(crate) fn recover(layout: &Layout) -> Result<Recovered, StoreError> {
 }
 
 /// Names below a sandbox's framework and those of records are made of the same ids.
-fn orphans(layout: &Layout, agent: &str) -> Result<Vec<PathBuf>, StoreError> {
+fn orphans(files: &dyn Files, layout: &Layout, agent: &str) -> Result<Vec<PathBuf>, StoreError> {
     let mut orphans = Vec::new();
-    for framework in subdirectories(&layout.sandboxes(agent))? {
+    for framework in subdirectories(files, &layout.sandboxes(agent))? {
         let records = layout.frameworks().join(name(&framework)).join("executors");
-        for executor in subdirectories(&framework.join("executors"))? {
-            let runs = subdirectories(&executor.join("runs"))?.into_iter();
-            orphans.extend(runs.filter(|run| !records.join(name(run)).join("executor").exists()));
+        for executor in subdirectories(files, &framework.join("executors"))? {
+            let runs = subdirectories(files, &executor.join("runs"))?.into_iter();
+            orphans.extend(runs.filter(|run| !files.exists(&records.join(name(run)).join("executor"))));
         }
     }
     Ok(orphans)
@@ -104,39 +102,34 @@ fn name(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
-fn tasks(directory: &Path) -> Result<Vec<TaskRecord>, StoreError> {
+fn tasks(files: &dyn Files, directory: &Path) -> Result<Vec<TaskRecord>, StoreError> {
     let mut tasks = Vec::new();
-    for path in entries(directory)? {
+    for path in entries(files, directory)? {
         // Left behind by a crash in the middle of a write; its content was never relied on.
         if path.to_string_lossy().ends_with(atomic::TEMPORARY) {
             continue;
         }
-        tasks.extend(record::read::<TaskRecord>(&path)?);
+        tasks.extend(record::read::<TaskRecord>(files, &path)?);
     }
     Ok(tasks)
 }
 
-fn subdirectories(directory: &Path) -> Result<Vec<std::path::PathBuf>, StoreError> {
-    Ok(entries(directory)?.into_iter().filter(|path| path.is_dir()).collect())
+fn subdirectories(files: &dyn Files, directory: &Path) -> Result<Vec<std::path::PathBuf>, StoreError> {
+    Ok(entries(files, directory)?
+        .into_iter()
+        .filter(|path| files.is_dir(path))
+        .collect())
 }
 
-fn entries(directory: &Path) -> Result<Vec<std::path::PathBuf>, StoreError> {
-    let listing = match fs::read_dir(directory) {
-        Ok(listing) => listing,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(StoreError::io("list", directory)(error)),
-    };
-    let mut paths = Vec::new();
-    for entry in listing {
-        paths.push(entry.map_err(StoreError::io("list", directory))?.path());
-    }
-    paths.sort();
-    Ok(paths)
+fn entries(files: &dyn Files, directory: &Path) -> Result<Vec<std::path::PathBuf>, StoreError> {
+    files.list(directory).map_err(StoreError::io("list", directory))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::create_directories;
+    use std::fs;
+
+    use super::super::{LocalFiles, create_directories};
     use super::*;
     use proto::v1::{AgentInfo, FrameworkInfo};
 
@@ -173,7 +166,7 @@ mod tests {
         ] {
             create_directories(&layout.sandbox(agent, framework, "e", container)).unwrap();
         }
-        let recovered = recover(&layout).unwrap();
+        let recovered = recover(&LocalFiles, &layout).unwrap();
         let expected = ["f/1", "gone"].map(|framework| layout.sandbox("m-S1", framework, "e", "left"));
         let mut orphans = recovered.orphans;
         orphans.sort();

@@ -1,0 +1,86 @@
+//! The boundary between the agent's decisions and its machine: processes, volumes, sandboxes and disk space.
+//!
+//! The actor reaches the machine only through [`Host`], so the same code runs on Linux and in the seeded simulation.
+
+mod linux;
+#[cfg(any(test, feature = "fixture"))]
+pub mod simulated;
+
+use std::fmt::Debug;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tokio::time::Instant;
+
+pub(crate) use linux::Linux;
+
+use crate::book::{StartProcess, VolumeLinks};
+use crate::disk::Space;
+use crate::store::{Files, StoreError};
+use crate::supervisor::cgroup::Groups;
+use crate::supervisor::spec::{CgroupSpec, ProcessStatus};
+
+/// Told whether a removal in the background succeeded.
+pub(crate) type Removed = Box<dyn FnOnce(bool) + Send>;
+
+/// The machine of one agent process. A process is named by its supervisor's directory. Errors that are strings become
+/// the message of a task's status.
+pub(crate) trait Host: Debug + Send + Sync {
+    /// Where the records are.
+    fn files(&self) -> &dyn Files;
+
+    /// Changes whenever the machine restarts.
+    fn boot_id(&self) -> String;
+
+    /// Begins to watch processes, for the agent that listens on `port`.
+    fn attach(&mut self, port: u16) -> Result<Groups, StoreError>;
+
+    /// Gets a process ready while its records are written. Each is then passed to [`Host::start`], in the same order.
+    fn prepare(&mut self, order: &StartProcess);
+
+    fn start(&mut self, order: StartProcess) -> Result<(), String>;
+
+    /// When [`Host::load_spare`] is to be called.
+    fn spare_due(&self) -> Option<Instant>;
+
+    /// Loads a supervisor for the next process.
+    fn load_spare(&mut self);
+
+    /// `None` until the process has started or failed to.
+    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, String>;
+
+    fn is_supervised(&self, directory: &Path) -> bool;
+
+    fn kill(&self, directory: &Path, grace_ms: u64);
+
+    /// Kills a process whose supervisor is gone.
+    fn kill_orphan(&self, status: &ProcessStatus);
+
+    fn resize(&self, limits: &CgroupSpec);
+
+    fn link_volumes(&self, links: &VolumeLinks) -> Result<(), String>;
+
+    fn create_volume(&self, path: &Path) -> Result<(), StoreError>;
+
+    /// The volume has left its place when this returns.
+    fn remove_volume(&self, path: &Path, aside: PathBuf);
+
+    /// Removes sandboxes in the background.
+    fn remove_sandboxes(&self, paths: Vec<PathBuf>, removed: Removed);
+
+    /// Removes the sandboxes of all agent ids but this one, in the background.
+    fn remove_former_agents(&self, own_id: &str) -> io::Result<()>;
+
+    /// Of the work directory.
+    fn space(&self) -> io::Result<Space>;
+
+    /// Frees a part of the space that is reserved for records; false if nothing is left.
+    fn release_reserve(&self) -> bool;
+
+    fn refill_reserve(&self, space: Space) -> io::Result<()>;
+
+    /// Size of the fetcher cache.
+    fn cache_bytes(&self) -> u64;
+
+    fn clear_cache(&self);
+}
