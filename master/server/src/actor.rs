@@ -469,7 +469,7 @@ async fn take_over(context: &Context, initial: &InitialState) -> Result<(), Prop
         );
         ProposeError::Unavailable { reason }
     };
-    let mut parts = initial.parts();
+    let mut parts = initial.parts(context.seams.blocking);
     while let Some(part) = parts.next().await.map_err(|error| failed(error.to_string()))? {
         let now = Timestamp(context.seams.clock.now_micros());
         let entry = state_machine::log_entry(&Command::new(now, part));

@@ -176,10 +176,10 @@ impl InitialState {
     }
 
     /// The commands, in order.
-    pub(crate) fn parts(&self) -> Parts {
+    pub(crate) fn parts(&self, blocking: seams::Blocking) -> Parts {
         match &self.0 {
             Content::Imported(imported) => Parts::Imported(imported.parts.clone().into_iter()),
-            Content::Snapshot(snapshot) => Parts::Snapshot(snapshot.parts()),
+            Content::Snapshot(snapshot) => Parts::Snapshot(snapshot.parts(blocking)),
         }
     }
 

@@ -25,6 +25,7 @@ mod logging_level;
 mod mailbox;
 mod master;
 mod metrics;
+mod producer;
 mod raising;
 mod rate_limits;
 mod secrets;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libprocess::{Body, HttpRequest, HttpResponse, StreamItem};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 
 use crate::actor::Context;
+use crate::producer::{self, Emit};
 use crate::snapshot_file::{SnapshotHead, write_snapshot};
 
 /// Snapshots sent at once: each one keeps a thread, and memory that the cluster has given up since.
@@ -57,14 +58,13 @@ impl Snapshots {
             known_committed: None,
             version: crate::version::VERSION.to_owned(),
         };
-        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-        tokio::task::spawn_blocking(move || {
-            let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(&sender));
+        let chunks = producer::spawn(context.seams.blocking, CHUNKS_AHEAD, move |emit| {
+            let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(emit));
             let written = write_snapshot(&head, &published.registry, &mut out).and_then(|()| out.flush());
             if let Err(error) = written {
                 tracing::info!(%error, "a snapshot download was interrupted");
                 // Whoever reads on shall not take it for whole. Mostly nobody does.
-                sender.blocking_send(StreamItem::Abort).ok();
+                emit(StreamItem::Abort).ok();
             }
             drop(permit);
         });
@@ -75,15 +75,12 @@ impl Snapshots {
 }
 
 /// Sends what is written. Errors: the reader has gone.
-struct Chunks<'a>(&'a mpsc::Sender<StreamItem>);
+struct Chunks<'a>(Emit<'a, StreamItem>);
 
 impl Write for Chunks<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = StreamItem::Chunk(Bytes::copy_from_slice(bytes));
-        match self.0.blocking_send(chunk) {
-            Ok(()) => Ok(bytes.len()),
-            Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
-        }
+        (self.0)(chunk).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -14,8 +14,10 @@ use master_core::command::RestoreState;
 use master_core::registry::{Position, Restoration, RestorationParts};
 use master_core::version::RESTORATION;
 use replicated_log::COMMAND_BYTES_MAX;
+use seams::Blocking;
 use tokio::sync::mpsc;
 
+use crate::producer;
 use crate::snapshot_file::{SnapshotFileError, SnapshotHead, inspect_snapshot, read_head};
 
 /// Bytes read at once.
@@ -70,10 +72,9 @@ impl Snapshot {
     }
 
     /// Reads the parts on a thread of its own, no faster than they are taken. Ends with an error if the file is no longer what was checked.
-    pub(super) fn parts(&self) -> mpsc::Receiver<Result<RestoreState, SnapshotFileError>> {
-        let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
+    pub(super) fn parts(&self, blocking: Blocking) -> mpsc::Receiver<Result<RestoreState, SnapshotFileError>> {
         let (file, expected) = (self.file.clone(), self.parts.clone());
-        tokio::task::spawn_blocking(move || {
+        producer::spawn(blocking, PARTS_AHEAD, move |emit| {
             let mut checksums = expected.iter();
             let sent = each_part(&file, |part| {
                 if checksums.next() != Some(&crc32fast::hash(&part.records)) {
@@ -82,15 +83,12 @@ impl Snapshot {
                     ));
                 }
                 // A leadership that has ended needs no more of them.
-                sender
-                    .blocking_send(Ok(part))
-                    .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe).into())
+                Ok(emit(Ok(part))?)
             });
             if let Err(error) = sent {
-                sender.blocking_send(Err(error)).ok();
+                emit(Err(error)).ok();
             }
-        });
-        receiver
+        })
     }
 }
 

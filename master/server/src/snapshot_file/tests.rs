@@ -104,7 +104,7 @@ async fn a_new_cluster_takes_over_what_the_file_held_when_it_was_checked() {
     std::fs::write(&name, written(&other)).unwrap();
 
     let mut registry = Registry::default();
-    let mut parts = state.parts();
+    let mut parts = state.parts(seams::Blocking::Threads);
     while let Some(part) = parts.next().await.unwrap() {
         assert!(matches!(part, CommandKind::RestoreState(_)));
         assert!(!state.is_in(&registry));
@@ -121,7 +121,7 @@ async fn a_file_that_was_changed_since_it_was_checked_is_not_taken_over() {
     let state = read(&name, &written(&cluster(3))).unwrap();
     let file = File::options().write(true).open(&name).unwrap();
     file.write_all_at(&written(&cluster(2)), 0).unwrap();
-    assert!(state.parts().next().await.is_err());
+    assert!(state.parts(seams::Blocking::Threads).next().await.is_err());
 }
 
 #[test]
