@@ -115,14 +115,16 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_run_twice_to_the_last_byte() {
-        let request = Request {
-            seed: 3,
-            ..Request::default()
-        };
-        let first = run_alone(&request, None).unwrap();
-        let second = run_alone(&request, None).unwrap();
-        assert_eq!(first.0, second.0);
-        assert_eq!(first.1, second.1);
-        assert!(first.0.events > 1_000, "{:?}", first.0);
+        for seed in [3, crate::lifecycle::FIRST_SEED] {
+            let request = Request {
+                seed,
+                ..Request::default()
+            };
+            let first = run_alone(&request, None).unwrap();
+            let second = run_alone(&request, None).unwrap();
+            assert_eq!(first.0, second.0);
+            assert_eq!(first.1, second.1);
+            assert!(first.0.events > 1_000, "{:?}", first.0);
+        }
     }
 }

@@ -93,30 +93,32 @@ pub(crate) const fn millis(count: u64) -> Duration {
 }
 
 fn config(plan: &Plan) -> Config {
-    let config = Config {
+    let mut config = Config {
         cluster: "simulated".to_owned(),
         port: HTTP_PORT,
         raft_port: RAFT_PORT,
+        updates_ahead: plan.updates_ahead,
+        snapshot_every: plan.snapshot_every,
+        entries_kept: plan.entries_kept,
+        ..Config::default()
+    };
+    if let Some(timers) = plan.timers {
+        config.raft_heartbeat = millis(timers.heartbeat);
+        config.raft_election_min = millis(timers.election_min);
+        config.raft_election_max = millis(timers.election_max);
+    }
+    if let Some(lifecycle) = &plan.lifecycle {
+        return lifecycle.timeouts(config);
+    }
+    Config {
         agent_ping_timeout: millis(300),
         max_agent_ping_timeouts: 3,
         agent_reregister_timeout: millis(2_500),
         allocation_interval: millis(150),
         heartbeat_interval: millis(1_000),
-        updates_ahead: plan.updates_ahead,
         follower_wait: millis(500),
-        snapshot_every: plan.snapshot_every,
-        entries_kept: plan.entries_kept,
-        ..Config::default()
-    };
-    match plan.timers {
-        None => config,
-        Some(timers) => Config {
-            propose_timeout: millis(1_500),
-            raft_heartbeat: millis(timers.heartbeat),
-            raft_election_min: millis(timers.election_min),
-            raft_election_max: millis(timers.election_max),
-            ..config
-        },
+        propose_timeout: plan.timers.map_or(config.propose_timeout, |_| millis(1_500)),
+        ..config
     }
 }
 
@@ -174,12 +176,15 @@ impl Cluster {
 
     /// All machines, as clients are told of them.
     pub(crate) fn master_list(&self) -> Result<MasterList> {
-        let addresses: Vec<String> = self
-            .machines
+        Ok(self.addresses().join(",").parse()?)
+    }
+
+    /// The HTTP address of each machine.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.machines
             .iter()
             .map(|machine| machine.lock().http_address())
-            .collect();
-        Ok(addresses.join(",").parse()?)
+            .collect()
     }
 
     /// What runs on a machine: its master, if one is to run. Never ends by itself; the simulator ends it.

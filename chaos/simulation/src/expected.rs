@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use chaos::check::RULES;
 use chaos::fault::FaultKind;
+use chaos::lifecycle::{Check, Operation};
 
+use crate::lifecycle;
 use crate::plan::injectable;
 
 /// Things to be reached besides the faults.
@@ -48,9 +50,21 @@ const COUNTED: &[&str] = &["master/commands_applied/", "raft/"];
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.
 pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> Vec<String> {
     let reached = |name: &String| coverage.get(name).is_some_and(|count| *count > 0);
+    let has = |prefix: &str| coverage.keys().any(|name| name.starts_with(prefix));
+    let mut names = Vec::new();
+    if has(lifecycle::COUNTERS) {
+        let operations = Operation::ALL.iter().map(|it| format!("done/{}", it.name()));
+        let events = operations.chain(["agent/interrupted-commit".to_owned()]);
+        names.extend(events.map(|name| format!("{}{name}", lifecycle::COUNTERS)));
+        names.extend(Check::ALL.iter().map(|check| format!("check/{}", check.name())));
+        names.retain(|name| !reached(name));
+        if !has("workload/") {
+            return names;
+        }
+    }
     let faults = injectable();
     let faults = if kinds.is_empty() { faults.as_slice() } else { kinds };
-    let mut names: Vec<String> = faults.iter().map(|kind| format!("fault/{kind}")).collect();
+    names.extend(faults.iter().map(|kind| format!("fault/{kind}")));
     if kinds.is_empty() {
         names.extend(EVENTS.iter().map(|name| (*name).to_owned()));
         let rules = RULES.iter().map(|rule| rule.name);

@@ -245,6 +245,17 @@ impl Run<'_> {
                 let undo = victims.iter().map(|victim| Undo::Thaw(*victim)).collect();
                 (victims, String::new(), undo)
             }
+            // The operator freezes real agents itself, so this cuts one off instead.
+            FaultKind::AgentPause if let Some(lifecycle) = &self.lifecycle => {
+                let host = random.one_of(&lifecycle.machines).host;
+                let mut links = pairs(&[host], &members);
+                match random.between(0, 3) {
+                    0 => links.retain(|(from, _)| *from == host),
+                    1 => links.retain(|(_, to)| *to == host),
+                    _ => {}
+                }
+                self.cut(vec![host], links)
+            }
             FaultKind::AgentPause => {
                 let host = self.agents_host;
                 self.net.freeze(host, true);

@@ -17,6 +17,7 @@ mod expected;
 mod faults;
 mod imported;
 mod jobs;
+mod lifecycle;
 mod load;
 mod network;
 mod oracle;

@@ -60,6 +60,12 @@ impl Oracle {
         true
     }
 
+    /// A restore has begun a new log, with terms and indexes of its own.
+    pub(crate) fn forget_cluster(&mut self) {
+        self.hashes.clear();
+        self.leaders.clear();
+    }
+
     /// Leaderships seen.
     pub(crate) fn leaderships(&self) -> u64 {
         self.leaders.len() as u64

@@ -11,6 +11,7 @@ use chaos::fault::FaultKind;
 use chaos::workload::{Workload, ZkWorkload};
 use serde::{Deserialize, Serialize};
 
+use crate::lifecycle::{self, LifecyclePlan};
 use crate::random::Random;
 
 /// How many times faster than in a real cluster agents and clients wait and repeat.
@@ -67,6 +68,17 @@ const LASTING: &[FaultKind] = &[
     FaultKind::PartitionMajorityRing,
     FaultKind::ReplaceMember,
 ];
+
+/// Lifecycle seeds of a hundred with one master, and with the default Raft timers in place of the ones below.
+const ONE_MASTER_PERCENT: u64 = 75;
+const LIFECYCLE_DEFAULT_TIMERS_PERCENT: u64 = 5;
+const LIFECYCLE_TIMERS: Timers = Timers {
+    heartbeat: 250,
+    election_min: 600,
+    election_max: 1_200,
+};
+/// Faults of one lifecycle seed, beside the operator's actions.
+const LIFECYCLE_FAULTS_MAX: u64 = 6;
 
 /// Faults that this simulator injects. All that [`FaultKind::in_simulation`] names, or a test fails.
 pub(crate) fn injectable() -> Vec<FaultKind> {
@@ -159,6 +171,8 @@ pub(crate) struct Plan {
     pub(crate) fault_phase: u64,
     /// The faults, in the order in which they begin.
     pub(crate) faults: Vec<Fault>,
+    /// Present if real agents and an operator replace the hollow agents and the workloads.
+    pub(crate) lifecycle: Option<LifecyclePlan>,
 }
 
 impl Plan {
@@ -189,7 +203,12 @@ impl Plan {
             checkpoint: !random.percent(WITHOUT_CHECKPOINT_PERCENT),
             fault_phase: *random.one_of(&FAULT_PHASES),
             faults: Vec::new(),
+            lifecycle: None,
         };
+        if seed >= lifecycle::FIRST_SEED {
+            plan.make_lifecycle(&mut random, masters, kinds);
+            return plan;
+        }
         let companions = COMPANIONS.iter().filter(|(_, percent)| random.percent(*percent));
         plan.workloads.extend(companions.map(|(workload, _)| *workload));
         let lasting: Vec<FaultKind> = LASTING.iter().copied().filter(|kind| kinds.contains(kind)).collect();
@@ -205,6 +224,25 @@ impl Plan {
             plan.faults.sort_by_key(|fault| (fault.at, fault.number));
         }
         plan
+    }
+
+    /// Makes it a lifecycle run. It lasts many times longer than others, so most have few masters and slow heartbeats.
+    fn make_lifecycle(&mut self, random: &mut Random, masters: Option<usize>, kinds: &[FaultKind]) {
+        let lifecycle = LifecyclePlan::of(self.seed);
+        self.masters = masters.unwrap_or(if random.percent(ONE_MASTER_PERCENT) { 1 } else { 3 });
+        self.timers = (!random.percent(LIFECYCLE_DEFAULT_TIMERS_PERCENT)).then_some(LIFECYCLE_TIMERS);
+        self.agents = *random.one_of(&[1, 2, 2]);
+        self.imports = false;
+        self.workloads.clear();
+        self.zk_workloads.clear();
+        self.fault_phase = u64::try_from(lifecycle.duration.as_millis()).unwrap_or(u64::MAX);
+        self.lifecycle = Some(lifecycle);
+        let kinds = some(random, &lifecycle::fault_kinds(kinds, self.masters));
+        if !kinds.is_empty() {
+            let fault = |number| fault(self.seed, number, &kinds, self.fault_phase);
+            self.faults = (0..random.between(0, LIFECYCLE_FAULTS_MAX)).map(fault).collect();
+            self.faults.sort_by_key(|fault| (fault.at, fault.number));
+        }
     }
 
     /// Makes it a long run: conditions from the start, then one or two faults that last.

@@ -4,7 +4,7 @@ mod machines;
 mod phases;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use crate::cluster::{Cluster, Shared, ZK_PORT};
 use crate::coverage::Counters;
 use crate::faults::{Active, Loss, Replacement, SlowDisk};
 use crate::jobs::{Jobs, jobs};
+use crate::lifecycle::{AgentMachine, Lifecycle};
 use crate::load::{Load, Places};
 use crate::network::{HostId, Net, WallClock, seams};
 use crate::oracle::{Oracle, Violation};
@@ -35,6 +36,8 @@ const MACHINES_MAX: usize = 6;
 /// A step of the simulation: hosts run one after the other for so long. Longer than it, twice, no answer can take that a
 /// voter waits for when a leader is dead (5 ms).
 const TICK: Duration = Duration::from_millis(2);
+/// The same for lifecycle seeds, whose cost is mostly in idle steps.
+const LIFECYCLE_TICK: Duration = Duration::from_millis(20);
 /// Least time a message takes.
 const LATENCY_MIN: Duration = Duration::from_micros(200);
 /// Far longer than any run: the phases bound themselves.
@@ -103,6 +106,7 @@ pub(crate) struct Run<'a> {
     pub(crate) jobs: Jobs,
     pub(crate) operator_seams: Seams,
     pub(crate) load: Load,
+    pub(crate) lifecycle: Option<Lifecycle>,
     pub(crate) recorder: Recorder,
     pub(crate) trace: Trace,
     pub(crate) counters: Counters,
@@ -139,7 +143,7 @@ impl Run<'_> {
     }
 
     /// One step of the simulation, with everything that watches it.
-    fn step(&mut self) -> Result<()> {
+    pub(crate) fn step(&mut self) -> Result<()> {
         let now = self.now();
         set_step(now);
         self.net.tick(now);
@@ -152,6 +156,7 @@ impl Run<'_> {
         self.watch_masters()?;
         self.load.is_over()?;
         self.replacements()?;
+        self.operate()?;
         self.record_recoveries();
         if now >= self.next_sample {
             self.next_sample = now + machines::SAMPLE_EVERY;
@@ -217,19 +222,31 @@ fn baseline(plan: &Plan) -> Conditions {
     Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some())
 }
 
+fn ipv4(address: IpAddr) -> Result<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Ok(address),
+        IpAddr::V6(_) => anyhow::bail!("a host has the address {address}: expected IPv4"),
+    }
+}
+
+#[expect(clippy::too_many_lines, reason = "mostly the fields of one value")]
 fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
     let mut sim = turmoil::Builder::new()
         .rng_seed(Random::of(plan.seed, "turmoil").next())
         .simulation_duration(FOREVER)
-        .tick_duration(TICK)
+        .tick_duration(if plan.lifecycle.is_some() { LIFECYCLE_TICK } else { TICK })
         .min_message_latency(LATENCY_MIN)
         .max_message_latency(Duration::from_micros(plan.latency_max))
         .tcp_capacity(TCP_CAPACITY)
         .enable_random_order()
         .build();
-    let machines = (plan.masters + SPARES).min(MACHINES_MAX);
+    let spares = if plan.masters > 1 { SPARES } else { 0 };
+    let machines = (plan.masters + spares).min(MACHINES_MAX);
     let mut names: Vec<String> = (1..=machines).map(|number| format!("m{number}")).collect();
     names.extend(["agents", "clients"].map(str::to_owned));
+    if plan.lifecycle.is_some() {
+        names.extend((1..=plan.agents).map(|number| format!("a{number}")));
+    }
     let addresses: Vec<IpAddr> = names.iter().map(|name| sim.lookup(name.as_str())).collect();
     let counters = Counters::default();
     let net = Net::new(addresses.clone(), counters.clone(), trace.clone());
@@ -263,18 +280,38 @@ fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
     sim.host("clients", move || worker.clone().run());
     // The operator sits where the clients do.
     let (operator_jobs, operator_seams) = (client_jobs.clone(), host_seams(clients_host, "operator"));
-    let IpAddr::V4(agents_ip) = addresses[agents_host] else {
-        anyhow::bail!(
-            "the agents' host has the address {}: expected IPv4",
-            addresses[agents_host]
-        )
+    let lifecycle = match plan.lifecycle {
+        None => None,
+        Some(_) => {
+            let mut agents = Vec::new();
+            for (host, name) in names.iter().enumerate().skip(clients_host + 1) {
+                let (address, seams) = (ipv4(addresses[host])?, host_seams(host, name));
+                let (machine, processes) = AgentMachine::new(host, name.clone(), address, cluster.addresses(), seams);
+                let software = machine.clone();
+                sim.host(name.as_str(), move || software.clone().software());
+                sim.crash(name.as_str());
+                net.refuse(host, true);
+                // The host that otherwise has the hollow agents runs the processes of all machines.
+                let purpose = format!("processes/{name}");
+                let (seams, random) = (host_seams(agents_host, &purpose), Random::of(plan.seed, &purpose));
+                agents_jobs.give(machine.clone().run_processes(processes, seams, random))?;
+                agents.push(machine);
+            }
+            let seams = host_seams(clients_host, "fleet");
+            Some(Lifecycle::new(
+                agents,
+                masters.clone(),
+                seams,
+                ipv4(addresses[clients_host])?,
+            ))
+        }
     };
     let places = Places {
         clients: host_seams(clients_host, "clients"),
         client_jobs,
         agents: host_seams(agents_host, "agents"),
         agents_jobs,
-        agents_ip,
+        agents_ip: ipv4(addresses[agents_host])?,
         zk_servers: addresses[..machines]
             .iter()
             .map(|ip| format!("{ip}:{ZK_PORT}"))
@@ -293,6 +330,7 @@ fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
         jobs: operator_jobs,
         operator_seams,
         load,
+        lifecycle,
         recorder,
         trace,
         counters,

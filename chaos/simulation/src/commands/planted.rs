@@ -6,6 +6,7 @@ use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
+use crate::lifecycle;
 use crate::plan::{Plan, kinds_or_all};
 
 #[derive(Debug, clap::Args)]
@@ -87,9 +88,11 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
             _ => !plan.is_long(),
         }
     };
-    let mut left = (arguments.seed..)
-        .filter(is_useful)
-        .take(usize::try_from(arguments.seeds_max)?);
+    let first = match bug {
+        Defect::Agent(_) => arguments.seed.max(lifecycle::FIRST_SEED),
+        _ => arguments.seed,
+    };
+    let mut left = (first..).filter(is_useful).take(usize::try_from(arguments.seeds_max)?);
     let mut seeds = 0;
     loop {
         while pool.has_room()

@@ -62,7 +62,7 @@ impl Run<'_> {
     }
 
     /// Whether the master of a machine votes or has left, and nothing that a fault began is still to happen to it.
-    pub(super) fn is_settled(&self, host: HostId) -> bool {
+    pub(crate) fn is_settled(&self, host: HostId) -> bool {
         let machine = self.cluster.machines[host].lock();
         let is_pending = self.replacements.iter().any(|replacement| replacement.host == host)
             || self.restarts.iter().any(|(_, restarted)| *restarted == host)

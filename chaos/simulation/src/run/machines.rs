@@ -64,7 +64,7 @@ impl Run<'_> {
         // A fault between masters needs another one.
         leader
             .or(any)
-            .filter(|host| running.len() > 1 && running.contains(host))
+            .filter(|host| (running.len() > 1 || self.plan.masters == 1) && running.contains(host))
     }
 
     /// The master of a machine dies at once.

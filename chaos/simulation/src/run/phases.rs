@@ -41,7 +41,10 @@ impl Run<'_> {
             }
             self.step()?;
         }
-        self.load.start()?;
+        match self.lifecycle {
+            Some(_) => self.start_operator()?,
+            None => self.load.start()?,
+        }
         self.phase(Phase::Faults);
         let began = self.now();
         let end = began + self.plan.fault_phase * 1_000;
@@ -62,6 +65,9 @@ impl Run<'_> {
             self.start(host)?;
         }
         self.phase(Phase::Healed);
+        if self.lifecycle.is_some() {
+            return self.await_checks();
+        }
         let began = self.now();
         let written = Arc::new(AtomicBool::new(false));
         let (done, masters, seams) = (
@@ -164,7 +170,10 @@ impl Run<'_> {
             self.recorder.record(Record::Coverage(Coverage { name, count }));
         }
         let history = self.recorder.finish()?;
-        self.judge(&history);
+        // Lifecycle seeds have no workloads that write a history, and a restore begins a new log.
+        if self.lifecycle.is_none() {
+            self.judge(&history);
+        }
         let mut bytes = Vec::new();
         history.write(&mut bytes)?;
         let mut hash = Xxh3::new();
