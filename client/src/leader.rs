@@ -43,6 +43,9 @@ const MASTER: &str = "mesoraft-master";
 /// How long the answer to a cancelled question is still awaited, to keep its connection.
 const CANCELLED_ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A leader of an earlier term that is named for this long is not stale: the masters were restored, and count terms from 1.
+const STALE_LEADER_MAX: Duration = Duration::from_secs(10);
+
 /// The leader that the client has lost: a follower that still names it waits a moment for the next one before it answers.
 const LOST: &str = "Mesoraft-Lost";
 /// Addresses learnt from redirects and kept besides those configured: clusters have at most seven members, some under
@@ -312,7 +315,8 @@ impl LeaderFinder {
     }
 
     /// Follows every leadership, as whoever reads the detection port does: a master that was deposed and leads again is another
-    /// leader, and once a leader is known, none of an earlier term is returned. Of masters that say no term it sees changes of the address only.
+    /// leader, and once a leader is known, none of an earlier term is returned unless the masters keep naming it, as after a restore.
+    /// Of masters that say no term it sees changes of the address only.
     pub fn leaderships(&self) -> LeaderChanges {
         LeaderChanges {
             counts_terms: true,
@@ -363,10 +367,14 @@ impl LeaderChanges {
             },
         };
         let mut backoff = Backoff::new(self.finder.seams.clone());
-        while self.counts_terms && self.term() > leader.term {
+        let mut since = Instant::now();
+        while self.counts_terms && self.term() > leader.term && since.elapsed() < STALE_LEADER_MAX {
             // Somebody has not heard of the last change, or his answer was long on its way.
             sleep(backoff.next_pause()).await;
-            leader = self.finder.search(None).await;
+            let named = self.finder.search(None).await;
+            if std::mem::replace(&mut leader, named) != leader {
+                since = Instant::now();
+            }
         }
         self.settle(leader)
     }

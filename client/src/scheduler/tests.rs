@@ -215,6 +215,11 @@ async fn who_follows_leaderships_hears_of_each_one_and_never_goes_back() {
     suspicion.send(first.address()).await.unwrap();
     assert_eq!(leaderships.next(&mut suspicions).await, second.address());
     assert_eq!(leaderships.term(), Some(7));
+    // Restored from a backup.
+    set_term(1);
+    suspicion.send(second.address()).await.unwrap();
+    assert_eq!(leaderships.next(&mut suspicions).await, second.address());
+    assert_eq!(leaderships.term(), Some(1));
 }
 
 #[tokio::test]
