@@ -40,17 +40,20 @@ pub(super) struct Denied {
 impl Denied {
     pub(super) fn insert(&mut self, framework: &str, task: &str, launched_at: Option<u64>, now: u64) {
         let key = (framework.to_owned(), task.to_owned());
+        // A late message about an earlier launch must not lift the denial of a later one.
+        let denied = self.tasks.get(&key).and_then(|denial| denial.launched_at);
         let denial = Denial {
             since: now,
-            launched_at,
+            launched_at: launched_at.and(launched_at.max(denied)),
         };
         if self.tasks.insert(key.clone(), denial).is_none() {
             self.order.push_back(key);
         }
-        if self.order.len() > DENIED_MAX
-            && let Some(oldest) = self.order.pop_front()
+        while let Some(oldest) = self.order.front()
+            && (self.order.len() > DENIED_MAX || !self.contains(&oldest.0, &oldest.1, None, now))
         {
-            self.tasks.remove(&oldest);
+            self.tasks.remove(oldest);
+            self.order.pop_front();
         }
         self.is_changed = true;
     }

@@ -155,6 +155,10 @@ impl Book {
         };
         if let Some((reason, text, is_executor_gone)) = refusal {
             for task in &launch.tasks {
+                // The master may repeat a dated launch before the rejection has reached it, when the cause has passed.
+                if launch.launched_at.is_some() {
+                    self.deny(&framework_id, &task.task_id.value, launch.launched_at);
+                }
                 self.refuse_task(&launch.framework, &task.task_id.value, reason, text.clone());
             }
             // The master has booked the executor's resources and must free them.

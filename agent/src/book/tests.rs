@@ -225,6 +225,23 @@ async fn a_kill_for_an_unknown_framework_is_answered_and_its_launch_does_not_run
 }
 
 #[tokio::test]
+async fn a_rejected_launch_does_not_run_when_it_is_repeated_after_the_cause_has_passed() {
+    let mut agent = Stored::new();
+    let launch = |launched_at| RunTaskMessage {
+        launched_at: Some(launched_at),
+        ..command("t")
+    };
+    agent.book.run_task(command("drained"));
+    agent.book.drain(DrainConfig::default());
+    agent.book.run_task(launch(1));
+    agent.exit_all();
+    agent.book.run_task(launch(1));
+    assert!(agent.book.live_processes().is_empty());
+    agent.book.run_task(launch(2));
+    assert_eq!(agent.book.live_processes().len(), 1);
+}
+
+#[tokio::test]
 async fn an_idle_executor_does_not_keep_a_drain_in_force() {
     let mut agent = Stored::new();
     agent.run_custom("t", TaskState::TaskRunning);

@@ -127,7 +127,7 @@ impl Leadership {
         self.context.metrics.event(Counted::StatusUpdateValid);
         if self.registry.is_completed_framework(&framework_id) {
             // The agent has missed the teardown, and would retry this update for ever.
-            return self.shut_down_framework_at(from, &framework_id);
+            return self.shut_down_framework_at(&agent_id, from, &framework_id);
         }
         if self.acknowledge_former(from, &message) {
             return;

@@ -220,8 +220,8 @@ impl Leadership {
             }
             Effect::BroadcastFrameworkUpdate { framework_id } => self.broadcast_framework_update(&framework_id),
             Effect::BroadcastFrameworkShutdown { framework_id } => {
-                for pid in self.agents.pids() {
-                    self.shut_down_framework_at(pid, &framework_id);
+                for (agent_id, agent) in self.agents.iter() {
+                    self.shut_down_framework_at(agent_id, agent.pid(), &framework_id);
                 }
             }
             Effect::ShutdownAgent { agent_id, message } => {
@@ -287,10 +287,14 @@ impl Leadership {
     }
 
     /// ShutdownFrameworkMessage for a removed framework. Its date tells the agent which launches came before.
-    pub(super) fn shut_down_framework_at(&self, pid: &Upid, framework_id: &FrameworkId) {
+    pub(super) fn shut_down_framework_at(&self, agent_id: &AgentId, pid: &Upid, framework_id: &FrameworkId) {
+        let dates_launches = self
+            .registry
+            .agent(agent_id)
+            .is_some_and(|agent| agent.deduplicates_launches);
         let message = DatedShutdownFrameworkMessage {
             framework_id: framework_id.to_proto(),
-            removed_at: Some(self.registry.cluster().clock.0),
+            removed_at: dates_launches.then_some(self.registry.cluster().clock.0),
         };
         let body = prost::Message::encode_to_vec(&message);
         self.send_encoded::<ShutdownFrameworkMessage>(self.names.known_to(pid), pid, body);

@@ -239,7 +239,7 @@ impl Leadership {
             self.send_drain(&agent_id);
         }
         for framework_id in &decision.shutdown_frameworks {
-            self.shut_down_framework_at(&pid, framework_id);
+            self.shut_down_framework_at(&agent_id, &pid, framework_id);
         }
         for framework_id in &decision.framework_updates {
             self.await_framework(framework_id);
