@@ -97,7 +97,8 @@ impl Framework {
         for id in &plan.tasks {
             let mut ledger = self.context.ledger();
             ledger.note(id, &format!("ACCEPT {outcome}"));
-            if let CallOutcome::Refused { status: 400, .. } = outcome {
+            // A teardown may overtake the call.
+            if matches!(&outcome, CallOutcome::Refused { status: 400, text, .. } if !text.contains("cannot be found")) {
                 let failure = format!("the launch of {id} was {outcome}");
                 ledger.report.failures.push(failure);
             }
