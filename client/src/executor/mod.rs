@@ -18,7 +18,7 @@ use proto::v1::{ExecutorId, FrameworkId, TaskInfo, TaskStatus};
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::backoff::Backoff;
 use crate::encoding::Encoding;
@@ -58,12 +58,21 @@ pub struct ExecutorConfigError(pub &'static str);
 
 impl ExecutorConfig {
     /// Reads what the agent says in the environment: `MESOS_AGENT_ENDPOINT`, `MESOS_FRAMEWORK_ID`,
-    /// `MESOS_EXECUTOR_ID`, `MESOS_CHECKPOINT`. `variable` looks one up, usually `|name| std::env::var(name).ok()`.
+    /// `MESOS_EXECUTOR_ID`, `MESOS_CHECKPOINT`, `MESOS_RECOVERY_TIMEOUT`. `variable` looks one up, usually
+    /// `|name| std::env::var(name).ok()`.
     ///
     /// # Errors
     /// The name of the first variable that is missing.
     pub fn from_env(variable: impl Fn(&str) -> Option<String>) -> Result<Self, ExecutorConfigError> {
         let need = |name: &'static str| variable(name).ok_or(ExecutorConfigError(name));
+        let recovery_timeout = || match variable("MESOS_RECOVERY_TIMEOUT").map(|text| proto::duration::parse(&text)) {
+            Some(Ok(timeout)) => timeout,
+            Some(Err(error)) => {
+                warn!(%error, "invalid MESOS_RECOVERY_TIMEOUT; using {RECOVERY_TIMEOUT_DEFAULT:?}");
+                RECOVERY_TIMEOUT_DEFAULT
+            }
+            None => RECOVERY_TIMEOUT_DEFAULT,
+        };
         Ok(ExecutorConfig {
             agent: need("MESOS_AGENT_ENDPOINT")?,
             framework_id: FrameworkId {
@@ -72,8 +81,7 @@ impl ExecutorConfig {
             executor_id: ExecutorId {
                 value: need("MESOS_EXECUTOR_ID")?,
             },
-            recovery_timeout: (variable("MESOS_CHECKPOINT").as_deref() == Some("1"))
-                .then_some(RECOVERY_TIMEOUT_DEFAULT),
+            recovery_timeout: (variable("MESOS_CHECKPOINT").as_deref() == Some("1")).then(recovery_timeout),
             encoding: Encoding::default(),
         })
     }
@@ -137,15 +145,21 @@ impl Executor {
         (executor, ExecutorEvents(receiver))
     }
 
-    /// Sends an update, which must carry a `uuid`; keeps it until the agent acknowledges it. When the outcome is not
-    /// `Refused`, the agent will learn of it, at the latest when it comes back.
+    /// Sends an update, which must carry a `uuid`; keeps it until the agent acknowledges it, or rejects it as invalid.
+    /// One that has not arrived is sent again with the next subscription. Repeat it to have it arrive sooner.
     pub async fn update(&self, status: TaskStatus) -> CallOutcome {
+        let uuid = status.uuid.clone();
         self.lock().updates.push(status.clone());
         let call = Call {
             update: Some(Update { status }),
             ..self.new_call(CallType::Update)
         };
-        self.send(&call).await
+        let outcome = self.send(&call).await;
+        if matches!(outcome, CallOutcome::Refused { status: 400 | 413, .. }) {
+            // It will never be acknowledged, and could get the next SUBSCRIBE rejected too.
+            self.lock().updates.retain(|kept| kept.uuid != uuid);
+        }
+        outcome
     }
 
     /// Sends bytes to the framework; may be lost.

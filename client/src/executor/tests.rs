@@ -45,7 +45,7 @@ impl Service for FakeAgent {
         let mut state = self.0.lock().unwrap();
         let is_subscribe = call.r#type() == CallType::Subscribe;
         state.calls.push(call);
-        let answer = if is_subscribe && state.refuse {
+        let answer = if state.refuse {
             HttpResponse::text(400, "unknown executor")
         } else if is_subscribe {
             let (sender, receiver) = mpsc::channel(16);
@@ -161,6 +161,27 @@ async fn an_executor_without_checkpointing_ends_with_its_agent_and_a_refused_one
     assert!(matches!(next(&mut events).await, ExecutorNotice::Disconnected(_)));
     let expected = "SUBSCRIBE refused with 400: unknown executor".to_owned();
     assert_eq!(next(&mut events).await, ExecutorNotice::Ended(expected));
+}
+
+#[tokio::test]
+async fn a_rejected_update_is_not_kept() {
+    let (agent, _server, executor, mut events) = start(Some(Duration::from_secs(60))).await;
+    next_event(&mut events).await;
+    agent.0.lock().unwrap().refuse = true;
+    assert!(!executor.update(TaskStatus::default()).await.is_accepted());
+    assert!(executor.all_acknowledged());
+}
+
+#[test]
+fn the_agent_sets_the_recovery_timeout() {
+    for (text, seconds) in [(Some("2hrs"), 7200), (Some("soon"), 900), (None, 900)] {
+        let environment = |name: &str| match name {
+            "MESOS_RECOVERY_TIMEOUT" => text.map(str::to_owned),
+            _ => Some("1".to_owned()),
+        };
+        let config = ExecutorConfig::from_env(environment).unwrap();
+        assert_eq!(config.recovery_timeout, Some(Duration::from_secs(seconds)));
+    }
 }
 
 #[test]

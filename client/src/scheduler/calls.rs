@@ -1,6 +1,7 @@
 //! One method per call of the scheduler API. Mesos `docs/scheduler-http-api.md` says what each one does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::v1::scheduler::Call;
@@ -13,9 +14,12 @@ use proto::v1::{
     TaskStatus, offer::Operation, offer::operation,
 };
 use seams::Peek;
+use tokio::time::sleep;
 
 use super::{FrameworkUpdate, Scheduler};
 use crate::outcome::CallOutcome;
+
+const RELEASE_RETRY: Duration = Duration::from_secs(1);
 
 fn call(call_type: Type) -> Call {
     Call {
@@ -95,6 +99,31 @@ impl Scheduler {
             ..call(Type::Decline)
         })
         .await
+    }
+
+    /// Gives back the offers of an ACCEPT or DECLINE that was not accepted. A master that is still the leader keeps them
+    /// for this framework, by default without a timeout. It ignores those that were used after all.
+    ///
+    /// Returns at once. The DECLINE is retried until a master has responded to it, or the subscription has ended.
+    pub fn release_offers(&self, offer_ids: Vec<OfferId>) {
+        let Some(session) = self.session.peek().clone() else {
+            return;
+        };
+        let scheduler = self.clone();
+        tokio::spawn(async move {
+            let retries = async {
+                let filters = Some(Filters {
+                    refuse_seconds: Some(0.0),
+                });
+                while let CallOutcome::Unknown { .. } = scheduler.decline(offer_ids.clone(), filters).await {
+                    sleep(RELEASE_RETRY).await;
+                }
+            };
+            tokio::select! {
+                () = retries => {}
+                _ = scheduler.abandoned(&session) => {}
+            }
+        });
     }
 
     /// Asks for offers again and drops filters; for all roles when `roles` is empty.

@@ -485,3 +485,23 @@ async fn updates_are_acknowledged_together_in_order_and_each_has_its_outcome() {
             .eq(statuses.into_iter().map(|status| status.task_id))
     );
 }
+
+#[tokio::test]
+async fn released_offers_are_declined_again_while_the_outcome_is_unknown() {
+    let leader = FakeMaster::start(Leads::Itself).await;
+    let (scheduler, mut notices) = start(&[&leader], Encoding::Protobuf);
+    subscribed(&mut notices).await;
+    leader.answer_calls_with(503, "the outcome is unknown");
+    scheduler.release_offers(vec!["o1".into()]);
+    let declined = || -> Vec<OfferId> {
+        let declines = leader.calls().into_iter().filter_map(|(call, _)| call.decline);
+        declines.flat_map(|decline| decline.offer_ids).collect()
+    };
+    let retried = async {
+        while declined().len() < 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TEST_TIMEOUT, retried).await.unwrap();
+    assert!(declined().iter().all(|id| id.value == "o1"));
+}
