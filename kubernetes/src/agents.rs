@@ -143,15 +143,23 @@ impl Agents {
         self.by_id.values()
     }
 
+    /// For maps by node name: a machine that has returned under a new id is listed twice for a while, and the active
+    /// agent has to win.
+    pub(crate) fn active_last(&self) -> impl Iterator<Item = &Agent> {
+        let those = |is_active| self.iter().filter(move |agent| agent.is_active == is_active);
+        those(false).chain(those(true))
+    }
+
     /// The agent behind a node.
     pub(crate) fn of_node(&self, node: &str) -> Option<&Agent> {
-        self.iter().find(|agent| agent.host.node == node)
+        let named = self.iter().filter(|agent| agent.host.node == node);
+        named.max_by_key(|agent| agent.is_active)
     }
 
     /// What is free at each node.
     pub(crate) fn free(&self) -> BTreeMap<String, Pool> {
         let free = |agent: &Agent| (agent.host.node.clone(), Pool::of(agent.free, &agent.free_ports));
-        self.iter().map(free).collect()
+        self.active_last().map(free).collect()
     }
 }
 
@@ -285,6 +293,28 @@ mod tests {
     use proto::v1::{AgentId, AgentInfo, Attribute};
 
     use super::*;
+
+    #[test]
+    fn of_two_agents_on_one_machine_the_active_one_is_the_node() {
+        for active in ["S9", "S10"] {
+            let agent = |id: &str| Listed {
+                agent_info: AgentInfo {
+                    id: Some(id.into()),
+                    hostname: "host-1".to_owned(),
+                    ..AgentInfo::default()
+                },
+                active: id == active,
+                ..Listed::default()
+            };
+            let listed = GetAgents {
+                agents: vec![agent("S9"), agent("S10")],
+                ..GetAgents::default()
+            };
+            let agents = Agents::of(&listed, &[]);
+            assert_eq!(agents.of_node("host-1").unwrap().id, active);
+            assert_eq!(agents.active_last().last().unwrap().id, active);
+        }
+    }
 
     #[test]
     fn an_agent_is_a_node_with_its_address_and_what_is_free() {

@@ -89,6 +89,8 @@ pub(crate) async fn give_up_dead(
     operator: &Operator,
     given_up: &mut BTreeSet<String>,
 ) {
+    // An agent is remembered only while its node has the taint, so tainting it again retries a rejected call.
+    let before = std::mem::take(given_up);
     for node in stored.state() {
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let annotations = node.metadata.annotations.as_ref();
@@ -96,7 +98,8 @@ pub(crate) async fn give_up_dead(
         let (Some(agent_id), true) = (agent_id, taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE)) else {
             continue;
         };
-        if given_up.contains(agent_id) {
+        if before.contains(agent_id) {
+            given_up.insert(agent_id.clone());
             continue;
         }
         let node = node.metadata.name.as_deref().unwrap_or_default();
@@ -198,7 +201,7 @@ impl Nodes {
             .collect();
         let now = whole_seconds(Timestamp::now());
         let mut wanted = BTreeMap::new();
-        for agent in agents.iter() {
+        for agent in agents.active_last() {
             let node = stored.get(&agent.host.node);
             wanted.insert(agent.host.node.clone(), self.wanted(agent, node, is_connected, &now));
         }
@@ -397,5 +400,27 @@ fn away(node: &Arc<Node>, now: &Time) -> Written {
             conditions,
             ..node.status.clone().unwrap_or_default()
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_agent_counts_as_given_up_only_while_its_node_has_the_taint() {
+        let silent_master = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let masters = silent_master.local_addr().unwrap().to_string().parse().unwrap();
+        let operator = Operator::new(&masters, Encoding::Protobuf, Seams::real());
+        let (stored, mut writer) = kube::runtime::reflector::store();
+        let node = serde_json::json!({
+            "metadata": {"name": "n1", "annotations": {AGENT: "S1"}},
+            "spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]},
+        });
+        let node: Node = serde_json::from_value(node).unwrap();
+        writer.apply_watcher_event(&kube::runtime::watcher::Event::Apply(node));
+        let mut given_up = ["S1".to_owned(), "S2".to_owned()].into();
+        give_up_dead(&stored, &Agents::default(), &operator, &mut given_up).await;
+        assert_eq!(given_up, ["S1".to_owned()].into());
     }
 }

@@ -132,16 +132,22 @@ impl Performer<'_> {
                 .filter(|blueprint| blueprint.member.agent == offers[0].agent_id.value);
             let tasks = here
                 .filter_map(|it| Some(it.task(it.take(&mut own)?)))
-                .collect::<Result<Vec<_>>>()?;
-            let ids = offers.iter().map(|offer| offer.id.clone()).collect();
+                .collect::<Result<Vec<_>>>();
+            let ids: Vec<_> = offers.iter().map(|offer| offer.id.clone()).collect();
             let filters = Some(Filters {
                 refuse_seconds: Some(0.5),
             });
-            launched += tasks.len();
-            outcome = outcome.and(accepted(match tasks.is_empty() {
-                true => scheduler.decline(ids, filters).await,
-                false => scheduler.launch(ids, tasks, filters).await,
-            }));
+            launched += tasks.as_ref().map_or(0, Vec::len);
+            let used = match tasks {
+                Ok(tasks) if tasks.is_empty() => accepted(scheduler.decline(ids.clone(), filters).await),
+                Ok(tasks) => accepted(scheduler.launch(ids.clone(), tasks, filters).await),
+                Err(error) => Err(error),
+            };
+            if used.is_err() {
+                // Otherwise the reservation would never be offered again.
+                scheduler.release_offers(ids);
+            }
+            outcome = outcome.and(used);
         }
         let needs_offers = launched < wanted.len();
         if Some(needs_offers) != is_revived {

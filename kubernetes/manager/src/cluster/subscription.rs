@@ -183,16 +183,18 @@ async fn follow(mut notices: Notices, scheduler: Scheduler, uid: String, inbox: 
                 }
             }
         }
-        // A lost acknowledgement makes the agent repeat the update, and offers end with the connection.
+        // A lost acknowledgement makes the agent repeat the update.
         if let Some(update) = &event.update {
             let outcome = scheduler.acknowledge(&update.status).await;
             tracing::debug!(%outcome, "acknowledged an update");
         }
         if !others.is_empty() {
-            let outcome = scheduler
-                .decline(others.into_iter().map(|offer| offer.id).collect(), None)
-                .await;
+            let ids: Vec<_> = others.into_iter().map(|offer| offer.id).collect();
+            let outcome = scheduler.decline(ids.clone(), None).await;
             tracing::debug!(%outcome, "declined offers");
+            if !outcome.is_accepted() {
+                scheduler.release_offers(ids);
+            }
         }
         if has_news {
             wake.notify_one();

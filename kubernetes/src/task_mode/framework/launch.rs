@@ -104,7 +104,8 @@ impl Batch {
         let filters = Some(Filters {
             refuse_seconds: Some(0.0),
         });
-        let outcome = self.scheduler.accept(vec![self.offer_id], operations, filters).await;
+        let offers = vec![self.offer_id];
+        let outcome = self.scheduler.accept(offers.clone(), operations, filters).await;
         let note = format!("placed on {} (attempt", self.host.node);
         let told = intended.iter().map(|order| {
             let note = format!("{note} {})", order.intent.attempt.number);
@@ -114,6 +115,8 @@ impl Batch {
         if outcome.is_accepted() {
             let cluster = self.cluster.clone();
             tokio::spawn(async move { cluster.tell_all(told).await });
+        } else {
+            self.scheduler.release_offers(offers);
         }
         let of_all = |outcome: &CallOutcome| match outcome {
             CallOutcome::Accepted => Launched::Sent,

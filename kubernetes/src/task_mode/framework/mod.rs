@@ -26,6 +26,8 @@ mod launch;
 mod offers;
 mod pods;
 mod questions;
+#[cfg(test)]
+mod tests;
 mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};

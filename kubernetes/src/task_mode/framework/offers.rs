@@ -193,12 +193,11 @@ impl Framework {
         });
         let scheduler = self.scheduler.clone();
         tokio::spawn(async move {
-            let outcome = scheduler
-                .decline(offers.into_iter().map(|offer| offer.id).collect(), filters)
-                .await;
+            let ids: Vec<OfferId> = offers.into_iter().map(|offer| offer.id).collect();
+            let outcome = scheduler.decline(ids.clone(), filters).await;
             if !outcome.is_accepted() {
-                // They die with the leader that made them.
                 tracing::debug!(%outcome, "cannot decline offers");
+                scheduler.release_offers(ids);
             }
         });
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::Scheduler;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
+use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use seams::Peek;
 use tokio::time::Instant;
@@ -72,7 +73,10 @@ impl Framework {
             return true;
         }
         match node(&entry.pod) {
-            Some(name) => self.agents.peek().of_node(name).is_some(),
+            // Also while its agent is away: nothing would look at the pod again when the agent returns.
+            Some(name) => {
+                self.copies.nodes.get(&ObjectRef::new(name)).is_some() || self.agents.peek().of_node(name).is_some()
+            }
             None => {
                 let scheduler = entry.pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref());
                 scheduler.unwrap_or("default-scheduler") == self.config.scheduler_name
@@ -83,11 +87,14 @@ impl Framework {
     /// Looks at a pod from the beginning and takes the next step, if one is due.
     pub(super) fn consider(&mut self, uid: &str) {
         let Some(entry) = self.entries.get(uid) else { return };
-        if entry.is_busy || !self.is_ours(entry) {
+        if entry.is_busy {
             return;
         }
         if entry.is_gone {
             self.end_gone(uid);
+            return;
+        }
+        if !self.is_ours(entry) {
             return;
         }
         let host = self.host_of(entry);
@@ -231,8 +238,8 @@ impl Framework {
             tracing::info!(pod = title(&entry.pod), "killing the containers of a removed pod");
             entry.kill_sent();
             kill(&self.scheduler, entry);
-            let open = entry.open_tasks();
-            self.questions.add(open);
+            // Not `add`, which would restart the time after which an unknown task counts as gone.
+            self.questions.keep_asking(entry.open_tasks());
         }
     }
 

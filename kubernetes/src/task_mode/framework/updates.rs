@@ -64,6 +64,9 @@ impl Framework {
         if status.state() == TaskState::TaskUnknown {
             // The agent may come back and know it.
             if !self.questions.is_given_up(&task, self.config.unknown_limit) {
+                // The response to a kill may be the first to say so.
+                let question = status.agent_id.map(|agent_id| (task, agent_id.value));
+                self.questions.keep_asking(question.into_iter().collect());
                 return;
             }
             status.state = TaskState::TaskGone as i32;

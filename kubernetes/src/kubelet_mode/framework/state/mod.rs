@@ -299,9 +299,8 @@ impl State {
             Input::Disconnected => self.connection(false),
             Input::Mesos(event) => self.event(*event),
             Input::Agents(agents) => {
-                // A machine that has come back under a new id is listed twice for a while; the active one comes last and wins.
-                let ordered = agents.iter().chain(agents.iter().filter(|agent| agent.is_active));
-                self.agent_ids = ordered
+                self.agent_ids = agents
+                    .active_last()
                     .map(|agent| (agent.host.node.clone(), agent.id.clone()))
                     .collect();
                 self.endings.retain(|agent, _| agents.get(agent).is_some());
