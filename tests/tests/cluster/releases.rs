@@ -2,15 +2,18 @@
 //! are compared record by record in `master-server`.
 
 use anyhow::{Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::cluster::{Builder, Cluster, PATIENCE};
 use cluster_tests::master;
 use cluster_tests::releases::unpack;
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{wait_for, wait_until};
+use cluster_tests::zookeeper::wire::mode;
+use cluster_tests::zookeeper::{self, Session};
 use serde_json::json;
 
 /// Cluster ids in the stored data.
 const CLUSTER_0_1: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
 const CLUSTER_0_2: &str = "ee0a59f0-9e73-4997-bcac-efae388b1784";
+const CLUSTER_0_3: &str = "38593b86-3efd-42a3-aebf-119a7919ecca";
 
 #[test]
 fn master_and_agent_of_0_1_0_resume() -> Result<()> {
@@ -34,8 +37,65 @@ fn a_backup_of_0_2_0_is_restored() -> Result<()> {
     agent_reregisters(cluster, CLUSTER_0_2)
 }
 
+#[test]
+fn master_and_agent_of_0_3_0_resume() -> Result<()> {
+    let cluster = with_agent_of_0_3()?;
+    unpack("stored-by-1ae2161-log.tar.gz", &cluster.master_folder(0))?;
+    resumes_with_tree(cluster)
+}
+
+#[test]
+fn a_snapshot_of_0_3_0_is_served() -> Result<()> {
+    let mut cluster = zookeeper::store().masters(1).lay_out()?;
+    unpack("stored-by-1ae2161-snapshot.tar.gz", &cluster.master_folder(0))?;
+    cluster.masters[0].set_flag("cluster", "gold");
+    cluster.masters[0].start()?;
+    check_tree(&cluster)?;
+    cluster.passed()
+}
+
+#[test]
+fn a_backup_of_0_3_0_is_restored() -> Result<()> {
+    let mut cluster = with_agent_of_0_3()?;
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/stored-by-1ae2161.backup");
+    cluster.masters[0].set_flag("initial_state", backup);
+    resumes_with_tree(cluster)
+}
+
+fn with_agent_of_0_3() -> Result<Cluster> {
+    lay_out(zookeeper::store(), "stored-by-1ae2161-agent.tar.gz")
+}
+
+fn resumes_with_tree(mut cluster: Cluster) -> Result<()> {
+    check_agent(&mut cluster, CLUSTER_0_3)?;
+    check_tree(&cluster)?;
+    cluster.passed()
+}
+
+/// The ZooKeeper store has its data, versions, ACLs and sequence counters.
+fn check_tree(cluster: &Cluster) -> Result<()> {
+    let mut session = wait_for("the store accepts writes", PATIENCE, || {
+        let mut session = Session::open(cluster.zk_port(0))?;
+        session.set("/", b"")?;
+        Ok(Some(session))
+    })?;
+    ensure!(session.get("/app/config")? == b"two");
+    ensure!(session.stat("/app/config")?.map(|stat| stat.version) == Some(1));
+    ensure!(session.get("/app/large")?.len() == 200_000);
+    ensure!(session.children("/app/queue")?.len() == 3);
+    ensure!(session.create("/app/queue/n-", b"", mode::SEQUENTIAL)? == "/app/queue/n-0000000003");
+    ensure!(session.get("/app/private").is_err(), "its ACL is lost");
+    session.authenticate("ops:pw")?;
+    ensure!(session.get("/app/private")? == b"secret");
+    Ok(())
+}
+
 fn with_agent(archive: &str) -> Result<Cluster> {
-    let cluster = Cluster::builder()
+    lay_out(Cluster::builder(), archive)
+}
+
+fn lay_out(builder: Builder, archive: &str) -> Result<Cluster> {
+    let cluster = builder
         .masters(1)
         .agents(1)
         .agent_flag("--hostname=web-7")
@@ -45,8 +105,13 @@ fn with_agent(archive: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The agent keeps its id and its reservation, and reports the tasks that were killed with it.
 fn agent_reregisters(mut cluster: Cluster, cluster_id: &str) -> Result<()> {
+    check_agent(&mut cluster, cluster_id)?;
+    cluster.passed()
+}
+
+/// The agent keeps its id and its reservation, and reports the tasks that were killed with it.
+fn check_agent(cluster: &mut Cluster, cluster_id: &str) -> Result<()> {
     cluster.masters[0].set_flag("cluster", "gold");
     cluster.agents[0].set_flag("resources", "cpus:8;mem:8192;disk:20000;ports:[31000-32000]");
     cluster.masters[0].start()?;
@@ -72,6 +137,5 @@ fn agent_reregisters(mut cluster: Cluster, cluster_id: &str) -> Result<()> {
             ensure!((tasks.len(), failed) == (5, 5), "{tasks:?}");
             Ok(true)
         },
-    )?;
-    cluster.passed()
+    )
 }

@@ -125,3 +125,15 @@ async fn a_log_of_0_2_0_gives_the_state_hash_that_the_release_wrote_into_its_bac
 async fn a_snapshot_of_0_2_0_and_the_log_behind_it_give_every_record() {
     check("stored-by-ce03902-snapshot").await;
 }
+
+#[tokio::test]
+async fn a_log_of_0_3_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-1ae2161-log").await;
+    assert_eq!(registry.state_hash(), 0x28ec_5f4e_969a_9636_270b_030c_c829_d1ec);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_3_0_and_the_log_behind_it_give_every_record() {
+    let registry = check("stored-by-1ae2161-snapshot").await;
+    assert_eq!(registry.state_hash(), 0xc723_dbd3_0aa2_8dd5_e7b8_2216_18fb_86d3);
+}
