@@ -94,6 +94,13 @@ pub(crate) const CURL: &[Need] = &[Need {
     present: || has("curl"),
 }];
 
+/// The commands of the manual read JSON with it.
+pub(crate) const JQ: &[Need] = &[Need {
+    what: "jq",
+    packages: &["jq"],
+    present: || has("jq"),
+}];
+
 /// What the program is built against, and the command with which tests look at its TLS.
 pub(crate) const OPENSSL: &[Need] = &[
     Need {

@@ -206,6 +206,7 @@ fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
     packages::ensure(packages::SERVERS)?;
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
+    packages::ensure(packages::JQ)?;
     packages::ensure(packages::BROWSER)?;
     Ok(vec![
         ("MESORAFT_PYTHON", clients.python),

@@ -1,0 +1,131 @@
+//! Says for each shell block of docs/operating which test runs it, or why none here does.
+
+use anyhow::{Result, ensure};
+
+use self::Coverage::{Exempt, Run};
+use crate::page::{self, Section};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Test {
+    AgentRestarts,
+    AgentRemoval,
+    Maintenance,
+    MasterRestarts,
+    Membership,
+    Backup,
+    Upgrade,
+    Resources,
+    Tasks,
+    ZooKeeper,
+    Migration,
+}
+
+enum Coverage {
+    Run(Test),
+    Exempt(&'static str),
+}
+
+/// Describes a test tool, whose commands build clusters of their own. `cluster::chaos` runs it.
+const EXEMPT_PAGE: &str = "chaos.md";
+
+/// Page, heading, and the number of shell blocks under it.
+#[rustfmt::skip]
+const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
+    ("agents.md", "Start an agent", 1, Run(Test::AgentRestarts)),
+    ("agents.md", "Drain or remove an agent", 1, Run(Test::AgentRemoval)),
+    ("agents.md", "Plan maintenance", 1, Run(Test::Maintenance)),
+    ("agents.md", "Container images", 1, Exempt("needs the nginx image; containers::image_dir uses its own")),
+    ("backup.md", "Save", 2, Run(Test::Backup)),
+    ("backup.md", "Restore", 3, Run(Test::Backup)),
+    ("containers.md", "Containers", 1, Exempt("needs Docker Hub; containers::runtime has a private registry")),
+    ("containers.md", "GPUs", 1, Exempt("needs an NVIDIA GPU")),
+    ("finding-the-leader.md", "ZooKeeper clients", 1, Run(Test::ZooKeeper)),
+    ("masters.md", "Start three masters", 2, Run(Test::Membership)),
+    ("masters.md", "From three to five masters", 1, Run(Test::Membership)),
+    ("masters.md", "Is it healthy?", 1, Run(Test::MasterRestarts)),
+    ("masters.md", "Logs", 1, Run(Test::MasterRestarts)),
+    ("masters.md", "Replace a member", 3, Run(Test::MasterRestarts)),
+    ("migrating-from-mesos.md", "Prepare", 1, Run(Test::Migration)),
+    ("migrating-from-mesos.md", "Migrate", 5, Run(Test::Migration)),
+    ("resources.md", "Quotas and weights", 1, Run(Test::Resources)),
+    ("resources.md", "Reservations and volumes", 1, Run(Test::Resources)),
+    ("tasks.md", "Run a command", 1, Run(Test::Tasks)),
+    ("tasks.md", "Inspect tasks", 1, Run(Test::Tasks)),
+    ("tasks.md", "Use the HTTP API", 1, Run(Test::Tasks)),
+    ("web-ui.md", "Logs and files", 1, Run(Test::Tasks)),
+    ("web-ui.md", "Changes", 1, Run(Test::Tasks)),
+    ("web-ui.md", "JSON", 1, Run(Test::Tasks)),
+    ("why-not.md", "Why does it not run?", 1, Run(Test::Resources)),
+    ("zookeeper-store.md", "Inspect it", 1, Run(Test::ZooKeeper)),
+    ("zookeeper-store.md", "Migrate from an ensemble", 1, Run(Test::ZooKeeper)),
+    ("zookeeper-store.md", "Move back", 1, Run(Test::ZooKeeper)),
+];
+
+/// Fails unless the test on this thread has taken all blocks that are listed for it.
+pub(crate) fn check(test: Test) -> Result<()> {
+    let taken = page::TAKEN.take();
+    for (page, heading, count, _) in BLOCKS.iter().filter(|row| matches!(row.3, Run(by) if by == test)) {
+        for number in 0..*count {
+            ensure!(
+                taken.contains(&(page.to_string(), heading.to_string(), number)),
+                "{test:?} has not run block {number} of '{heading}' in {page}"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn differences(page: &str, sections: &[Section]) -> Vec<String> {
+    let rows = || BLOCKS.iter().filter(|row| row.0 == page);
+    let found = |heading: &str| -> usize {
+        let named = sections.iter().filter(|section| section.heading == heading);
+        named.map(Section::block_count).sum()
+    };
+    let changed = rows()
+        .filter(|row| found(row.1) != row.2)
+        .map(|(_, heading, count, coverage)| {
+            let coverage = match coverage {
+                Run(test) => format!("{test:?} runs"),
+                Exempt(reason) => format!("the exemption ({reason}) covers"),
+            };
+            format!(
+                "{page}: '{heading}' has {} shell blocks, but {coverage} {count}",
+                found(heading)
+            )
+        });
+    let unlisted = sections
+        .iter()
+        .filter(|section| section.block_count() > 0 && rows().all(|row| row.1 != section.heading))
+        .map(|section| format!("{page}: no test runs the commands of '{}'", section.heading));
+    changed.chain(unlisted).collect()
+}
+
+#[test]
+fn every_shell_block_is_run_or_exempt() -> Result<()> {
+    let mut pages: Vec<String> = BLOCKS.iter().map(|row| row.0.to_owned()).collect();
+    for entry in std::fs::read_dir(page::directory())? {
+        pages.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    pages.sort();
+    pages.dedup();
+    let mut wrong = Vec::new();
+    for page in pages.iter().filter(|page| *page != EXEMPT_PAGE) {
+        wrong.extend(differences(page, &page::sections(page)?));
+    }
+    ensure!(wrong.is_empty(), "update BLOCKS in {}:\n{}", file!(), wrong.join("\n"));
+    Ok(())
+}
+
+#[test]
+fn a_new_block_is_noticed() -> Result<()> {
+    let text = std::fs::read_to_string(page::directory().join("resources.md"))?;
+    for (addition, count) in [
+        ("```sh\ntrue\n```", 1),
+        ("## New\n1. Step:\n   ```\n   true\n   ```", 1),
+        ("```yaml\n# a comment\n```", 0),
+    ] {
+        let found = differences("resources.md", &page::parse("resources.md", &(text.clone() + addition)));
+        ensure!(found.len() == count, "{addition}: {found:?}");
+    }
+    Ok(())
+}
