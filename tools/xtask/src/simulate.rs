@@ -15,6 +15,8 @@ const PROFILE: &str = "simulation";
 const BOUNDED_PROFILE: &str = "bounded";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=2001", "--seeds=1500", "--minutes=2"];
+/// The same with real agents and an operator.
+const LIFECYCLE_SEEDS: &[&str] = &["--seed=1000000", "--seeds=600", "--minutes=2"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "snapshot-not-synced",
@@ -43,6 +45,12 @@ const CHEAP_BUGS: &[&str] = &[
     "zk-reader-expires",
     "zk-event-lost",
     "zk-missed-change-ignored",
+    "agent-shutdown-outlives",
+    "agent-exit-unreported",
+    "agent-executor-unreported",
+    "agent-volume-wiped",
+    "agent-kill-ignored",
+    "agent-process-left",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.
@@ -62,12 +70,13 @@ pub(crate) fn bounded() -> Result<(u64, u64)> {
     let program = build(BOUNDED_PROFILE)?;
     let unit = shell::succeeds(&mut cargo(&["test", "--quiet", "--profile", BOUNDED_PROFILE]))?;
     let seeds = shell::succeeds(Command::new(&program).arg("many").args(SEEDS))?;
+    let lifecycle = shell::succeeds(Command::new(&program).arg("many").args(LIFECYCLE_SEEDS))?;
     let mut planted = shell::succeeds(Command::new(&program).arg("planted").args(CHEAP_SEEDS).args(CHEAP_BUGS))?;
     for (bug, faults) in BUGS_OF_FAULTS {
         let mut command = Command::new(&program);
         planted &= shell::succeeds(command.arg("planted").args(CHEAP_SEEDS).args([bug, faults]))?;
     }
-    let results = [unit, seeds, planted];
+    let results = [unit, seeds, lifecycle, planted];
     let passed = results.iter().filter(|passed| **passed).count() as u64;
     Ok((passed, results.len() as u64 - passed))
 }

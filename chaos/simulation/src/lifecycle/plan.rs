@@ -75,6 +75,8 @@ impl LifecyclePlan {
             settings.absence = (millis(4_000), millis(8_000));
             settings.failover_timeout = millis(4_000);
             settings.poll = millis(300);
+            // Enough for the backoff that an update reaches in so short a run, and for the master's follow-up.
+            settings.bound = Duration::from_secs(150);
         }
         LifecyclePlan {
             settings,
