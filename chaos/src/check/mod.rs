@@ -16,6 +16,7 @@ mod heals;
 mod kills_arrive;
 mod launch_once;
 mod leaderships_in_order;
+pub(crate) mod lifecycle;
 mod linearizable;
 pub(crate) mod liveness;
 mod offers;
@@ -100,7 +101,7 @@ pub fn check(history: &History) -> Vec<Verdict> {
             _ => (rule.judge)(&facts),
         },
     };
-    RULES.iter().map(judge).collect()
+    RULES.iter().map(judge).chain(lifecycle::verdicts(history)).collect()
 }
 
 fn cut_off(missing: u64) -> Finding {

@@ -167,10 +167,12 @@ impl Verdicts {
         {
             not_valid.push("no check had any data".to_owned());
         }
+        let mut defects = history.remarks(RemarkKind::Defect);
+        defects.retain(|text| !super::lifecycle::is_violation(text));
         Verdicts {
             verdicts,
             acknowledged,
-            defects: history.remarks(RemarkKind::Defect),
+            defects,
             not_valid,
         }
     }

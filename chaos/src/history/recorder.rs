@@ -41,6 +41,8 @@ struct State {
     file: Option<Box<dyn Write + Send>>,
     /// The first failure to write; reported by [`Recorder::finish`].
     failed: Option<io::Error>,
+    /// See [`Recorder::seal`].
+    is_sealed: bool,
 }
 
 struct Open {
@@ -67,6 +69,7 @@ impl Recorder {
                 progress: Progress::default(),
                 file: None,
                 failed: None,
+                is_sealed: false,
             }),
         }))
     }
@@ -137,17 +140,20 @@ impl Recorder {
         state.close(id, returned, outcome);
     }
 
+    /// Ends what the checkers see: open calls become unknown, and only coverage and remarks are recorded from now on.
+    pub(crate) fn seal(&self) {
+        let mut state = self.state();
+        state.close_all();
+        state.is_sealed = true;
+    }
+
     /// Ends the history: open calls become unknown. Returns all of it.
     ///
     /// # Errors
     /// The first failure to write the file.
     pub fn finish(&self) -> io::Result<History> {
         let mut state = self.state();
-        let open: Vec<CallId> = state.open.keys().copied().collect();
-        for id in open {
-            let reason = "still open when the run ended".to_owned();
-            state.close(id, None, Outcome::Unknown { reason });
-        }
+        state.close_all();
         if let Some(error) = state.failed.take() {
             return Err(error);
         }
@@ -161,6 +167,14 @@ impl Recorder {
 }
 
 impl State {
+    fn close_all(&mut self) {
+        let open: Vec<CallId> = self.open.keys().copied().collect();
+        for id in open {
+            let reason = "still open when the run ended".to_owned();
+            self.close(id, None, Outcome::Unknown { reason });
+        }
+    }
+
     fn close(&mut self, id: CallId, returned: Option<Micros>, outcome: Outcome) {
         let Some(open) = self.open.remove(&id) else {
             // Ended twice: the first answer counts.
@@ -177,6 +191,9 @@ impl State {
     }
 
     fn push(&mut self, record: Record) {
+        if self.is_sealed && !matches!(record, Record::Coverage(_) | Record::Remark(_)) {
+            return;
+        }
         if let Some(file) = &mut self.file
             && self.failed.is_none()
         {

@@ -2,6 +2,8 @@
 
 use futures_util::future::BoxFuture;
 
+use super::Operation;
+
 /// CPUs of a machine before any is added.
 pub const CPUS: u32 = 8;
 /// The other resources of a machine, in the syntax of `--resources`.
@@ -101,6 +103,11 @@ pub trait Fleet: Send + Sync + 'static {
     /// Additional environment of the tasks and executors on a machine.
     fn environment(&self, _machine: usize) -> Vec<(String, String)> {
         Vec::new()
+    }
+
+    /// Whether an operation has to wait for a later part of the run.
+    fn postpones(&self, _operation: Operation) -> bool {
+        false
     }
 
     /// Starts the agent unless it runs. If it refuses to start, the error is `Refused` with its message.

@@ -96,6 +96,8 @@ pub(super) struct MachineRecord {
     pub(super) agent_id: Option<String>,
     /// The agents of all offers.
     pub(super) agent_ids: BTreeSet<String>,
+    /// The agents that were marked gone, each with the [`Ledger::epoch`] in which that began.
+    pub(super) gone: BTreeSet<(String, u32)>,
     pub(super) added_cpus: u32,
     pub(super) runs_previous_release: bool,
     /// The error of the last attempt to start the agent.
@@ -210,8 +212,8 @@ impl Ledger {
         Problem {
             check,
             what: format!(
-                "task {id} ({kind:?}, {script:?}) of framework {framework_id} on {hostname} (agent {agent_id}): {what}. \
-                 Its framework saw: {history}"
+                "task {id} ({kind:?}, {script:?}) of framework {framework_id} on {hostname} (agent {agent_id}): \
+                 {what}. Its framework saw: {history}"
             ),
             targets: vec![hostname.clone(), task.framework.clone()],
         }

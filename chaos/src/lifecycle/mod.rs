@@ -47,6 +47,8 @@ pub struct Settings {
     pub tasks: usize,
     /// The operations to draw from.
     pub operations: Vec<Operation>,
+    /// Whether the operator continues after the faults until each of them has completed once.
+    pub completes_all: bool,
     /// Time before the first operation.
     pub warm_up: Duration,
     /// Mean time between the starts of two operations.
@@ -81,6 +83,7 @@ impl Settings {
             frameworks: 4,
             tasks: 4,
             operations: Operation::ALL.to_vec(),
+            completes_all: false,
             warm_up: Duration::from_secs(10),
             operation_pause: Duration::from_secs(6),
             launch_pause: Duration::from_secs(4),

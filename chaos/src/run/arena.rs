@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Encoding, MasterList, Operator};
 use futures_util::future::join_all;
 use serde::Deserialize;
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::Cluster;
@@ -68,6 +69,8 @@ pub(crate) struct Arena {
     pub(crate) framework_kills: FrameworkKills,
     /// Where clients find the masters.
     pub(crate) masters: MasterList,
+    /// Shared by the faults of masters and links, and taken exclusively by what needs a cluster without them.
+    pub(crate) calm: Arc<RwLock<()>>,
     /// How many were picked to be killed.
     victims: AtomicU64,
     /// Asks masters themselves, past their proxies.
@@ -97,6 +100,7 @@ impl Arena {
             disks,
             recorder,
             framework_kills: FrameworkKills::default(),
+            calm: Arc::default(),
             victims: AtomicU64::new(0),
         })
     }

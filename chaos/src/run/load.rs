@@ -33,7 +33,7 @@ pub(crate) struct Load {
 }
 
 /// The network of a host that lives in this process, and the address at which it is there.
-fn seams(config: &Config, switchboard: &Arc<Switchboard>, host: Host) -> (Seams, Ipv4Addr) {
+pub(super) fn seams(config: &Config, switchboard: &Arc<Switchboard>, host: Host) -> (Seams, Ipv4Addr) {
     // Somebody else's cluster with TLS: its network is not ours to hurt.
     let given = config.cluster.as_ref().map(MasterList::seams);
     if let Some(seams) = given.filter(|seams| seams.network.unencrypted().is_some()) {

@@ -8,6 +8,9 @@
 //!   └ masters, agents, the first leader, the load
 //! ```
 //!
+//! With a [`Lifecycle`], an operator works beside the faults. After the end it restores the masters under further faults,
+//! which the history does not show, and then runs its own checks.
+//!
 //! A failure of this harness is an error, never a verdict. Must never touch a process it did not start, nor any network but
 //! the loopback device and those it made; a cluster that is given is only used, and hurt only by its operator's own hook.
 
@@ -19,6 +22,7 @@ mod disks;
 mod faults;
 mod load;
 mod machine;
+mod machines;
 mod nemesis;
 mod network;
 mod preparation;
@@ -34,7 +38,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use seams::Peek;
-use tokio::sync::watch;
+use tokio::sync::{RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep};
 
 use self::arena::Arena;
@@ -45,6 +49,8 @@ pub use self::disks::serve_volume;
 use self::faults::Surroundings;
 use self::load::Load;
 pub use self::machine::{Home, enter_name_spaces};
+pub use self::machines::Lifecycle;
+use self::machines::{Operating, RealFleet};
 use self::nemesis::{Nemesis, Tally};
 pub use self::network::NetworkKind;
 use self::network::Switchboard;
@@ -55,7 +61,8 @@ use crate::fault::FaultKind;
 use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
-use crate::workload::WorkloadKind;
+use crate::lifecycle::{FleetError, Report};
+use crate::workload::{Workload, WorkloadKind};
 
 /// A cluster on one machine elects within a second; this bounds a start on a machine that is busy with other things.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -65,6 +72,9 @@ const EQUAL_LIMIT: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_secs(2);
 /// Time under load after the last one, in which writes have to succeed.
 const HEALED: Duration = Duration::from_secs(8);
+
+/// After the end, faults go on for this share of the duration, while the operator restores backups.
+const RESTORES_SHARE: u32 = 4;
 
 /// How often whoever waits hears how far the run has come.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -164,8 +174,26 @@ pub async fn run_workloads(
     stop: watch::Receiver<bool>,
     tell: impl Fn(Progress),
 ) -> Result<Outcome> {
-    let has_default_load = workloads.is_empty() && config.workloads.is_empty();
-    let workloads = config.chosen_workloads(workloads);
+    run_with(config, workloads, None, stop, tell).await
+}
+
+/// Like [`run_workloads`]. With `lifecycle`, the real agents belong to an operator instead of the workloads and faults.
+///
+/// # Errors
+/// The harness failed: nothing is known about the cluster.
+pub async fn run_with(
+    config: Config,
+    workloads: &[WorkloadKind],
+    lifecycle: Option<&Lifecycle>,
+    stop: watch::Receiver<bool>,
+    tell: impl Fn(Progress),
+) -> Result<Outcome> {
+    let has_default_load = workloads.is_empty() && config.workloads.is_empty() && lifecycle.is_none();
+    let mut workloads = config.chosen_workloads(workloads);
+    if let Some(lifecycle) = lifecycle {
+        workloads.retain(|kind| *kind != WorkloadKind::Mesos(Workload::Upkeep));
+        lifecycle.left_out(&config, &workloads)?;
+    }
     let has_store = workloads.iter().any(WorkloadKind::needs_store);
     let config = Arc::new(config);
     let kinds = faults_of(&config)?.kinds;
@@ -176,13 +204,17 @@ pub async fn run_workloads(
     let around = look(config.network)?;
     let environment = preparation::clocks(&config, &kinds, &around)?;
     let wires = preparation::wires(&config).await?;
-    let cluster = Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment, has_store).await?;
+    let mut cluster =
+        Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment, has_store).await?;
+    let operated = lifecycle.map(|lifecycle| (lifecycle, std::mem::take(&mut cluster.agents)));
     let disks = preparation::disks(&config, &kinds, &around).await?;
     let arena = Arena::new(Arc::clone(&config), cluster, switchboard, wires, disks, recorder)?;
     let arena = Arc::new(arena);
+    let fleet = operated.map(|(lifecycle, agents)| RealFleet::new(Arc::clone(&arena), agents, lifecycle).map(Arc::new));
+    let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
-        phases = phases(&arena, kinds.clone(), &workloads, stop) => phases,
+        phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), stop) => phases,
         () = sampler.run() => unreachable!("the sampler goes on for ever"),
         () = arena.cluster.keep() => unreachable!("the keeper goes on for ever"),
         error = arena.enforce() => Err(error),
@@ -190,6 +222,9 @@ pub async fn run_workloads(
     };
     arena.switchboard.heal();
     let mut ended = arena.cluster.end().await;
+    if let Some(fleet) = &fleet {
+        ended = ended.and(fleet.end().await);
+    }
     for disk in &arena.disks {
         ended = ended.and(disk.end().await);
     }
@@ -215,6 +250,7 @@ pub async fn run_workloads(
     );
     let mut defects = tally.defects;
     defects.extend(arena.cluster.deaths());
+    defects.extend(fleet.iter().flat_map(|fleet| fleet.deaths()));
     defects.extend(machine::panics(&config.directory));
     remark(&arena.recorder, RemarkKind::Defect, defects);
     remark(&arena.recorder, RemarkKind::NotValid, not_valid);
@@ -277,6 +313,7 @@ async fn phases(
     arena: &Arc<Arena>,
     kinds: Vec<FaultKind>,
     workloads: &[WorkloadKind],
+    fleet: Option<&Arc<RealFleet>>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(Tally, Vec<String>)> {
     let mut not_valid = Vec::new();
@@ -287,32 +324,72 @@ async fn phases(
         _ = stop.wait_for(|stop| *stop) => bail!("interrupted before the cluster had started"),
     }
     let mut load = Load::start(arena, workloads).await?;
-    let tally = tokio::select! {
-        tally = hurt_and_heal(arena, kinds, &mut stop) => tally,
+    let operating = fleet.map(|fleet| (fleet, fleet.start()));
+    let (mut tally, calm) = tokio::select! {
+        healed = hurt_and_heal(arena, kinds.clone(), &mut stop) => healed,
         error = load.failed() => return Err(error),
     };
     begin_phase(arena, Phase::End);
     load.end().await?;
+    if let Some((fleet, operating)) = operating.filter(|_| !*stop.peek()) {
+        arena.recorder.seal();
+        drop(calm);
+        let mut interrupted = stop.clone();
+        tokio::select! {
+            report = restore_and_check(arena, kinds, fleet, operating, &mut tally, &stop) => {
+                not_valid.extend(fleet.record(&report?)?);
+            }
+            _ = interrupted.wait_for(|stop| *stop) => {}
+        }
+    }
     if *stop.peek() {
         not_valid.push("interrupted".to_owned());
     }
     Ok((tally, not_valid))
 }
 
-/// The two phases under load.
-async fn hurt_and_heal(arena: &Arc<Arena>, kinds: Vec<FaultKind>, stop: &mut watch::Receiver<bool>) -> Tally {
+/// The part of a run that follows its history.
+async fn restore_and_check(
+    arena: &Arc<Arena>,
+    kinds: Vec<FaultKind>,
+    fleet: &RealFleet,
+    operating: Operating,
+    tally: &mut Tally,
+    stop: &watch::Receiver<bool>,
+) -> Result<Report> {
+    if fleet.allow_restores() {
+        let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(!arena.config.seed));
+        let more = nemesis.run(arena.config.duration / RESTORES_SHARE, stop).await;
+        tally.defects.extend(more.defects);
+        tally.failures.extend(more.failures);
+        arena.switchboard.heal();
+    }
+    match fleet.upgrade_masters().await {
+        Err(FleetError::Defect(sentence)) => tally.defects.push(sentence),
+        upgraded => upgraded?,
+    }
+    operating.check().await
+}
+
+/// The two phases under load. The guard keeps the operator away from the healed masters.
+async fn hurt_and_heal<'a>(
+    arena: &'a Arc<Arena>,
+    kinds: Vec<FaultKind>,
+    stop: &mut watch::Receiver<bool>,
+) -> (Tally, RwLockWriteGuard<'a, ()>) {
     pause(CALM, stop).await;
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
     let mut tally = nemesis.run(arena.config.duration, stop).await;
     arena.switchboard.heal();
+    let calm = arena.calm.write().await;
     begin_phase(arena, Phase::Healed);
     let is_equal = tokio::join!(await_equal(arena), pause(HEALED, stop)).0;
     if !is_equal {
         let sentence = format!("the replicas have not converged {EQUAL_LIMIT:?} after all faults ended");
         tally.defects.push(sentence);
     }
-    tally
+    (tally, calm)
 }
 
 fn begin_phase(arena: &Arena, phase: Phase) {

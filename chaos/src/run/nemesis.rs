@@ -147,13 +147,21 @@ impl Nemesis {
         for _ in 0..self.deck.len() {
             let Some(kind) = self.deck.pop_front() else { return };
             let lane = faults::lane(kind);
-            if !self.is_free(lane) {
+            let calm = Arc::clone(&self.arena.calm).try_read_owned().ok();
+            if !self.is_free(lane) || (calm.is_none() && lane != Lane::Others) {
                 self.deck.push_back(kind);
                 continue;
             }
             let dice = self.dice.split();
             match faults::begin(kind, &self.arena, dice).await {
-                Ok(begun) => return self.hold(kind, lane, begun, hold_no_more.clone()),
+                Ok(mut begun) => {
+                    let (end, calm) = (begun.end, calm.filter(|_| lane != Lane::Others));
+                    begun.end = Box::pin(async move {
+                        let _until_it_has_ended = calm;
+                        end.await
+                    });
+                    return self.hold(kind, lane, begun, hold_no_more.clone());
+                }
                 Err(FaultError::NotNow(reason)) => {
                     tracing::debug!(%kind, reason, "fault postponed");
                     lock(&self.tally).not_possible.insert(kind, reason);

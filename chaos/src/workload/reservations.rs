@@ -166,6 +166,7 @@ impl Client {
         let agents = answer.get_agents.map(|agents| agents.agents).unwrap_or_default();
         let mut ids: Vec<String> = agents
             .into_iter()
+            .filter(|agent| !agent.agent_info.hostname.starts_with(super::OPERATED_HOSTS))
             .filter_map(|agent| agent.agent_info.id.map(|id| id.value))
             .collect();
         ids.sort();

@@ -292,6 +292,7 @@ impl Life<'_> {
     fn take(&mut self, event: Event, is_closing: bool) {
         for offer in event.offers.into_iter().flat_map(|offers| offers.offers) {
             let is_free = self.doing.is_none() && !is_closing && self.next <= Instant::now();
+            let is_free = is_free && !offer.hostname.starts_with(super::OPERATED_HOSTS);
             match is_free.then(|| self.draw_operation(&offer)).flatten() {
                 Some((operation, after)) => self.begin(offer, operation, after),
                 None => self.decline(offer),
@@ -314,8 +315,11 @@ impl Life<'_> {
     /// Others need what it has no use for.
     fn decline(&mut self, offer: Offer) {
         let pause = self.next.saturating_duration_since(Instant::now());
-        let filters = Filters {
-            refuse_seconds: Some(pause.as_secs_f64().max(0.05)),
+        let filters = match offer.hostname.starts_with(super::OPERATED_HOSTS) {
+            true => super::FOREIGN_OFFER,
+            false => Filters {
+                refuse_seconds: Some(pause.as_secs_f64().max(0.05)),
+            },
         };
         let scheduler = self.scheduler.clone();
         self.calls.spawn(async move {

@@ -1,6 +1,8 @@
 //! `mesoraft chaos` as an operator and a pipeline use it: bounded runs of real processes with kills of the
 //! leading master, and what it says when it is asked for nonsense.
 
+mod lifecycle;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -23,7 +25,12 @@ const RUN: Duration = Duration::from_secs(840);
 
 /// Runs `mesoraft chaos` to its end.
 fn chaos(arguments: &[&str], bound: Duration) -> Result<Output> {
+    chaos_with(&[], arguments, bound)
+}
+
+fn chaos_with(environment: &[(&str, &str)], arguments: &[&str], bound: Duration) -> Result<Output> {
     let child = Command::new(binary()?)
+        .envs(environment.iter().copied())
         .arg("chaos")
         .args(arguments)
         .stdin(Stdio::null())

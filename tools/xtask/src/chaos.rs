@@ -1,4 +1,5 @@
-//! `chaos`: long runs of real processes, in pieces, with 3 and with 5 masters in turn.
+//! `chaos`: long runs of real processes, in pieces, with 3 and with 5 masters in turn. The real agents of
+//! every other pair of pieces, beginning with the first, are under the lifecycle operator.
 //!
 //! A piece that could not be judged is neither a pass nor a violation, and fails the whole all the same.
 
@@ -17,11 +18,14 @@ const PIECE_MINUTES_MAX: u64 = 15;
 /// Masters of the pieces, in turn.
 const MASTERS: [u32; 2] = [3, 5];
 
+const LIFECYCLE: &str = "--lifecycle";
+
 /// What was seen of one piece.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Piece {
     masters: u32,
     minutes: u64,
+    has_operator: bool,
     faults: String,
     verdict: Option<String>,
     succeeded: bool,
@@ -39,7 +43,11 @@ impl Piece {
     fn line(&self) -> String {
         let verdict = self.verdict.as_deref().unwrap_or("no verdict: the harness failed");
         let faults = if self.faults.is_empty() { "-" } else { &self.faults };
-        format!("{:>7}  {:>7}  {:>6}  {verdict}", self.masters, self.minutes, faults)
+        let operator = if self.has_operator { "yes" } else { "no" };
+        format!(
+            "{:>7}  {:>7}  {operator:>9}  {faults:>6}  {verdict}",
+            self.masters, self.minutes
+        )
     }
 }
 
@@ -65,7 +73,7 @@ pub(crate) fn chaos(arguments: &[String]) -> Result<bool> {
         pieces.push(run(&folder, number + 1, masters, minutes, &rest)?);
     }
     let took = begin.elapsed().div_duration_f64(Duration::from_secs(60));
-    println!("\nafter {took:.1} minutes\n\nmasters  minutes  faults  verdict");
+    println!("\nafter {took:.1} minutes\n\nmasters  minutes  lifecycle  faults  verdict");
     for piece in &pieces {
         println!("{}", piece.line());
     }
@@ -108,6 +116,14 @@ fn pieces_of(minutes: u64) -> Vec<(u32, u64)> {
     (0..count).map(piece).collect()
 }
 
+/// Whether the piece with this number, from 1, runs with the operator. The others keep the workload `upkeep`, and run the
+/// workloads on the real agents too.
+fn has_operator(number: usize, flags: &[String]) -> bool {
+    let excludes = |flag: &String| flag.contains("namespaces") || flag.contains("upkeep");
+    let is_its_turn = ((number - 1) / MASTERS.len()).is_multiple_of(2);
+    flags.iter().any(|flag| flag == LIFECYCLE) || (is_its_turn && !flags.iter().any(excludes))
+}
+
 fn run(folder: &Path, number: usize, masters: u32, minutes: u64, rest: &[String]) -> Result<Piece> {
     let file = |suffix: &str| -> PathBuf { folder.join(format!("{number}-{masters}-masters{suffix}")) };
     let work = file("-data");
@@ -127,9 +143,14 @@ fn run(folder: &Path, number: usize, masters: u32, minutes: u64, rest: &[String]
             shell::target().join("debug/mesoraft").display()
         ))
         .args(rest);
+    let has_operator = has_operator(number, rest);
+    if has_operator && !rest.iter().any(|flag| flag == LIFECYCLE) {
+        command.arg(LIFECYCLE);
+    }
     let mut piece = Piece {
         masters,
         minutes,
+        has_operator,
         ..Piece::default()
     };
     piece.succeeded = shell::watched(&mut command, |line| piece.see(line))?;
@@ -151,6 +172,14 @@ mod tests {
             hours.iter().filter(|(masters, _)| *masters == 5).count() * 2,
             hours.len()
         );
+    }
+
+    #[test]
+    fn every_other_pair_of_pieces_has_the_operator_unless_a_flag_excludes_it() {
+        let pieces = [1, 2, 3, 4, 5].map(|number| has_operator(number, &[]));
+        assert_eq!(pieces, [true, true, false, false, true]);
+        assert!(!has_operator(1, &["--network=namespaces".to_owned()]));
+        assert!(has_operator(3, &[LIFECYCLE.to_owned()]));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! A framework that behaves like a good real one, and its successors after each removal.
 //!
-//! It acknowledges updates, reconciles after subscribing, and retries calls whose outcome is unknown. It never times out
-//! a launch, repeats an accepted kill or polls a task that it believes to be running, since that would hide a request or
-//! an update that was dropped.
+//! It acknowledges updates, reconciles after subscribing, and retries calls whose outcome is unknown. It never times
+//! out a launch, repeats an accepted kill or polls a task that it believes to be running, since that would hide a
+//! request or an update that was dropped.
 
 mod calls;
 mod driver;
@@ -143,7 +143,8 @@ impl Framework {
                 notice = self.connection.next() => self.notice(notice).await,
                 () = sleep_until(work_at), if self.stage == Stage::Working => {
                     self.work().await;
-                    work_at = Instant::now() + self.draw.duration(Duration::ZERO, self.context.settings.launch_pause * 2);
+                    let longest = self.context.settings.launch_pause * 2;
+                    work_at = Instant::now() + self.draw.duration(Duration::ZERO, longest);
                 }
                 () = sleep_until(retry_at) => {
                     self.retry().await;

@@ -7,7 +7,8 @@ mod agents;
 mod cluster;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,6 +68,18 @@ operations! {
     Restore = "restore", "Saves a backup, and later restores the masters from it.";
 }
 
+impl FromStr for Operation {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Operation, String> {
+        let found = Operation::ALL.iter().find(|operation| operation.name() == name);
+        found.copied().ok_or_else(|| {
+            let names: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
+            format!("unknown operation '{name}'; expected one of: {}", names.join(", "))
+        })
+    }
+}
+
 /// Something that only one operation at a time can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
@@ -95,6 +108,7 @@ struct InFlight {
     tasks: JoinSet<usize>,
     names: BTreeMap<usize, (Operation, String)>,
     started: usize,
+    kinds_started: BTreeSet<Operation>,
 }
 
 impl Operator {
@@ -136,6 +150,15 @@ impl Operator {
                 self.start_one(&mut deck, &mut draw, &mut in_flight);
             }
         }
+        let deadline = Instant::now() + settings.bound;
+        while settings.completes_all && Instant::now() < deadline {
+            let mut missing = self.never_completed();
+            if missing.is_empty() {
+                break;
+            }
+            self.start_one(&mut missing, &mut draw, &mut in_flight);
+            sleep(settings.operation_pause).await;
+        }
         self.context.step(MASTERS, "the faults have ended");
         self.enter(Stage::Idle).await;
         // The previous release has the defects that this one fixes, so it is not held to the checks.
@@ -143,6 +166,15 @@ impl Operator {
             self.spawn(Operation::Upgrade, machine, None, draw.clone(), &mut in_flight);
         }
         self.complete(in_flight).await
+    }
+
+    /// None once the run has a violation.
+    fn never_completed(&self) -> Vec<Operation> {
+        let report = &self.context.ledger().report;
+        let has = |outcome: &str, it: &Operation| report.counts.contains_key(&format!("{outcome}/{}", it.name()));
+        let mut missing = self.context.settings.operations.clone();
+        missing.retain(|it| report.violations.is_empty() && !has("done", it) && !has("unsupported", it));
+        missing
     }
 
     async fn complete(&self, mut in_flight: InFlight) -> bool {
@@ -170,7 +202,10 @@ impl Operator {
     /// Starts a random operation of the deck that has a free target, if there is one.
     fn start_one(self: &Arc<Self>, deck: &mut Vec<Operation>, draw: &mut Draw, in_flight: &mut InFlight) -> bool {
         let first = draw.below(deck.len());
-        for index in (first..deck.len()).chain(0..first) {
+        let mut order: Vec<usize> = (first..deck.len()).chain(0..first).collect();
+        // Every kind has its first turn as early as possible.
+        order.sort_by_key(|index| in_flight.kinds_started.contains(&deck[*index]));
+        for index in order {
             let operation = deck[index];
             let mut targets = self.targets(operation);
             while !targets.is_empty() {
@@ -189,6 +224,9 @@ impl Operator {
 
     /// The numbers of the machines or frameworks to which an operation applies.
     fn targets(&self, operation: Operation) -> Vec<usize> {
+        if self.context.fleet.postpones(operation) {
+            return Vec::new();
+        }
         let ledger = self.context.ledger();
         let short = Some(self.context.settings.failover_timeout);
         let (count, applies): (usize, &dyn Fn(usize) -> bool) = match (operation, lanes(operation, 0)[0]) {
@@ -221,6 +259,7 @@ impl Operator {
         };
         let number = in_flight.started;
         in_flight.started += 1;
+        in_flight.kinds_started.insert(operation);
         in_flight.names.insert(number, (operation, name.clone()));
         let this = Arc::clone(self);
         in_flight.tasks.spawn(async move {

@@ -73,6 +73,14 @@ impl Operator {
     }
 
     pub(super) async fn mark_gone(&self, machine: usize, agent: &str) {
+        {
+            let mut ledger = self.context.ledger();
+            let entry = (agent.to_owned(), ledger.epoch);
+            // A repetition would hide a call that had no effect.
+            if !ledger.machines[machine].gone.insert(entry) {
+                return;
+            }
+        }
         let attempt = || self.context.api.mark_agent_gone(agent.into());
         // It is rejected if the masters no longer know the agent.
         let what = format!("MARK_AGENT_GONE {agent}");
@@ -180,8 +188,8 @@ impl Operator {
         }
     }
 
-    /// Marks the former agents of a machine gone. After a restore or a call with an unknown outcome, and only then, it also
-    /// repeats what may have been undone, as the manual says. `current` is the id that the running agent reports.
+    /// Marks the former agents of a machine gone. After a restore or a call with an unknown outcome, and only then, it
+    /// also repeats what may have been undone, as the manual says. `current` is the id that the running agent reports.
     pub(in crate::lifecycle) async fn review_machine(&self, machine: usize, current: Option<&str>, view: &MasterView) {
         let (is_in_doubt, offered) = {
             let ledger = self.context.ledger();

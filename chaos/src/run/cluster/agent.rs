@@ -1,6 +1,7 @@
 //! An agent that is a process, behind a proxy.
 
 use std::fs;
+use std::process::ExitStatus;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -15,8 +16,8 @@ use crate::run::network::{Host, Proxy, Switchboard};
 /// One agent.
 pub(crate) struct Agent {
     pub(crate) place: usize,
-    address: AgentAddress,
-    launch: Launch,
+    pub(crate) address: AgentAddress,
+    pub(crate) launch: Launch,
     /// In front of it, unless it has an address of its own.
     proxy: Option<Proxy>,
     switchboard: Arc<Switchboard>,
@@ -58,13 +59,18 @@ impl Agent {
 
     /// Starts it, unless it runs. Its proxy is open from then on: what arrives too early is reset.
     pub(crate) async fn start(&self) -> Result<()> {
+        self.start_as(&self.launch).await
+    }
+
+    /// The same with another command line.
+    pub(crate) async fn start_as(&self, launch: &Launch) -> Result<()> {
         let mut process = self.process.lock().await;
         if process.is_some() {
             return Ok(());
         }
         let data = &self.address.data;
         fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
-        let started = self.launch.spawn()?;
+        let started = launch.spawn()?;
         self.switchboard
             .identities
             .started(started.pid(), Host::Agent(self.place));
@@ -83,14 +89,32 @@ impl Agent {
         let Some(process) = self.process.lock().await.take() else {
             return Ok(());
         };
+        self.disconnect(&process);
+        process.kill().await
+    }
+
+    fn disconnect(&self, process: &Process) {
         if let Some(proxy) = &self.proxy {
             proxy.close();
         }
         self.switchboard.identities.ended(process.pid());
-        process.kill().await
     }
 
-    /// SIGSTOP or SIGCONT.
+    /// Whether it was started, and neither killed nor found to have ended.
+    pub(crate) async fn is_started(&self) -> bool {
+        self.process.lock().await.is_some()
+    }
+
+    /// Takes the process away if it has ended: how, and its last words.
+    pub(crate) async fn take_ended(&self) -> Option<(ExitStatus, String)> {
+        let mut guard = self.process.lock().await;
+        let status = guard.as_mut()?.ended()?;
+        let process = guard.take()?;
+        self.disconnect(&process);
+        Some((status, process.last_words()))
+    }
+
+    /// Does nothing unless it is started.
     pub(crate) async fn signal(&self, signal: Signal) -> Result<()> {
         match self.process.lock().await.as_ref() {
             Some(process) => process.signal(signal),

@@ -144,10 +144,10 @@ pub(super) fn master_arguments(
 
 /// Where one real agent is.
 #[derive(Clone, Debug)]
-pub(super) struct AgentAddress {
-    pub(super) outward: SocketAddr,
+pub(crate) struct AgentAddress {
+    pub(crate) outward: SocketAddr,
     pub(super) ip: Ipv4Addr,
-    pub(super) data: PathBuf,
+    pub(crate) data: PathBuf,
 }
 
 impl AgentAddress {
@@ -171,7 +171,7 @@ impl AgentAddress {
     }
 
     /// Where the process itself listens.
-    pub(super) fn inner(&self) -> SocketAddr {
+    pub(crate) fn inner(&self) -> SocketAddr {
         (self.ip, self.outward.port()).into()
     }
 

@@ -29,6 +29,9 @@ const KEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// Limit of one command of an operator; it has limits of its own, which are shorter.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
+/// Restored masters answer no reconciliation for an agent that is gone until this expires; by default after ten minutes.
+const REREGISTER_TIMEOUT: &str = "--agent_reregister_timeout=20secs";
+
 /// Places for masters; none for a cluster that is given.
 pub(crate) fn places(config: &Config) -> usize {
     match config.cluster {
@@ -68,6 +71,8 @@ pub(crate) struct Cluster {
     deaths: Mutex<Vec<String>>,
     /// Variables of the environment of the master at each place, beyond those of the configuration.
     extra_environment: Vec<Vec<(String, String)>>,
+    /// Further flags of every master since a restore.
+    restored_flags: Mutex<Vec<String>>,
     /// What connects the processes, where that is the system itself.
     wires: Option<Arc<Wires>>,
 }
@@ -126,21 +131,46 @@ impl Cluster {
             programs: Mutex::new(programs),
             deaths: Mutex::default(),
             extra_environment,
+            restored_flags: Mutex::default(),
             wires,
         })
     }
 
     /// Starts masters and agents; does not wait for them.
     pub(crate) async fn start(&self) -> Result<()> {
-        for (master, node_id) in self.masters.iter().zip(1..).take(self.founders.len()) {
-            master.set_node_id(node_id);
-            self.start_master(master).await?;
-            master.keep(true);
-        }
+        self.start_founders(&[]).await?;
         for agent in &self.agents {
             agent.start().await?;
         }
         Ok(())
+    }
+
+    async fn start_founders(&self, flags: &[String]) -> Result<()> {
+        for (master, node_id) in self.masters.iter().zip(1..).take(self.founders.len()) {
+            master.set_node_id(node_id);
+            self.start_master_with(master, flags).await?;
+            master.keep(true);
+        }
+        Ok(())
+    }
+
+    /// Replaces all masters by new ones that start from a snapshot; does not wait for them.
+    pub(crate) async fn restore(&self, snapshot: &Path) -> Result<()> {
+        for master in &self.masters {
+            master.keep(false);
+            master.kill().await?;
+        }
+        for master in &self.masters {
+            master.wipe()?;
+            master.set_node_id(0);
+            self.set_program(master.place, &self.config.program);
+        }
+        let mut given = self.config.master_flags.iter();
+        if !given.any(|flag| flag.contains("_reregister_timeout")) {
+            *lock(&self.restored_flags) = vec![REREGISTER_TIMEOUT.to_owned()];
+        }
+        self.start_founders(&[format!("--initial_state={}", snapshot.display())])
+            .await
     }
 
     /// Where clients find all masters, `host:port,…`.
@@ -182,6 +212,10 @@ impl Cluster {
 
     /// Starts the master at its place as the member it is: a founder, or one that joins.
     pub(crate) async fn start_master(&self, master: &Master) -> Result<()> {
+        self.start_master_with(master, &[]).await
+    }
+
+    async fn start_master_with(&self, master: &Master, flags: &[String]) -> Result<()> {
         let node_id = master.node_id();
         let others = self.members().filter(|other| other.place != master.place);
         let others: Vec<SocketAddr> = others.map(|other| other.address.raft).collect();
@@ -191,11 +225,13 @@ impl Cluster {
         };
         let mut environment = self.config.environment.clone();
         environment.extend(self.extra_environment.get(master.place).into_iter().flatten().cloned());
+        let mut arguments = layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry);
+        arguments.extend(lock(&self.restored_flags).iter().chain(flags).cloned());
         let launch = Launch {
             name: master.name(),
             name_space: name_space(&self.wires, Host::Master(master.place)),
             program: self.program(master.place),
-            arguments: layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry),
+            arguments,
             environment,
             log: self.directory.join(format!("{}.log", master.name())),
         };
@@ -205,22 +241,27 @@ impl Cluster {
     /// Runs `mesoraft members` with these arguments, as an operator would.
     pub(crate) async fn members_command(&self, arguments: &[&str]) -> Result<Said> {
         let raft: Vec<String> = self.members().map(|member| member.address.raft.to_string()).collect();
+        let raft = format!("--raft={}", raft.join(","));
+        self.command(&[&["members", &raft], arguments].concat()).await
+    }
+
+    /// Runs a command of the program under test.
+    pub(crate) async fn command(&self, arguments: &[&str]) -> Result<Said> {
+        let name = format!("'mesoraft {}'", arguments.join(" "));
         let mut command = process::command(&self.config.program);
         command
-            .arg("members")
-            .arg(format!("--raft={}", raft.join(",")))
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let running = command
             .spawn()
-            .context("cannot start 'mesoraft members'")?
+            .with_context(|| format!("cannot start {name}"))?
             .wait_with_output();
         let Ok(output) = timeout(COMMAND_LIMIT, running).await else {
-            bail!("'mesoraft members {}' timed out", arguments.join(" "));
+            bail!("{name} timed out");
         };
-        let output = output.context("cannot wait for 'mesoraft members'")?;
+        let output = output.with_context(|| format!("cannot wait for {name}"))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         let (said, complained) = (text(&output.stdout), text(&output.stderr));
         Ok(Said {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 pub(crate) use self::availability::{Surroundings, unavailable};
+pub(crate) use self::upgrade::rolling_restart;
 use super::arena::Arena;
 use super::dice::Dice;
 use crate::conditions::Conditions;
@@ -173,7 +174,7 @@ pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Re
         K::RemoveMember => members::remove(arena, dice).await,
         K::ReplaceMember => members::replace(arena, dice).await,
         K::Wipe => members::wipe(arena, dice).await,
-        K::Upgrade => upgrade::begin(arena, dice).await,
+        K::Upgrade => Ok(upgrade::begin(arena, dice)),
         K::Corrupt => damage::corrupt(arena, dice).await,
         K::Snapshot => damage::snapshot(arena, dice).await,
         K::ClockJump => clock::jump(arena, dice).await,

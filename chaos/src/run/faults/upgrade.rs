@@ -1,5 +1,6 @@
 //! A rolling upgrade: every master is stopped in order and started as another build, one after the other.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +10,10 @@ use crate::run::arena::Arena;
 use crate::run::dice::Dice;
 
 /// Goes to the other build, or back to the first one; without another build it is a rolling restart.
-pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+pub(super) fn begin(arena: &Arc<Arena>, dice: Dice) -> Begun {
     let (first, other) = (&arena.config.program, &arena.config.other_program);
-    let mut places: Vec<usize> = arena.cluster.members().map(|master| master.place).collect();
-    dice.shuffle(&mut places);
-    let runs_other = places
-        .iter()
-        .any(|place| Some(&arena.cluster.program(*place)) == other.as_ref());
+    let mut members = arena.cluster.members();
+    let runs_other = members.any(|master| Some(&arena.cluster.program(master.place)) == other.as_ref());
     let to = match other {
         Some(other) if !runs_other => other.clone(),
         _ => first.clone(),
@@ -24,6 +22,22 @@ pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
         Some(_) => format!("to {}", to.display()),
         None => "to the same build".to_owned(),
     };
+    roll(arena, dice, to, detail)
+}
+
+/// Restarts every master as the build under test.
+pub(crate) fn rolling_restart(arena: &Arc<Arena>, dice: Dice) -> Begun {
+    roll(
+        arena,
+        dice,
+        arena.config.program.clone(),
+        "a rolling restart".to_owned(),
+    )
+}
+
+fn roll(arena: &Arc<Arena>, mut dice: Dice, to: PathBuf, detail: String) -> Begun {
+    let mut places: Vec<usize> = arena.cluster.members().map(|master| master.place).collect();
+    dice.shuffle(&mut places);
     let targets = places.iter().filter_map(|place| arena.cluster.masters.get(*place));
     let targets = targets.map(|master| master.name()).collect();
     let arena = Arc::clone(arena);
@@ -42,5 +56,5 @@ pub(super) async fn begin(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, F
         }
         failed.map_or(Ok(()), Err)
     };
-    Ok(Begun::new(targets, detail, Duration::ZERO, end))
+    Begun::new(targets, detail, Duration::ZERO, end)
 }

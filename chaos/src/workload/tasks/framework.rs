@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Encoding, Notice, Notices, Operator, Scheduler, SchedulerConfig};
 use proto::v1::scheduler::Event;
-use proto::v1::{FrameworkId, FrameworkInfo, Offer, TaskState, TaskStatus};
+use proto::v1::{FrameworkId, FrameworkInfo, Offer, OfferId, TaskState, TaskStatus};
 use seams::PeekAndUpdate;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -50,6 +50,8 @@ pub(super) struct State {
     leadership: String,
     /// Offers that can be used, oldest first, with the time they came.
     pub(super) offers: VecDeque<(Offer, Option<Instant>)>,
+    /// Offers of the lifecycle operator's agents, which are only declined.
+    pub(super) foreign: Vec<OfferId>,
     /// Offers that must not be honoured.
     pub(super) gone: VecDeque<Offer>,
     /// Tasks that have not ended, by id.
@@ -322,6 +324,10 @@ impl Framework {
         let Some(framework) = self.framework_id() else { return };
         for offer in event.offers.into_iter().flat_map(|offers| offers.offers) {
             let mut state = self.state();
+            if offer.hostname.starts_with(crate::workload::OPERATED_HOSTS) {
+                state.foreign.push(offer.id);
+                continue;
+            }
             self.scribe
                 .saw(&self.name, sights::offered(&framework, &offer, &state.leadership));
             state.offers.push_back((offer, Some(Instant::now())));

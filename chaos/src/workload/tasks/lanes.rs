@@ -71,6 +71,7 @@ pub(super) async fn act(framework: Arc<Framework>, lane: usize) -> Result<(), Ha
             () = lane.framework.world.stop.cancelled() => return Ok(()),
             () = sleep(draw.duration(Duration::ZERO, mean * 2)) => {}
         }
+        lane.decline_foreign_offers().await;
         lane.decline_old_offers().await;
         match ACTIONS[draw.weighted(&weights)].0 {
             Action::Launch => lane.launch(&mut draw).await,
@@ -314,6 +315,13 @@ impl Lane {
         };
         let ids = old.into_iter().map(|offer| offer.id).collect();
         note(scheduler.decline(ids, Some(filters)).await);
+    }
+
+    async fn decline_foreign_offers(&self) {
+        let ids = std::mem::take(&mut self.framework.state().foreign);
+        if let Some((scheduler, _)) = self.framework.scheduler().filter(|_| !ids.is_empty()) {
+            note(scheduler.decline(ids, Some(crate::workload::FOREIGN_OFFER)).await);
+        }
     }
 
     /// Kills a task, rather one that waits for it.

@@ -51,6 +51,9 @@ enum Action {
         /// Mount point
         directory: PathBuf,
     },
+    /// Internal: the custom executor of a run with --lifecycle
+    #[command(hide = true)]
+    Executor,
 }
 
 /// How a command failed before there was a verdict.
@@ -65,6 +68,13 @@ impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         Failure::Harness(error)
     }
+}
+
+fn executor() -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let running = ::chaos::lifecycle::run_executor(seams::Seams::real(), std::env::vars().collect());
+    runtime.block_on(running).map_err(anyhow::Error::msg)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Does what is asked.
@@ -83,6 +93,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         Action::Volume { directory } => ::chaos::run::serve_volume(&directory)
             .map(|()| ExitCode::SUCCESS)
             .map_err(Failure::Harness),
+        Action::Executor => return executor(),
     };
     Ok(done.unwrap_or_else(|failure| match failure {
         Failure::BadInput(text) => {

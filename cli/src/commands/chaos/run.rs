@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::Context;
 use chaos::check::Conclusion;
 use chaos::fault::FaultKind;
-use chaos::history::Progress;
-use chaos::run::{Config, Deck, NetworkKind, UsageError};
+use chaos::history::{History, Progress, Record};
+use chaos::lifecycle::Operation;
+use chaos::run::{Config, Deck, Lifecycle, NetworkKind, UsageError};
 use chaos::workload::WorkloadKind;
 use client::{Encoding, MasterList, Operator};
 use seams::{Peek, Seams};
@@ -25,6 +26,9 @@ use crate::shutdown::StopSignals;
 /// Time in which a cluster that is there must name a leader.
 const CLUSTER_LIMIT: Duration = Duration::from_secs(10);
 
+/// Default of `--real_agents` with `--lifecycle`.
+const OPERATED_AGENTS: usize = 3;
+
 /// Flags of `chaos run`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -36,9 +40,28 @@ pub(super) struct Args {
     #[arg(long = "agents", value_name = "N", default_value_t = 10)]
     agents: usize,
 
-    /// Number of real agent processes
-    #[arg(long = "real_agents", value_name = "N", default_value_t = 0)]
-    real_agents: usize,
+    /// Number of real agent processes [default: 0, or 3 with --lifecycle]
+    #[arg(long = "real_agents", value_name = "N")]
+    real_agents: Option<usize>,
+
+    /// Also carry out routine operations on the real agents, on frameworks and on the masters, and check that everything
+    /// works again afterwards
+    #[arg(long = "lifecycle")]
+    lifecycle: bool,
+
+    /// Comma-separated operations of --lifecycle, such as stop,drain,restore [default: all available]
+    #[arg(
+        long = "operations",
+        value_name = "NAMES",
+        value_delimiter = ',',
+        requires = "lifecycle"
+    )]
+    operations: Vec<Operation>,
+
+    /// Time within which each stage of the checks of --lifecycle must pass, in seconds
+    #[arg(long = "settle_seconds", value_name = "S", default_value_t = 180, requires = "lifecycle",
+        value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    settle_seconds: u64,
 
     /// Network between masters and agents: 'proxies' (in-process proxies) or 'namespaces' (a network namespace and
     /// address per host, with packets dropped by nftables; needs root)
@@ -85,7 +108,7 @@ pub(super) struct Args {
     #[arg(long = "binary", value_name = "PATH")]
     binary: Option<PathBuf>,
 
-    /// A second mesoraft binary, for the 'upgrade' fault
+    /// A second mesoraft binary, for the 'upgrade' fault; with --lifecycle, also the release that agents are upgraded from
     #[arg(long = "other_binary", value_name = "PATH")]
     other_binary: Option<PathBuf>,
 
@@ -128,18 +151,25 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let report = args.report.clone();
     let is_directory_named = args.work_dir.is_some();
     let workloads = args.workloads.clone();
+    let bound = Duration::from_secs(args.settle_seconds);
+    let lifecycle = args.lifecycle.then(|| Lifecycle::new(args.operations.clone(), bound));
     let config = args.into_config()?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
     config.validate().map_err(bad)?;
     let deck = chaos::run::faults_of(&config).map_err(bad)?;
+    let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, &workloads));
+    let left_out = left_out.transpose().map_err(bad)?;
     announce(&config, &deck);
+    for (operation, reason) in left_out.into_iter().flatten() {
+        say(&format!("without the operation {}: {reason}", operation.name()));
+    }
     let (directory, history) = (config.directory.clone(), config.history.clone());
     // There may be other things in it.
     let is_history_of_named_directory = is_directory_named && history.starts_with(&directory);
     // Before there is any thread: what is mounted and connected from now on is gone with the last process of this run.
     let home = chaos::run::enter_name_spaces(config.network)?;
     let runtime = crate::commands::runtime()?;
-    let ended = runtime.block_on(run_until_stopped(config, &workloads));
+    let ended = runtime.block_on(run_until_stopped(config, &workloads, lifecycle.as_ref()));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
     home.come_back()?;
@@ -151,6 +181,9 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
         .map(|(kind, count)| format!("{kind} {count}"))
         .collect();
     say(&format!("faults: {}", faults.join(", ")));
+    if lifecycle.is_some() {
+        say(&format!("operations: {}", operations(&outcome.history).join(", ")));
+    }
     verdict::print(&verdicts);
     if let Some(folder) = &report {
         super::report::write(&outcome.history, &verdicts, folder)?;
@@ -163,6 +196,15 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     }
     say(&format!("history: {}", history.display()));
     Ok(ExitCode::from(conclusion.exit_code()))
+}
+
+/// The completed operations, each with its count.
+fn operations(history: &History) -> Vec<String> {
+    let counted = |record: &Record| match record {
+        Record::Coverage(it) => Some(format!("{} {}", it.name.strip_prefix("lifecycle/done/")?, it.count)),
+        _ => None,
+    };
+    history.records.iter().filter_map(counted).collect()
 }
 
 /// Removes the directory, but for the history if that is in it.
@@ -223,7 +265,11 @@ fn tell(progress: Progress) {
     ));
 }
 
-async fn run_until_stopped(config: Config, workloads: &[WorkloadKind]) -> Result<chaos::run::Outcome, Failure> {
+async fn run_until_stopped(
+    config: Config,
+    workloads: &[WorkloadKind],
+    lifecycle: Option<&Lifecycle>,
+) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
         crate::ports::check_masters(cluster)
@@ -238,7 +284,7 @@ async fn run_until_stopped(config: Config, workloads: &[WorkloadKind]) -> Result
         }
     }
     let (stop, stopped) = watch::channel(false);
-    let mut running = std::pin::pin!(chaos::run::run_workloads(config, workloads, stopped, tell));
+    let mut running = std::pin::pin!(chaos::run::run_with(config, workloads, lifecycle, stopped, tell));
     loop {
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
@@ -293,7 +339,9 @@ impl Args {
             masters: self.masters,
             master_flags: self.master_flags,
             hollow_agents: self.agents,
-            real_agents: self.real_agents,
+            real_agents: self
+                .real_agents
+                .unwrap_or(if self.lifecycle { OPERATED_AGENTS } else { 0 }),
             network: self.network,
             duration,
             leader_kills: self.leader_kills,

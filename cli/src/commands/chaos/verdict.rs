@@ -65,7 +65,7 @@ pub(super) fn print(verdicts: &Verdicts) {
         rows.push(vec![word.to_owned(), verdict.check.clone(), detail]);
     }
     table(&rows).iter().for_each(|line| say(line));
-    details.iter().for_each(|line| say(line));
+    details.iter().flat_map(|detail| detail.lines()).for_each(say);
     for defect in &verdicts.defects {
         say(&format!("VIOLATED  {defect}"));
     }

@@ -1,0 +1,48 @@
+//! The verdicts of the [lifecycle checks](crate::lifecycle). These look at the live cluster, so a history holds only
+//! their results: the number of items examined as coverage, and each violation as a remark.
+
+use super::verdict::{Finding, Findings, Verdict};
+use crate::history::{History, Record};
+use crate::lifecycle::Check;
+
+/// Followed by a check's name, the name of its coverage record.
+pub(crate) const EXAMINED: &str = "examined/";
+
+/// The text of the remark for a violation.
+pub(crate) fn remark(check: Check, what: &str) -> String {
+    format!("{}: {what}", check.name())
+}
+
+/// Whether a remark is reported through one of these verdicts.
+pub(super) fn is_violation(text: &str) -> bool {
+    Check::ALL.iter().any(|check| text.starts_with(&remark(*check, "")))
+}
+
+/// None for a run without the operator.
+pub(super) fn verdicts(history: &History) -> impl Iterator<Item = Verdict> {
+    Check::ALL.iter().filter_map(|check| {
+        let (mut examined, mut findings) = (None, Findings::default());
+        let prefix = remark(*check, "");
+        for (index, record) in history.records.iter().enumerate() {
+            match record {
+                Record::Coverage(it) if it.name.strip_prefix(EXAMINED) == Some(check.name()) => {
+                    examined = Some(it.count)
+                }
+                Record::Remark(it) => {
+                    if let Some(what) = it.text.strip_prefix(&prefix) {
+                        findings.violated(what.to_owned(), [index + 1]);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let finding = match (findings.finding(), examined?) {
+            (Finding::NothingToCheck, looked_at @ 1..) => Finding::Held { looked_at },
+            (finding, _) => finding,
+        };
+        Some(Verdict {
+            check: check.name().to_owned(),
+            finding,
+        })
+    })
+}

@@ -1,0 +1,270 @@
+//! The lifecycle operator on real processes: the run's real agents as its [`Fleet`].
+
+mod host;
+mod machine;
+mod masters;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures_util::future::BoxFuture;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use self::machine::RealMachine;
+use super::arena::Arena;
+use super::cluster::agent::Agent;
+use super::config::{Config, UsageError};
+use super::network::{Host, NetworkKind};
+use crate::check::lifecycle::{EXAMINED, remark};
+use crate::history::{Coverage, Record, Remark, RemarkKind};
+use crate::lifecycle::{
+    self, Check, Fleet, FleetError, FleetResult, Machine, MachineAction, MasterAction, Operation, Process, Report,
+    STARTS_VARIABLE, Settings,
+};
+use crate::workload::{Workload, WorkloadKind};
+
+/// The operator of a run.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Lifecycle {
+    /// The operations to draw from; empty for all that are available.
+    pub operations: Vec<Operation>,
+    /// Time within which each stage of the checks must pass.
+    pub bound: Duration,
+}
+
+impl Lifecycle {
+    /// An operator with these operations, or all, and this bound.
+    pub fn new(operations: Vec<Operation>, bound: Duration) -> Lifecycle {
+        Lifecycle { operations, bound }
+    }
+
+    /// The operations that are left out of a run, each with the reason.
+    ///
+    /// # Errors
+    /// The configuration does not allow an operator, or an operation that was requested by name.
+    pub fn left_out(
+        &self,
+        config: &Config,
+        workloads: &[WorkloadKind],
+    ) -> Result<Vec<(Operation, String)>, UsageError> {
+        let fail = |text: &str| Err(UsageError(text.to_owned()));
+        if config.cluster.is_some() || config.network != NetworkKind::Proxies {
+            return fail("--lifecycle cannot be used with --cluster or --network=namespaces");
+        }
+        if config.real_agents == 0 {
+            return fail("--lifecycle needs at least one real agent");
+        }
+        if workloads.contains(&WorkloadKind::Mesos(Workload::Upkeep)) {
+            return fail(
+                "--lifecycle cannot be used with the workload 'upkeep': both replace the maintenance schedule",
+            );
+        }
+        let mut left_out = Vec::new();
+        for operation in self.requested() {
+            match unavailable(*operation, config) {
+                Some(reason) if self.operations.is_empty() => left_out.push((*operation, reason.to_owned())),
+                Some(reason) => return fail(&format!("--operations={}: {reason}", operation.name())),
+                None => {}
+            }
+        }
+        Ok(left_out)
+    }
+
+    fn requested(&self) -> &[Operation] {
+        if self.operations.is_empty() {
+            Operation::ALL
+        } else {
+            &self.operations
+        }
+    }
+
+    /// The pace suits the masters of a run, which mark an agent unreachable after five seconds.
+    fn settings(&self, config: &Config) -> Settings {
+        let requested = self.requested().iter().copied();
+        let seconds = Duration::from_secs;
+        Settings {
+            operations: requested.filter(|it| unavailable(*it, config).is_none()).collect(),
+            completes_all: true,
+            warm_up: seconds(5),
+            operation_pause: seconds(2),
+            launch_pause: seconds(2),
+            hold: seconds(4),
+            absence: (seconds(7), seconds(12)),
+            failover_timeout: seconds(6),
+            poll: Duration::from_millis(250),
+            bound: self.bound,
+            ..Settings::new(config.seed)
+        }
+    }
+}
+
+fn unavailable(operation: Operation, config: &Config) -> Option<&'static str> {
+    match operation {
+        Operation::Upgrade if config.other_program.is_none() => Some("needs --other_binary"),
+        Operation::Upgrade if config.real_agents < 2 => Some("needs two real agents"),
+        Operation::FullDisk if !host::can_mount() => Some("needs root that may mount"),
+        _ => None,
+    }
+}
+
+/// The machines and masters of a run.
+pub(super) struct RealFleet {
+    arena: Arc<Arena>,
+    settings: Settings,
+    machines: Vec<RealMachine>,
+    /// A restore loses acknowledged writes, so it waits until the history is complete.
+    may_restore: AtomicBool,
+    /// Numbers the operations on masters, which the history lists among the faults.
+    next_fault: AtomicU64,
+}
+
+/// The operator and its frameworks at work.
+pub(super) struct Operating {
+    faults_end: CancellationToken,
+    task: JoinSet<Report>,
+}
+
+impl Operating {
+    /// Ends the operations and runs the checks.
+    pub(super) async fn check(mut self) -> Result<Report> {
+        self.faults_end.cancel();
+        let ended = self.task.join_next().await.context("the operator was not started")?;
+        ended.context("the operator failed")
+    }
+}
+
+impl RealFleet {
+    pub(super) fn new(arena: Arc<Arena>, agents: Vec<Agent>, lifecycle: &Lifecycle) -> Result<RealFleet> {
+        let settings = lifecycle.settings(&arena.config);
+        let has_small_disk = settings.operations.contains(&Operation::FullDisk);
+        let machine = |agent| RealMachine::new(agent, Arc::clone(&arena), has_small_disk);
+        Ok(RealFleet {
+            machines: agents.into_iter().map(machine).collect::<Result<_>>()?,
+            arena,
+            settings,
+            may_restore: AtomicBool::new(false),
+            next_fault: AtomicU64::new(u64::from(u32::MAX)),
+        })
+    }
+
+    pub(super) fn start(self: &Arc<Self>) -> Operating {
+        let arena = &self.arena;
+        let (seams, _) = super::load::seams(&arena.config, &arena.switchboard, Host::Clients);
+        let faults_end = CancellationToken::new();
+        let mut task = JoinSet::new();
+        let (fleet, masters, settings) = (Arc::clone(self), arena.masters.clone(), self.settings.clone());
+        task.spawn(lifecycle::run(fleet, masters, seams, settings, faults_end.clone()));
+        Operating { faults_end, task }
+    }
+
+    /// Allows restores from now on, and returns whether the run has any.
+    pub(super) fn allow_restores(&self) -> bool {
+        self.may_restore.store(true, Ordering::Relaxed);
+        self.settings.operations.contains(&Operation::Restore)
+    }
+
+    /// Removes the machines' processes, cgroups and mounts.
+    pub(super) async fn end(&self) -> Result<()> {
+        let mut result = Ok(());
+        for machine in &self.machines {
+            result = result.and(machine.end().await);
+        }
+        result
+    }
+
+    /// The exits of agents that nothing explains.
+    pub(super) fn deaths(&self) -> Vec<String> {
+        self.machines.iter().flat_map(RealMachine::deaths).collect()
+    }
+
+    /// Writes the results to the history and the steps to `operator.log`. Returns what makes the run inconclusive.
+    pub(super) fn record(&self, report: &Report) -> Result<Vec<String>> {
+        let recorder = &self.arena.recorder;
+        let steps: Vec<String> = report.steps.iter().map(|step| format!("{step}\n")).collect();
+        let log = self.arena.config.directory.join("operator.log");
+        fs::write(&log, steps.concat()).with_context(|| format!("cannot write {}", log.display()))?;
+        let counts = report.counts.iter();
+        let mut counts: BTreeMap<_, _> = counts.map(|(name, n)| (format!("lifecycle/{name}"), *n)).collect();
+        for check in Check::ALL {
+            let examined = report.examined.get(check).copied().unwrap_or(0);
+            counts.insert(format!("{EXAMINED}{}", check.name()), examined);
+        }
+        for (name, count) in counts {
+            recorder.record(Record::Coverage(Coverage { name, count }));
+        }
+        for violation in &report.violations {
+            recorder.record(Record::Remark(Remark {
+                kind: RemarkKind::Defect,
+                text: remark(violation.check, &report.explain(violation)),
+            }));
+        }
+        let names = self.settings.operations.iter().map(|it| it.name());
+        let missing = names.filter(|name| !report.counts.contains_key(&format!("done/{name}")));
+        let missing = missing.map(|name| format!("run too short: operation '{name}' never completed"));
+        let failures = report.failures.iter().map(|it| format!("the harness failed: {it}"));
+        Ok(failures.chain(missing).collect())
+    }
+}
+
+fn harness(error: anyhow::Error) -> FleetError {
+    FleetError::Harness(format!("{error:#}"))
+}
+
+impl Fleet for RealFleet {
+    fn machines(&self) -> Vec<Machine> {
+        self.machines.iter().map(RealMachine::describe).collect()
+    }
+
+    fn executor_command(&self) -> String {
+        let program = self.arena.config.harness.display().to_string();
+        format!("exec '{}' chaos executor", program.replace('\'', r"'\''"))
+    }
+
+    fn environment(&self, machine: usize) -> Vec<(String, String)> {
+        let starts = self.machines[machine].host.starts.display().to_string();
+        vec![(STARTS_VARIABLE.to_owned(), starts)]
+    }
+
+    fn postpones(&self, operation: Operation) -> bool {
+        operation == Operation::Restore && !self.may_restore.load(Ordering::Relaxed)
+    }
+
+    fn start_agent(&self, machine: usize) -> FleetResult<'_, ()> {
+        Box::pin(self.machines[machine].start())
+    }
+
+    fn agent_runs(&self, machine: usize) -> BoxFuture<'_, bool> {
+        Box::pin(self.machines[machine].runs())
+    }
+
+    fn on_machine(&self, machine: usize, action: MachineAction) -> FleetResult<'_, ()> {
+        Box::pin(self.machines[machine].act(action))
+    }
+
+    fn on_masters(&self, action: MasterAction) -> FleetResult<'_, ()> {
+        Box::pin(self.act_on_masters(action))
+    }
+
+    fn processes(&self, machine: usize) -> FleetResult<'_, Vec<Process>> {
+        Box::pin(self.machines[machine].on_host(|host| host.workloads()))
+    }
+
+    fn starts(&self, machine: usize) -> FleetResult<'_, Vec<String>> {
+        Box::pin(self.machines[machine].on_host(|host| host.started_tasks()))
+    }
+
+    fn read_volume<'a>(&'a self, machine: usize, role: &'a str, id: &'a str) -> FleetResult<'a, Option<String>> {
+        let (role, id) = (role.to_owned(), id.to_owned());
+        Box::pin(self.machines[machine].on_host(move |host| host.read_volume(&role, &id)))
+    }
+
+    fn leftovers(&self, machine: usize) -> FleetResult<'_, Vec<String>> {
+        Box::pin(self.machines[machine].on_host(|host| host.leftovers()))
+    }
+}
