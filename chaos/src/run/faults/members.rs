@@ -110,7 +110,23 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
         return Err(FaultError::Defect(sentence));
     }
     arena.recorder.end(call, Outcome::Ok { value: String::new() });
-    Ok(())
+    complete_promotion(arena, node_id).await
+}
+
+/// The leader lists a voter from the first step of its promotion on. Until the second, a quorum of the old voters is
+/// needed too, so no member may be lost for good. `members promote` returns after both.
+async fn complete_promotion(arena: &Arena, node_id: u64) -> Result<(), FaultError> {
+    let (node, mut last) = (node_id.to_string(), String::new());
+    for _ in 0..TRIES {
+        let said = arena.cluster.members_command(&["promote", &node]).await?;
+        if said.well {
+            return Ok(());
+        }
+        last = said.text;
+        sleep(PAUSE).await;
+    }
+    let sentence = format!("the promotion of node {node_id} does not complete: {last}");
+    Err(FaultError::Defect(sentence))
 }
 
 /// Leadership is handed to another master.
