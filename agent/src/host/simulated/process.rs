@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Machine;
 use crate::processes::Change;
-use crate::supervisor::spec::{Exit, FILE_VERSION, Phase, ProcessStatus};
+use crate::supervisor::spec::{Exit, Phase, ProcessStatus};
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
@@ -99,20 +99,8 @@ impl Process {
     /// grace period ends first. If the machine restarts, it ends without a report.
     pub async fn supervise(mut self, startup: Duration, shutdown: Duration, program: impl Future<Output = i32>) {
         let mut status = ProcessStatus {
-            version: FILE_VERSION,
-            phase: Phase::Running,
             pid: None,
-            start_ticks: None,
-            exit: None,
-            failure: None,
-            killed: false,
-            completion_time_reached: false,
-            memory_limit_reached: false,
-            healthy: None,
-            killed_as_unhealthy: false,
-            health_failure: None,
-            networks: Vec::new(),
-            check: None,
+            ..ProcessStatus::running(0)
         };
         sleep(startup).await;
         let exit = match self.kills.try_recv() {
