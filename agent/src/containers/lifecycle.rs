@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::containerd::messages::{
     self, Any, CreateTask, CreatedTask, Kill, Mounts, OneContainer, ProcessId, Runtime, Snapshot,
 };
-use super::containerd::shim::Shim;
+use super::containerd::shim::{self, Shim};
 use super::containerd::{CONTAINERS, Client, Error, SNAPSHOTS, TASKS, unless_not_found};
 use super::images::Image;
 use super::lease::Lease;
@@ -268,7 +268,12 @@ pub(super) fn remove(client: Option<&Client>, lease: &Lease) -> Result<(), Strin
     let client = client
         .ok_or("the agent was started without --containerd")?
         .with_timeout(REMOVAL_TIMEOUT);
-    unless_not_found(delete_task(&client, lease.id()))?;
+    match delete_task(&client, lease.id()) {
+        Err(Error::NotFound(_)) => {
+            shim::kill_orphans(&lease.id()).map_err(cannot("kill the shim of", &lease.directory))?
+        }
+        deleted => deleted?,
+    }
     unless_not_found(delete_record(&client, lease.id()))?;
     cgroup.as_ref().map_or(Ok(()), remove_cgroup)
 }

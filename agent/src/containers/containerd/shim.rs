@@ -2,10 +2,14 @@
 //!
 //! containerd cannot be relied on for it: when it starts, it deletes the tasks that have exited while it was down.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use prost::Message;
 use serde::Deserialize;
 
@@ -52,5 +56,59 @@ impl Shim {
             0 => Ok(u32::decode(&response.payload[..])?),
             _ => Err(io::Error::other(response.status.message)),
         }
+    }
+}
+
+/// Kills the shims of a container for which containerd has no task. It loses track of a shim whose start is cancelled,
+/// as when the caller dies, and that shim would never exit.
+pub(crate) fn kill_orphans(id: &str) -> io::Result<()> {
+    let mut killed = BTreeSet::new();
+    // Repeated, because a shim that is starting forks once.
+    loop {
+        let names = std::fs::read_dir("/proc")?.flatten();
+        let pids = names.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let found: Vec<i32> = pids.filter(|pid| is_shim_of(*pid, id) && killed.insert(*pid)).collect();
+        if found.is_empty() {
+            return Ok(());
+        }
+        for pid in found {
+            match kill(Pid::from_raw(pid), Signal::SIGKILL) {
+                Ok(()) | Err(Errno::ESRCH) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+fn is_shim_of(pid: i32, id: &str) -> bool {
+    // A process that has exited has neither.
+    let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    read("comm").starts_with("containerd-shim") && read("cmdline").contains(&format!("\0-id\0{id}\0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn only_the_shim_of_that_container_is_killed() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("containerd-shim-runc-v2");
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        let id = format!("test-{}", std::process::id());
+        let [mut orphan, mut other] = [id.clone(), format!("{id}0")].map(|id| {
+            let mut command = Command::new(&program);
+            command.args(["-c", "echo; read line; exit 0", "sh", "-id", &id]);
+            let mut shim = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            shim.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+            shim
+        });
+        kill_orphans(&id).unwrap();
+        // Waiting closes the input, on which a survivor exits.
+        assert_eq!(orphan.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));
+        assert!(other.wait().unwrap().success());
     }
 }
