@@ -92,6 +92,6 @@ pub(crate) fn conformance(arguments: &[String]) -> Result<bool> {
         .env("MESORAFT_BIN", binaries.join("mesoraft"))
         .env("MESORAFT_KUBE", kube);
     let is_done = shell::succeeds(&mut command)?;
-    println!("what came of each: {}", page.display());
+    println!("summary: {}\nevery result: {}", page.display(), results.display());
     Ok(is_done)
 }

@@ -76,22 +76,16 @@ impl Results {
             Some(reason) => format!("* {name}: {reason}\n"),
             None => format!("* {name}: `{}`\n", attempts.failures.join("`, `")),
         };
-        let mut left_out: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut left_out: BTreeMap<&str, usize> = BTreeMap::new();
         for (name, _) in self.those(false, false) {
             let why = reason(name).unwrap_or("not selected, not reached, or skipped by the test itself");
-            left_out.entry(why).or_default().push(format!("* {name}\n"));
+            *left_out.entry(why).or_default() += 1;
         }
-        let left_out = left_out
-            .iter()
-            .map(|(why, names)| format!("**{why}** ({})\n\n{}\n", names.len(), names.concat()));
-        let sections: [(&str, String); 4] = [
+        let left_out = left_out.iter().map(|(why, count)| format!("* {why} ({count})\n"));
+        let sections: [(&str, String); 3] = [
             ("Failed", self.those(false, true).map(failure).collect()),
             ("Passed after a failure", self.those(true, true).map(failure).collect()),
             ("Skipped", left_out.collect()),
-            (
-                "Passed",
-                self.those(true, false).map(|(name, _)| format!("* {name}\n")).collect(),
-            ),
         ];
         let mut page = format!(
             "# Conformance\n\nKubernetes 1.36.8 has {} `[Conformance]` tests: {self}.\n{about}\n",
