@@ -130,6 +130,11 @@ impl Task {
         is_terminal(self.state)
     }
 
+    /// The master has promised its framework that it does not run, without a word from its agent. `TASK_LOST` promises nothing.
+    pub fn was_declared_gone(&self) -> bool {
+        self.status_update_state.is_none() && matches!(self.state, TaskState::TaskGone | TaskState::TaskDropped)
+    }
+
     /// Whom it runs as.
     pub fn user(&self) -> TaskUser {
         TaskUser(self.details.clone())

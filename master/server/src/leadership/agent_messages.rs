@@ -149,6 +149,7 @@ impl Leadership {
             self.forward_status(&key.framework_id, message.update.clone());
         }
         self.add_cause(&agent_id, &mut message.update);
+        self.check_executor_after_restart(&agent_id, &message.update);
         let command = UpdateTaskStatus {
             agent_id,
             update: Encoded::new(&message.update),

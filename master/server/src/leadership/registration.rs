@@ -5,11 +5,14 @@
 //! not noticed would take the agent back from the next leader, with a registry that does not know what the agent did for that one.
 
 use libprocess::{Message, Upid};
-use master_core::command::AdmitAgent;
+use master_core::command::{AdmitAgent, KillTask};
 use master_core::ids::AgentId;
 use master_core::registry::uuid_bytes;
 use master_core::{CommandKind, decide, validate};
-use proto::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage};
+use proto::internal::{
+    MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, SlaveRegisteredMessage,
+    SlaveReregisteredMessage,
+};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -148,6 +151,7 @@ impl Leadership {
             return;
         }
         self.forget_former(message);
+        let kills = self.kills_of_revived_tasks(&agent_id, message);
         let version = uuid_bytes(message.resource_version_uuid.as_ref().map(|uuid| &*uuid.value));
         let is_continuous = self.connected_at(&agent_id) == Some(from)
             && (self.registry.agent(&agent_id)).is_some_and(|agent| agent.resource_version == version);
@@ -180,6 +184,34 @@ impl Leadership {
             Some(command) => self.propose(command, Pending::Reregister(reregistering)),
             None => self.confirm(Pending::Reregister(reregistering)),
         }
+        for kill in kills {
+            tracing::warn!(%from, task_id = %kill.task_id, "killing a task that runs although it was declared terminal");
+            self.propose(kill.into(), Pending::Nobody);
+        }
+    }
+
+    /// Kills of the reported tasks whose frameworks were promised that they do not run: a report can be older than a launch that
+    /// reaches the agent after all. After a restore, the id may belong to a later launch.
+    fn kills_of_revived_tasks(&self, agent_id: &AgentId, report: &ReregisterSlaveMessage) -> Vec<KillTask> {
+        let registry = &self.registry;
+        if registry.last_record(agent_id).is_none_or(|record| record.is_restored()) {
+            return Vec::new();
+        }
+        let kill = |task: &proto::v1::Task| {
+            let (framework_id, task_id) = ((&task.framework_id).into(), (&task.task_id).into());
+            let ended = registry.completed_task(&framework_id, &task_id)?;
+            let is_current = registry.task(&framework_id, &task_id).is_some()
+                || registry.unreachable_task(&framework_id, &task_id).is_some();
+            // A kill that is on record is sent with the answer.
+            let needs_kill = ended.was_declared_gone() && ended.kill.is_none();
+            (needs_kill && !is_current && ended.agent_id == *agent_id).then_some(KillTask {
+                framework_id,
+                task_id,
+                kill_policy: None,
+            })
+        };
+        let live = report.tasks.iter().filter(|task| !task.state().is_terminal());
+        live.filter_map(kill).collect()
     }
 
     /// An Apache Mesos agent applies an operation as often as it gets it, and a report that lacks one may have crossed it.

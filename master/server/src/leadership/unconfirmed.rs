@@ -345,6 +345,19 @@ impl Leadership {
         }
     }
 
+    /// An agent that has stopped a run without telling anyone reports its tasks when asked, but never the executor's exit. The
+    /// registry takes that answer for a sign of the executor, so only another report releases its resources.
+    pub(super) fn check_executor_after_restart(&mut self, agent_id: &AgentId, update: &StatusUpdate) {
+        let framework_id = FrameworkId::from(&update.framework_id);
+        if update.status.reason == Some(Reason::AgentRestarted.into())
+            && let Some(task) = self.registry.task(&framework_id, &(&update.status.task_id).into())
+            && let Some(executor_id) = &task.executor_id
+            && self.registry.executor(agent_id, &framework_id, executor_id).is_some()
+        {
+            self.require_report(agent_id);
+        }
+    }
+
     /// Handles the effects of an update about a task that the registry does not have on that agent. If the task lives, the
     /// agent's report brings it back, so that its resources count again.
     pub(super) fn unknown_task_updated(&mut self, effects: &[Effect]) {

@@ -276,18 +276,22 @@ impl Registry {
         }
         // A kill that was asked for before is still wanted, also if the master had given the task up since.
         reported.kill = unreachable.as_ref().or(here).and_then(|known| known.kill.clone());
+        let stays_ended = reported.kill.is_some() || here.is_some_and(|ended| ended.was_declared_gone());
         let task = self.put_task(reported);
         changes.event(Event::TaskAdded { task: task.clone() });
-        // Of a task that has ended the agent tells itself, with a uuid: its framework hears of the end once.
-        if origin != Origin::Admitted && !task.is_terminal() {
-            // The first spelling is the one tools know.
-            let message = match origin {
-                Origin::Unreachable => "Unreachable agent re-reregistered",
-                _ => "Unknown agent reregistered",
-            };
-            let status = changes.status(&task, task.state, Reason::AgentReregistered, message);
-            changes.tell(&task, status);
-        }
+        let message = match origin {
+            // Of a task that has ended the agent tells itself, with a uuid: its framework hears of the end once.
+            _ if task.is_terminal() => return,
+            // The leader kills it.
+            Origin::Admitted if stays_ended => return,
+            // Its framework has last heard that it was lost with the agent's connection, and the agent has no new update.
+            Origin::Admitted => "Disconnected agent reregistered",
+            // The spelling is the one tools know.
+            Origin::Unreachable => "Unreachable agent re-reregistered",
+            Origin::Unknown | Origin::Restored => "Unknown agent reregistered",
+        };
+        let status = changes.status(&task, task.state, Reason::AgentReregistered, message);
+        changes.tell(&task, status);
     }
 }
 

@@ -96,6 +96,32 @@ fn tasks_of_an_unreachable_agent_are_told_and_may_come_back() {
 }
 
 #[test]
+fn a_task_that_was_lost_with_a_connection_is_reported_when_its_agent_still_has_it() {
+    let (mut fixture, _, legacy, agent) = running();
+    let applied = fixture.apply(crate::command::LoseTasks {
+        agent_id: agent.clone(),
+        tasks: vec![(legacy.clone(), "t".into())],
+        executors: Vec::new(),
+        state: TaskLost,
+        reason: Reason::AgentDisconnected,
+        message: "Slave disconnected".to_owned(),
+    });
+    assert_eq!(forwarded_states(&applied), [TaskLost]);
+
+    let report = || {
+        returns(
+            &agent,
+            ReturnsFrom::Admitted,
+            &[reported(&legacy, &agent, "t", TaskRunning)],
+        )
+    };
+    let applied = fixture.apply(report());
+    assert_eq!(forwarded_states(&applied), [TaskRunning]);
+    assert_eq!(forwarded(&applied)[0].status.reason(), Reason::AgentReregistered);
+    assert_eq!(forwarded_states(&fixture.apply(report())), [], "once");
+}
+
+#[test]
 fn what_an_agent_that_returns_no_longer_has_is_gone() {
     let (mut fixture, aware, _, agent) = running();
     fixture.apply(unreachable(&agent));

@@ -249,3 +249,42 @@ async fn the_exit_of_an_executor_that_the_log_rejected_is_learned_from_a_report(
     assert_eq!(it.round().await, NOTHING);
     it.end().await;
 }
+
+#[tokio::test]
+async fn an_executor_that_a_restarted_agent_stopped_silently_is_released() {
+    let mut it = Scenario::start(true).await;
+    it.launch_task(task_with_executor(&it.framework_id, &it.agent_id, "t", "e"));
+    it.status("t", TaskState::TaskRunning, 1);
+    it.received().await;
+    assert_eq!(it.report(&it.report_of(&[])).await, ["reconciliation"]);
+
+    let gone = status(&it.framework_id, &it.agent_id, "t", TaskState::TaskGone, 2);
+    let mut update = gone.update.decode().unwrap();
+    update.status.reason = Some(Reason::AgentRestarted.into());
+    it.send(&StatusUpdateMessage {
+        update,
+        ..StatusUpdateMessage::default()
+    });
+    it.settle();
+    it.round_with(&[]).await;
+    assert!(it.led.log.registry.agent(&it.agent_id).unwrap().used.is_empty());
+    it.end().await;
+}
+
+#[tokio::test]
+async fn a_task_that_was_declared_gone_because_of_an_outdated_report_is_killed() {
+    let mut it = Scenario::start(true).await;
+    it.launch("t");
+    let (outdated, current) = (it.report_of(&[]), it.report_of(&["t"]));
+    it.led
+        .leadership
+        .mark_unreachable(&it.agent_id, "test", it.now)
+        .unwrap();
+    it.settle();
+    it.report(&outdated).await;
+    assert_has(&it.events(), &["TASK_UNREACHABLE", "TASK_GONE"]);
+    // Once as the effect of its command, and once with the answer.
+    assert_eq!(it.report(&current).await, ["KillTask", "KillTask"]);
+    assert!(!it.events().contains("TASK_"));
+    it.end().await;
+}
