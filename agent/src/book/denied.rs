@@ -5,35 +5,14 @@
 //! launch is refused. On disk before it is said, since the launch may be held up for longer than the agent takes to restart.
 //! `docs/internals/model.md` has the story.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
+use super::recent::Recent;
 use crate::store::record::{DeniedRecord, DeniedTask};
 
-/// Denied tasks remembered; the oldest is forgotten first.
-const DENIED_MAX: usize = 10_000;
-
-/// For how long a denial counts. TCP gives up after a quarter of an hour, so that no launch comes later; from then on the
-/// framework may use the id again.
-pub(super) const DENIED_FOR: Duration = Duration::from_secs(3_600);
-
-/// Framework and task.
-type Key = (String, String);
-
-/// What is known of a denial.
-#[derive(Clone, Copy, Debug, Default)]
-struct Denial {
-    since: u64,
-    /// The launch that was denied, and with it all earlier ones; `None`: the master did not say which.
-    launched_at: Option<u64>,
-}
-
-/// The denied tasks. Times are microseconds of the wall clock.
+/// The denied tasks. Once a denial has expired, the framework may use the id again.
 #[derive(Debug, Default)]
 pub(super) struct Denied {
-    tasks: BTreeMap<Key, Denial>,
-    /// Oldest first.
-    order: VecDeque<Key>,
+    /// By framework and task: the launch that was denied, and with it all earlier ones; `None` if the master did not say which.
+    tasks: Recent<(String, String), Option<u64>>,
     is_changed: bool,
 }
 
@@ -41,48 +20,30 @@ impl Denied {
     pub(super) fn insert(&mut self, framework: &str, task: &str, launched_at: Option<u64>, now: u64) {
         let key = (framework.to_owned(), task.to_owned());
         // A late message about an earlier launch must not lift the denial of a later one.
-        let denied = self.tasks.get(&key).and_then(|denial| denial.launched_at);
-        let denial = Denial {
-            since: now,
-            launched_at: launched_at.and(launched_at.max(denied)),
-        };
-        if self.tasks.insert(key.clone(), denial).is_none() {
-            self.order.push_back(key);
-        }
-        while let Some(oldest) = self.order.front()
-            && (self.order.len() > DENIED_MAX || !self.contains(&oldest.0, &oldest.1, None, now))
-        {
-            self.tasks.remove(oldest);
-            self.order.pop_front();
-        }
+        let denied = self.tasks.get(&key, now).copied().flatten();
+        self.tasks.insert(key, launched_at.and(launched_at.max(denied)), now);
         self.is_changed = true;
     }
 
     /// Whether this launch was denied; another one under the same id was not.
     pub(super) fn contains(&self, framework: &str, task: &str, launched_at: Option<u64>, now: u64) -> bool {
-        let kept = u64::try_from(DENIED_FOR.as_micros()).unwrap_or(u64::MAX);
-        let denial = self.tasks.get(&(framework.to_owned(), task.to_owned()));
-        denial.is_some_and(|denial| {
-            let is_later = matches!((denial.launched_at, launched_at), (Some(denied), Some(at)) if at > denied);
-            !is_later && now < denial.since.saturating_add(kept)
-        })
+        let denied = self.tasks.get(&(framework.to_owned(), task.to_owned()), now);
+        denied.is_some_and(|denied| !matches!((*denied, launched_at), (Some(denied), Some(at)) if at > denied))
     }
 
     /// What is to be on disk, if that has changed since it was last asked for.
     pub(super) fn take_changed(&mut self) -> Option<DeniedRecord> {
-        let record = |key: &Key| {
-            let denial = self.tasks.get(key).copied().unwrap_or_default();
-            DeniedTask {
-                framework: key.0.clone(),
-                task: key.1.clone(),
-                since_micros: denial.since,
-                launched_at: denial.launched_at,
-            }
-        };
-        self.is_changed.then(|| {
-            let tasks = self.order.iter().map(record).collect();
-            self.is_changed = false;
-            DeniedRecord { tasks }
+        std::mem::take(&mut self.is_changed).then(|| {
+            let tasks = self
+                .tasks
+                .iter()
+                .map(|((framework, task), (since, launched_at))| DeniedTask {
+                    framework: framework.clone(),
+                    task: task.clone(),
+                    since_micros: *since,
+                    launched_at: *launched_at,
+                });
+            DeniedRecord { tasks: tasks.collect() }
         })
     }
 
@@ -102,8 +63,8 @@ mod tests {
     use proto::v1::{FrameworkInfo, TaskState, TaskStatus};
 
     use super::super::garbage::tests::{book, launch};
+    use super::super::recent::LIFETIME;
     use super::super::{Book, Effect};
-    use super::*;
     use crate::messages;
 
     /// States told to the master since the last call, by task.
@@ -159,19 +120,8 @@ mod tests {
         next.denied.restore(record);
         launch(&mut next, "f", "killed");
         assert!(next.live_processes().is_empty());
-        clock.advance(DENIED_FOR);
+        clock.advance(LIFETIME);
         launch(&mut book, "f", "killed");
         assert_eq!(book.live_processes().len(), running + 2);
-    }
-
-    #[test]
-    fn only_so_many_are_remembered() {
-        let mut denied = Denied::default();
-        for number in 0..=DENIED_MAX {
-            denied.insert("f", &number.to_string(), None, 0);
-            denied.insert("f", &number.to_string(), None, 0);
-        }
-        assert!(!denied.contains("f", "0", None, 0) && denied.contains("f", "1", None, 0));
-        assert_eq!(denied.tasks.len(), DENIED_MAX);
     }
 }

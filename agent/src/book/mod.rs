@@ -20,6 +20,7 @@ mod model;
 mod operations;
 mod process;
 mod process_spec;
+mod recent;
 mod records;
 mod repeated;
 mod report;

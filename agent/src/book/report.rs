@@ -152,7 +152,7 @@ impl Book {
         if !self.is_connected {
             return;
         }
-        self.teardowns.subscribed(&id);
+        self.teardowns.subscribed(&id, self.seams.clock.now_micros());
         if let Some(known) = self.frameworks.get_mut(&id) {
             known.pid = message.pid.filter(|pid| libprocess::Upid::parse(pid).is_some());
             if let Some(info) = message.framework_info {

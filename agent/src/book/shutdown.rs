@@ -4,31 +4,15 @@
 //! are sent. That is a property of those runs alone. Only a teardown says something about later launches, and only for
 //! as long as one can be in flight.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use planted::AgentBug;
 
-use super::denied::DENIED_FOR;
+use super::recent::Recent;
 use super::{Book, Effect};
 
-/// Teardowns remembered; the oldest is forgotten first.
-const TEARDOWNS_MAX: usize = 10_000;
-
-/// Recent teardowns. Not stored: a launch that was sent before a restart has an outdated resource version.
+/// When each framework was removed, by the clock of the launches; `None` if the master did not say. Not stored: a launch that
+/// was sent before a restart has an outdated resource version.
 #[derive(Debug, Default)]
-pub(super) struct Teardowns {
-    by_framework: BTreeMap<String, Teardown>,
-    /// Oldest first.
-    order: VecDeque<String>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Teardown {
-    /// By this agent's clock.
-    expires_at: u64,
-    /// By the clock of the launches; `None` if the master did not say.
-    removed_at: Option<u64>,
-}
+pub(super) struct Teardowns(Recent<String, Option<u64>>);
 
 /// How a launch relates to a teardown of its framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,27 +26,11 @@ pub(super) enum Lateness {
 }
 
 impl Teardowns {
-    fn insert(&mut self, framework: &str, removed_at: Option<u64>, now: u64) {
-        let lifetime = u64::try_from(DENIED_FOR.as_micros()).unwrap_or(u64::MAX);
-        let teardown = Teardown {
-            expires_at: now.saturating_add(lifetime),
-            removed_at,
-        };
-        if self.by_framework.insert(framework.to_owned(), teardown).is_none() {
-            self.order.push_back(framework.to_owned());
-        }
-        if self.order.len() > TEARDOWNS_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.by_framework.remove(&oldest);
-        }
-    }
-
     pub(super) fn lateness(&self, framework: &str, launched_at: Option<u64>, now: u64) -> Lateness {
-        let Some(teardown) = self.by_framework.get(framework).filter(|it| now < it.expires_at) else {
+        let Some(removed_at) = self.0.get(&framework.to_owned(), now) else {
             return Lateness::Current;
         };
-        match (launched_at, teardown.removed_at) {
+        match (launched_at, *removed_at) {
             (Some(launched_at), Some(removed_at)) if launched_at > removed_at => Lateness::Current,
             (Some(_), Some(_)) => Lateness::Late,
             _ => Lateness::Unknown,
@@ -70,11 +38,9 @@ impl Teardowns {
     }
 
     /// The master has announced the framework as subscribed. Without dates, that is the only sign that it exists again.
-    pub(super) fn subscribed(&mut self, framework: &str) {
-        if let Some(teardown) = self.by_framework.get_mut(framework)
-            && teardown.removed_at.is_none()
-        {
-            teardown.expires_at = 0;
+    pub(super) fn subscribed(&mut self, framework: &String, now: u64) {
+        if self.0.get(framework, now) == Some(&None) {
+            self.0.remove(framework);
         }
     }
 }
@@ -83,7 +49,7 @@ impl Book {
     /// The master has removed a framework.
     pub(crate) fn tear_down(&mut self, framework: &str, removed_at: Option<u64>) {
         let now = self.seams.clock.now_micros();
-        self.teardowns.insert(framework, removed_at, now);
+        self.teardowns.0.insert(framework.to_owned(), removed_at, now);
         self.loose.retain(|(owner, _), _| owner != framework);
         let effects = self.effects.len();
         self.abandon_framework(framework);
