@@ -31,6 +31,10 @@ impl Book {
             self.restore_framework(framework);
         }
         self.kill_abandoned();
+        // The previous agent may have stored the drain without its kills, and a restored master does not repeat it.
+        if let Some(drain) = self.drain {
+            self.drain(drain);
+        }
         self.drain_may_end();
         self.collect_garbage();
     }

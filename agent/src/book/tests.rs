@@ -331,6 +331,18 @@ async fn tasks_fail_if_only_the_exit_of_their_executor_was_stored() {
 }
 
 #[tokio::test]
+async fn tasks_are_killed_if_only_the_drain_was_stored() {
+    let mut agent = Stored::new();
+    agent.book.run_task(command("t"));
+    agent.settle();
+    agent.book.drain(DrainConfig::default());
+    assert_eq!(agent.crash_after(1), 1);
+    agent.exit_all();
+    agent.settle();
+    agent.assert_launches();
+}
+
+#[tokio::test]
 async fn a_group_ends_if_only_the_failure_of_one_member_was_stored() {
     let mut agent = Stored::new();
     agent.book.run_task_group(RunTaskGroupMessage {
