@@ -458,7 +458,7 @@ impl Book {
         }
     }
 
-    fn start_task(&mut self, framework: &str, executor: &str, task: &str) {
+    pub(super) fn start_task(&mut self, framework: &str, executor: &str, task: &str) {
         if let Some(entry) = self.task_mut(framework, task) {
             entry.delivered = true;
         }

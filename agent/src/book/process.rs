@@ -1,6 +1,7 @@
 //! What supervisors report, and what it means for tasks and executors.
 
 use nix::sys::signal::Signal;
+use planted::AgentBug;
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 
@@ -44,6 +45,13 @@ impl Book {
             "lost a process: {text}"
         );
         match &owner.task {
+            Some(task) if AgentBug::TaskRestarted.is_injected() => {
+                // A supervisor refuses to start in a directory that was used before.
+                if let Some(directory) = self.process_directory(process, &owner) {
+                    self.changes.remove(directory);
+                }
+                self.start_task(&owner.framework, &owner.executor, task);
+            }
             Some(task) => {
                 let verdict = Verdict::agent(TaskState::TaskFailed, Reason::ExecutorTerminated, text);
                 self.task_ended(&owner.framework, &owner.executor, &task.clone(), verdict);

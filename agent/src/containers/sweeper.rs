@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
+use planted::AgentBug;
+
 use super::containerd::messages::Containers;
 use super::containerd::{CONTAINERS, Client};
 use super::lease::Lease;
@@ -89,6 +91,9 @@ impl Retries {
     }
 
     fn sweep(&mut self, leases: &Path, remove: impl Fn(&Lease) -> Result<(), String>) {
+        if AgentBug::ContainerLeft.is_injected() {
+            return;
+        }
         let mut directories = Vec::new();
         self.attempt(leases, || entries(leases).map(|found| directories = found));
         for directory in directories {

@@ -73,6 +73,8 @@ pub struct Settings {
     pub ports: fn() -> u16,
     /// The user of the tasks.
     pub user: String,
+    /// An image with a shell, in which about half of the commands and task groups run, on the bridge network.
+    pub image: Option<String>,
 }
 
 impl Settings {
@@ -98,6 +100,7 @@ impl Settings {
             listen_ip: None,
             ports: crate::hollow::any_port,
             user: "root".to_owned(),
+            image: None,
         }
     }
 }

@@ -120,6 +120,8 @@ bugs! {
     VolumeWiped = "agent-volume-wiped", "a restarted agent empties its persistent volumes";
     KillIgnored = "agent-kill-ignored", "a restarted agent ignores kills of recovered tasks";
     ProcessLeft = "agent-process-left", "the shutdown of a framework leaves its processes running";
+    TaskRestarted = "agent-task-restarted", "a task whose process was lost in a reboot is started again instead of failing";
+    ContainerLeft = "agent-container-left", "the containers and networks of tasks that were lost in a reboot are never removed";
 }
 
 impl AgentBug {

@@ -5,6 +5,7 @@
 //! request or an update that was dropped.
 
 mod calls;
+mod containers;
 mod driver;
 mod offers;
 mod profile;

@@ -14,6 +14,7 @@ use proto::v1::{
     executor_info, volume,
 };
 
+use super::containers::{contain_command, contain_group};
 use super::work::Work;
 use super::{Framework, Stage, calls};
 use crate::lifecycle::checks::{amount, volume_id};
@@ -255,6 +256,9 @@ impl Framework {
                     let script = self.script();
                     tasks.push(self.task(plan, TaskKind::Group, Some(&id), script, None));
                 }
+                if let Some(image) = self.image("group") {
+                    contain_group(&mut executor, &mut tasks, &image);
+                }
                 let task_group = TaskGroupInfo { tasks };
                 plan.operations.push(Operation {
                     r#type: Some(operation::Type::LaunchGroup.into()),
@@ -282,10 +286,20 @@ impl Framework {
 
     /// Returns the task's id.
     fn launch_command(&mut self, plan: &mut Plan<'_>, script: Script, volume: Option<Resource>) -> String {
-        let task = self.task(plan, TaskKind::Command, None, script, volume);
+        let mut task = self.task(plan, TaskKind::Command, None, script, volume);
+        if let Some(image) = self.image("command") {
+            contain_command(&mut task, &image, plan.offer);
+        }
         let id = task.task_id.value.clone();
         plan.launch(task);
         id
+    }
+
+    /// Draws whether a launch of this kind runs in the run's image.
+    fn image(&mut self, kind: &str) -> Option<String> {
+        let image = self.context.settings.image.clone().filter(|_| self.draw.percent(50))?;
+        self.context.ledger().count(format!("launched/{kind}-container"));
+        Some(image)
     }
 
     fn executor(&self, plan: &Plan<'_>, id: &str, kind: executor_info::Type) -> ExecutorInfo {

@@ -7,13 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::containers::{Containers, RUNTIME_STATE, delete_nat_rules};
 use crate::lifecycle::{Process, STARTS_VARIABLE, TASK_VARIABLE, TOKEN_FILE};
 
 /// The agent's subcommand for supervisors; its first argument is the work directory.
@@ -43,6 +46,8 @@ pub(super) struct Host {
     pub(super) starts: PathBuf,
     /// The agent names its cgroups after its port.
     pub(super) port: u16,
+    /// Set if tasks have images.
+    pub(super) containers: Option<Arc<Containers>>,
 }
 
 #[derive(Clone, Debug)]
@@ -146,17 +151,24 @@ impl Host {
                 found.push(format!("process {pid} ({})", entry.arguments.join(" ")));
             }
         }
-        let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot list the mounts")?;
-        let points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-        let points = points.filter(|point| Path::new(point).starts_with(&self.work_dir));
-        found.extend(points.map(|point| format!("mount {point}")));
+        found.extend(self.mounts()?.iter().map(|point| format!("mount {point}")));
         let groups = self.cgroup_roots().into_iter().flat_map(|root| directories(&root));
         let groups = groups.filter(|group| !group.ends_with(SUPERVISORS_CGROUP));
         found.extend(groups.map(|group| format!("cgroup {}", group.display())));
+        if let Some(containers) = &self.containers {
+            found.extend(containers.leftovers(&self.work_dir)?);
+        }
         Ok(found)
     }
 
-    /// Ends the processes and removes the cgroups, as a loss of power does. The agent must not run.
+    fn mounts(&self) -> Result<Vec<String>> {
+        let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot list the mounts")?;
+        let points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+        let points = points.filter(|point| Path::new(point).starts_with(&self.work_dir));
+        Ok(points.map(str::to_owned).collect())
+    }
+
+    /// Ends the processes and removes the cgroups, mounts and NAT rules, as a loss of power does. The agent must not run.
     pub(super) fn power_off(&self) -> Result<()> {
         let deadline = Instant::now() + KILL_LIMIT;
         loop {
@@ -172,7 +184,10 @@ impl Host {
             }
             let removed = self.cgroup_roots().iter().try_for_each(|root| remove_cgroup(root));
             if pids.is_empty() && removed.is_ok() {
-                return Ok(());
+                if self.containers.is_some() {
+                    delete_nat_rules(&self.work_dir)?;
+                }
+                return self.mounts()?.iter().rev().try_for_each(|point| unmount(point));
             }
             if Instant::now() > deadline {
                 removed.context("cannot remove a cgroup")?;
@@ -193,8 +208,34 @@ impl Host {
         }
     }
 
+    /// A real reinstallation also erases containerd's state and the firewall. The machines share those, so the agent's
+    /// records of them stay, and the new agent cleans up.
     pub(super) fn wipe(&self) -> Result<()> {
-        fs::remove_dir_all(&self.work_dir).with_context(|| format!("cannot remove {}", self.work_dir.display()))
+        let (state, aside) = (
+            self.work_dir.join(RUNTIME_STATE),
+            self.work_dir.with_extension("runtime"),
+        );
+        let keeps_state = self.containers.is_some() && state.exists();
+        let wipe = || {
+            if keeps_state {
+                fs::rename(&state, &aside)?;
+            }
+            fs::remove_dir_all(&self.work_dir)?;
+            if keeps_state {
+                fs::create_dir_all(&state)?;
+                fs::rename(&aside, &state)?;
+            }
+            io::Result::Ok(())
+        };
+        wipe().with_context(|| format!("cannot empty {}", self.work_dir.display()))
+    }
+}
+
+fn unmount(point: &str) -> Result<()> {
+    match umount2(point, MntFlags::MNT_DETACH) {
+        // It has gone with its parent or a peer.
+        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
+        Err(error) => bail!("cannot unmount {point}: {error}"),
     }
 }
 
@@ -208,7 +249,7 @@ fn read_if_exists(path: &Path) -> Result<Option<String>> {
 }
 
 /// The subdirectories, without links.
-fn directories(path: &Path) -> Vec<PathBuf> {
+pub(super) fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     directories.map(|entry| entry.path()).collect()

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
+use super::containers::Containers;
 use super::harness;
 use super::host::Host;
 use crate::lifecycle::{CPUS, FleetError, Machine, MachineAction, OTHER_RESOURCES};
@@ -40,16 +41,25 @@ struct State {
 }
 
 impl RealMachine {
-    pub(super) fn new(agent: Agent, arena: Arc<Arena>, has_small_disk: bool) -> Result<RealMachine> {
+    pub(super) fn new(
+        agent: Agent,
+        arena: Arc<Arena>,
+        has_small_disk: bool,
+        containers: Option<Arc<Containers>>,
+    ) -> Result<RealMachine> {
         let mount = &agent.address.data;
         let disk = match has_small_disk {
             true => Disk::Small(Small::start(mount)?),
             false => Disk::Plain,
         };
+        // A container's mount would create a directory in its place.
+        let starts = mount.with_extension("starts");
+        std::fs::File::create(&starts).with_context(|| format!("cannot create {}", starts.display()))?;
         Ok(RealMachine {
             host: Host {
                 work_dir: mount.join("work"),
-                starts: mount.with_extension("starts"),
+                starts,
+                containers,
                 port: agent.address.outward.port(),
             },
             arena,
@@ -121,6 +131,9 @@ impl RealMachine {
             flags.push(format!("--hostname={}", self.describe().hostname));
             if state.added_cpus > 0 {
                 flags.push("--reconfiguration_policy=additive".to_owned());
+            }
+            if self.host.containers.is_some() {
+                flags.push("--containerizers=docker,mesos".to_owned());
             }
             // Without this flag, an agent on a host with cgroups v1 has no cgroups that it could leave behind.
             if self.agent.place % 2 == 1 && nix::unistd::geteuid().is_root() {

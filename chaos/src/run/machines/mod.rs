@@ -1,5 +1,6 @@
 //! The lifecycle operator on real processes: the run's real agents as its [`Fleet`].
 
+mod containers;
 mod host;
 mod machine;
 mod masters;
@@ -15,6 +16,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::containers::Containers;
 use self::machine::RealMachine;
 use super::arena::Arena;
 use super::cluster::agent::Agent;
@@ -36,12 +38,18 @@ pub struct Lifecycle {
     pub operations: Vec<Operation>,
     /// Time within which each stage of the checks must pass.
     pub bound: Duration,
+    /// An image for a part of the tasks. The run must be in the mount namespace of containerd.
+    pub image: Option<String>,
 }
 
 impl Lifecycle {
     /// An operator with these operations, or all, and this bound.
     pub fn new(operations: Vec<Operation>, bound: Duration) -> Lifecycle {
-        Lifecycle { operations, bound }
+        Lifecycle {
+            operations,
+            bound,
+            image: None,
+        }
     }
 
     /// The operations that are left out of a run, each with the reason.
@@ -64,6 +72,12 @@ impl Lifecycle {
             return fail(
                 "--lifecycle cannot be used with the workload 'upkeep': both replace the maintenance schedule",
             );
+        }
+        if self.image.is_some() {
+            if !nix::unistd::geteuid().is_root() {
+                return fail("--image needs root");
+            }
+            Containers::inspect().map_err(|error| UsageError(format!("--image: {error:#}")))?;
         }
         let mut left_out = Vec::new();
         for operation in self.requested() {
@@ -99,6 +113,7 @@ impl Lifecycle {
             failover_timeout: seconds(6),
             poll: Duration::from_millis(250),
             bound: self.bound,
+            image: self.image.clone(),
             ..Settings::new(config.seed)
         }
     }
@@ -143,7 +158,9 @@ impl RealFleet {
     pub(super) fn new(arena: Arc<Arena>, agents: Vec<Agent>, lifecycle: &Lifecycle) -> Result<RealFleet> {
         let settings = lifecycle.settings(&arena.config);
         let has_small_disk = settings.operations.contains(&Operation::FullDisk);
-        let machine = |agent| RealMachine::new(agent, Arc::clone(&arena), has_small_disk);
+        let containers = settings.image.as_ref().map(|_| Containers::inspect().map(Arc::new));
+        let containers = containers.transpose()?;
+        let machine = |agent| RealMachine::new(agent, Arc::clone(&arena), has_small_disk, containers.clone());
         Ok(RealFleet {
             machines: agents.into_iter().map(machine).collect::<Result<_>>()?,
             arena,

@@ -58,6 +58,10 @@ pub(super) struct Args {
     )]
     operations: Vec<Operation>,
 
+    /// Image with a shell, such as busybox:1, in which --lifecycle runs half of its tasks; needs root and containerd
+    #[arg(long = "image", value_name = "IMAGE", requires = "lifecycle")]
+    image: Option<String>,
+
     /// Time within which each stage of the checks of --lifecycle must pass, in seconds
     #[arg(long = "settle_seconds", value_name = "S", default_value_t = 180, requires = "lifecycle",
         value_parser = clap::value_parser!(u64).range(1..=86_400))]
@@ -152,7 +156,12 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let is_directory_named = args.work_dir.is_some();
     let workloads = args.workloads.clone();
     let bound = Duration::from_secs(args.settle_seconds);
-    let lifecycle = args.lifecycle.then(|| Lifecycle::new(args.operations.clone(), bound));
+    let has_containers = args.image.is_some();
+    let lifecycle = args.lifecycle.then(|| {
+        let mut lifecycle = Lifecycle::new(args.operations.clone(), bound);
+        lifecycle.image.clone_from(&args.image);
+        lifecycle
+    });
     let config = args.into_config()?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
     config.validate().map_err(bad)?;
@@ -167,12 +176,14 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     // There may be other things in it.
     let is_history_of_named_directory = is_directory_named && history.starts_with(&directory);
     // Before there is any thread: what is mounted and connected from now on is gone with the last process of this run.
-    let home = chaos::run::enter_name_spaces(config.network)?;
+    // Agents with containers have to stay in the namespaces of containerd.
+    let home = (!has_containers).then(|| chaos::run::enter_name_spaces(config.network));
+    let home = home.transpose()?;
     let runtime = crate::commands::runtime()?;
     let ended = runtime.block_on(run_until_stopped(config, &workloads, lifecycle.as_ref()));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
-    home.come_back()?;
+    home.map(|home| home.come_back()).transpose()?;
     let outcome = ended?;
     let verdicts = porcupine.judge(&outcome.history, &history);
     let faults: Vec<String> = outcome

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, bail, ensure};
 use cluster_tests::cluster::binary;
+use cluster_tests::containers::Host;
 
 use super::{RUN, chaos_with, expect, processes_with, said};
 
@@ -114,6 +115,45 @@ fn soak_a_process_that_outlives_its_framework_is_found() -> Result<()> {
         CHECKS[3],
         "has outlived its framework",
     )
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak"]
+fn soak_a_task_that_is_started_twice_is_found() -> Result<()> {
+    finds("agent-task-restarted", "reboot", 30, CHECKS[4], "it was started twice")
+}
+
+/// Runs it with containers, on a host of its own.
+fn run_with_image(bug: &str, flags: &[&str], code: i32, judge: impl Fn(&str) -> bool) -> Result<()> {
+    let host = Host::enter()?;
+    let image = format!("--image={}", host.busybox());
+    run(bug, &[flags, &[&image, "--seed=1"]].concat(), code, judge)?;
+    host.passed();
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root and containerd"]
+fn routine_operations_leave_no_container_or_network_rule() -> Result<()> {
+    let flags = ["--seconds=30", "--faults=kill", "--real_agents=2"];
+    run_with_image("", &flags, 0, |said| {
+        CHECKS.iter().all(|check| has_verdict(said, "held", check))
+    })
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak"]
+fn soak_containers_and_network_rules_that_outlive_a_reboot_are_found() -> Result<()> {
+    let flags = [
+        "--seconds=40",
+        "--faults=framework-kill",
+        "--real_agents=1",
+        "--operations=reboot",
+        "--settle_seconds=30",
+    ];
+    run_with_image("agent-container-left", &flags, 1, |said| {
+        has_verdict(said, "VIOLATED", CHECKS[3]) && said.contains("left behind: container mesos-")
+    })
 }
 
 #[test]
