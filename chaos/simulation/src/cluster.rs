@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use client::MasterList;
 use master_server::{Config, DetectionConfig, Master, StoreSettings};
 use replicated_log::MemoryStore;
-use seams::Seams;
+use seams::{Peek, Seams};
 use tokio::sync::Notify;
 
 use crate::imported;
@@ -214,8 +214,13 @@ impl Cluster {
                     Some(reason) => Ended::Failed(reason),
                     None => {
                         shared.lock().master = None;
+                        let status = master.status();
                         alone(master).await.shutdown(true).await;
-                        Ended::Stopped
+                        // A disk error may strike during the leadership transfer.
+                        let fatal = status.peek().fatal.clone();
+                        fatal
+                            .filter(|_| has_disk_error(&shared))
+                            .map_or(Ended::Stopped, Ended::Failed)
                     }
                 }
             }
@@ -223,6 +228,10 @@ impl Cluster {
         shared.lock().ended = Some(ended);
         std::future::pending().await
     }
+}
+
+fn has_disk_error(shared: &Shared) -> bool {
+    shared.lock().disk_fault == "disk-error"
 }
 
 /// Waits until nobody else looks at a master.
