@@ -1,4 +1,4 @@
-# Prometheus alerting rules. See docs/operating/monitoring.md for how to respond to each alert.
+# Prometheus alerting rules. See docs/operating/troubleshooting.md for how to respond to each alert.
 # The rules expect every master to be scraped under the job name `mesoraft`.
 groups:
   - name: mesoraft

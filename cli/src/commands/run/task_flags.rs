@@ -43,8 +43,8 @@ pub(super) struct TaskFlags {
     #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = attribute)]
     attributes: Vec<(String, String)>,
 
-    /// Container image, as name[:tag]; mesoraft agents do not pull and need it in their image directory [default: the
-    /// host's file system]
+    /// Container image, as name[:tag]; an agent pulls it with containerd, or takes it from its --image_dir [default:
+    /// the host's file system]
     #[arg(long = "image", value_name = "IMAGE")]
     image: Option<String>,
 }
