@@ -1,7 +1,7 @@
 //! When to (re)register: pure timing of attempts.
 //!
 //! The first attempt comes after a random time, so that a fleet does not speak at once; the pause between attempts is
-//! random below a bound that doubles up to a minute. Source: Mesos agent, `registration_backoff_factor`.
+//! random below a bound that doubles up to a minute, and at least an eighth of it. Source: Mesos agent, `registration_backoff_factor`.
 
 use std::time::Duration;
 
@@ -56,7 +56,8 @@ impl Registration {
     pub(crate) fn attempted(&mut self, now: Instant, bytes: usize, random: u64) {
         let transfer = Duration::from_secs((bytes / SLOW_LINK_BYTES_PER_SECOND) as u64).min(RETRY_MAX);
         self.bound = (self.bound * 2).min(RETRY_MAX);
-        self.at = now + transfer + below(self.bound, random);
+        // A retry that crosses the answer costs the leader another authentication, and with TLS another handshake.
+        self.at = now + (transfer + below(self.bound, random)).max(self.bound / 8);
     }
 }
 
@@ -91,6 +92,14 @@ mod tests {
             bounds.push((registration.at() - now).as_secs());
         }
         assert_eq!(bounds, [2, 4, 8, 16, 32, 60, 60, 60]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_retry_follows_its_attempt_at_once() {
+        let now = Instant::now();
+        let mut registration = Registration::begin(now, Duration::ZERO, Duration::from_secs(1), 0);
+        registration.attempted(now, 1_000, 0);
+        assert_eq!(registration.at() - now, Duration::from_millis(250));
     }
 
     #[tokio::test(start_paused = true)]
