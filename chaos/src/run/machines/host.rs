@@ -1,7 +1,8 @@
 //! The share of this host that makes up one machine: the processes, files, mounts and cgroups of one agent.
 //!
 //! A process belongs to it if it is a supervisor for the agent's work directory, has the machine's
-//! [`STARTS_VARIABLE`] in its environment, or descends from such a process. No other process is ever signalled.
+//! [`STARTS_VARIABLE`] in its environment, or descends from such a process. A power-off also kills what is in the agent's
+//! cgroups. No other process is ever signalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -172,7 +173,9 @@ impl Host {
     pub(super) fn power_off(&self) -> Result<()> {
         let deadline = Instant::now() + KILL_LIMIT;
         loop {
-            let pids: Vec<i32> = self.processes()?.into_keys().collect();
+            let mut pids: Vec<i32> = self.processes()?.into_keys().collect();
+            // A container that was created but not started has neither the environment nor a supervisor as its parent.
+            pids.extend(self.cgroup_roots().iter().flat_map(|root| members(root)));
             // All are stopped first, so that no supervisor records the death of its task.
             for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
                 for pid in &pids {
@@ -253,6 +256,15 @@ pub(super) fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     directories.map(|entry| entry.path()).collect()
+}
+
+/// The processes of a cgroup and its descendants. One that is being removed has none.
+fn members(group: &Path) -> Vec<i32> {
+    let text = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    // 0 stands for a process of another PID namespace, and a signal to it would hit this process group.
+    let own = text.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0);
+    own.chain(directories(group).iter().flat_map(|child| members(child)))
+        .collect()
 }
 
 fn remove_cgroup(group: &Path) -> io::Result<()> {
