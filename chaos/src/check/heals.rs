@@ -40,7 +40,11 @@ fn judge_write(facts: &Facts<'_>, healed: Micros, findings: &mut Findings) {
         .iter()
         .filter(ended)
         .find(|call| call.is.called + WRITE_WITHIN / 5 <= deadline && call.is.called + WRITE_WITHIN >= healed);
-    let Some(tried) = tried.filter(|_| facts.end >= deadline) else {
+    // An interrupted run stops its clients at once, although its history goes on.
+    let is_cut_short = facts
+        .began(Phase::End)
+        .is_some_and(|end| end < healed + WRITE_WITHIN / 5);
+    let Some(tried) = tried.filter(|_| facts.end >= deadline && !is_cut_short) else {
         return;
     };
     findings.look();
@@ -124,6 +128,17 @@ mod tests {
         story.replica(sample(1, 0, 10));
         story.replica(sample(2, 0, 10));
         held(&story.judge(&RULE), 3);
+    }
+
+    #[test]
+    fn a_run_that_was_interrupted_is_not_judged() {
+        let mut story = Story::default();
+        story.phase(Phase::Healed);
+        let write = story.write("r", "1");
+        story.phase(Phase::End);
+        story.now += 2 * WRITE_WITHIN;
+        story.ok(write, "");
+        assert_eq!(story.judge(&RULE), Findings::default().finding());
     }
 
     #[test]
