@@ -1,7 +1,8 @@
 //! Draws faults from a seed, begins them, ends them, and writes both down.
 //!
 //! Kinds come from a shuffled deck, so that every one comes up before any comes up much more often than its weight says.
-//! A fault that is not possible at the moment goes back to the end of the deck.
+//! A fault that is not possible at the moment goes back to the end of the deck. A deck whose remaining faults stay impossible is
+//! replaced: otherwise one such kind would end all faults.
 //!
 //! Most faults are over before the liveness check's time to adapt. So once every kind has had its turn, one lasts now and then.
 
@@ -32,6 +33,8 @@ const UNDISTURBED: Duration = Duration::from_secs(22);
 const LASTING_EVERY: Duration = Duration::from_secs(90);
 /// Pause when no fault was possible.
 const IDLE: Duration = Duration::from_millis(50);
+/// Turns in which every remaining fault was impossible, after which the deck is replaced.
+const STALLS_MAX: u32 = 4;
 
 /// What came of all faults.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +56,8 @@ pub(crate) struct Nemesis {
     arena: Arc<Arena>,
     dice: Dice,
     deck: VecDeque<FaultKind>,
+    /// Turns since the last fault in which every one in the deck was impossible.
+    stalls: u32,
     kinds: Vec<FaultKind>,
     tally: Arc<Mutex<Tally>>,
     busy: BTreeMap<u64, Lane>,
@@ -68,6 +73,7 @@ impl Nemesis {
             arena,
             dice,
             deck: VecDeque::new(),
+            stalls: 0,
             kinds,
             tally: Arc::default(),
             busy: BTreeMap::new(),
@@ -136,14 +142,15 @@ impl Nemesis {
             deck.extend(std::iter::repeat_n(*kind, faults::weight(*kind)));
         }
         self.dice.shuffle(&mut deck);
-        self.deck.extend(deck);
+        (self.deck, self.stalls) = (deck.into(), 0);
     }
 
     /// Begins the first fault of the deck whose lane is free and that is possible now.
     async fn begin_one(&mut self, hold_no_more: &watch::Receiver<bool>) {
-        if self.deck.is_empty() {
+        if self.deck.is_empty() || self.stalls >= STALLS_MAX {
             self.refill();
         }
+        let mut impossible = 0;
         for _ in 0..self.deck.len() {
             let Some(kind) = self.deck.pop_front() else { return };
             let lane = faults::lane(kind);
@@ -160,16 +167,19 @@ impl Nemesis {
                         let _until_it_has_ended = calm;
                         end.await
                     });
+                    self.stalls = 0;
                     return self.hold(kind, lane, begun, hold_no_more.clone());
                 }
                 Err(FaultError::NotNow(reason)) => {
                     tracing::debug!(%kind, reason, "fault postponed");
                     lock(&self.tally).not_possible.insert(kind, reason);
                     self.deck.push_back(kind);
+                    impossible += 1;
                 }
                 Err(error) => return note(&self.tally, kind, error),
             }
         }
+        self.stalls += u32::from(impossible == self.deck.len());
         sleep(IDLE).await;
     }
 
