@@ -60,7 +60,11 @@ async fn every_subscriber_sees_the_same_events_without_a_gap_through_a_failover(
         match &seen.what {
             Sight::StreamBegun { resumed, position, .. } => {
                 let before = behind.insert(&seen.observer, *position);
-                assert!(!resumed || before == Some(*position), "{seen:?} after {before:?}");
+                // A heartbeat moves the position on, too, but never past an event that the subscriber has not seen.
+                let is_seamless = |before: u64| {
+                    before <= *position && all.range(before + 1..).next().is_none_or(|(next, _)| next > position)
+                };
+                assert!(!resumed || before.is_some_and(is_seamless), "{seen:?} after {before:?}");
             }
             Sight::StreamEvent { position, .. } => {
                 let before = behind.insert(&seen.observer, *position).unwrap();
