@@ -25,7 +25,12 @@ pub(super) struct Args {
     architecture: Option<String>,
 
     /// URL or directory that replaces the official downloads
-    #[arg(long = "mirror", value_name = "URL|DIR")]
+    #[arg(
+        long = "mirror",
+        env = "MESOS_MIRROR",
+        hide_env_values = true,
+        value_name = "URL|DIR"
+    )]
     mirror: Option<String>,
 }
 

@@ -80,7 +80,12 @@ pub(super) struct ManagerFlags {
     api_host: Option<String>,
 
     /// URL or directory that replaces the official downloads
-    #[arg(long = "mirror", env = "MESOS_MIRROR", value_name = "URL|DIR")]
+    #[arg(
+        long = "mirror",
+        env = "MESOS_MIRROR",
+        hide_env_values = true,
+        value_name = "URL|DIR"
+    )]
     mirror: Option<String>,
 
     /// Name or path of the mesoraft binary on the agent hosts

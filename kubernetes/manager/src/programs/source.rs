@@ -2,11 +2,14 @@
 //!
 //! Like the agents' fetcher it uses curl, which knows the site's proxies and certificate authorities.
 
+use std::fs::File;
+use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
@@ -123,7 +126,7 @@ async fn copy_file(path: &str, target: &NamedTempFile, bytes_max: u64) -> Result
     ensure!(metadata.is_file(), "it is not a regular file");
     ensure!(metadata.len() <= bytes_max, "it exceeds {} MB", bytes_max >> 20);
     let (path, mut target) = (path.to_owned(), target.reopen()?);
-    tokio::task::spawn_blocking(move || std::io::copy(&mut std::fs::File::open(path)?, &mut target)).await??;
+    tokio::task::spawn_blocking(move || std::io::copy(&mut File::open(path)?, &mut target)).await??;
     Ok(())
 }
 
@@ -138,7 +141,9 @@ async fn curl(url: &str, target: &NamedTempFile, bytes_max: u64, progress: Progr
             "=http,https"
         },
     ]);
-    let mut running = pin!(command.arg("--output").arg(target.path()).args(["--url", url]).output());
+    // Every user of the host can read the arguments, and the URL may hold a password.
+    command.args(["--config", "-"]).stdin(curl_config(url)?);
+    let mut running = pin!(command.arg("--output").arg(target.path()).output());
     let mut reported = Instant::now();
     loop {
         let finished = timeout(SIZE_INTERVAL, &mut running).await;
@@ -160,6 +165,15 @@ async fn curl(url: &str, target: &NamedTempFile, bytes_max: u64, progress: Progr
             progress(format!("{} MB", bytes >> 20));
         }
     }
+}
+
+/// A file without a name that tells curl its URL.
+fn curl_config(url: &str) -> Result<File> {
+    ensure!(!url.contains(char::is_control), "the URL has a control character");
+    let mut file = File::from(memfd_create("curl", MFdFlags::MFD_CLOEXEC)?);
+    writeln!(file, "url = \"{}\"", url.replace('\\', "\\\\").replace('"', "\\\""))?;
+    file.rewind()?;
+    Ok(file)
 }
 
 /// Errors reach clients, who must not learn the mirror's password.

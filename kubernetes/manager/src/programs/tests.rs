@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect};
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
@@ -115,13 +115,18 @@ async fn concurrent_downloads_agree_and_bad_files_are_rejected() {
 
 #[tokio::test]
 #[ignore = "needs curl"]
-async fn downloads_follow_redirects_and_errors_hide_the_password() {
+async fn downloads_follow_redirects_and_neither_errors_nor_arguments_show_the_password() {
     let (site, listener) = (Site::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let (url, root) = (
         format!("http://user:secret@{}/moved/", listener.local_addr().unwrap()),
         site.path("mirror"),
     );
-    let respond = move |uri: Uri| async move {
+    let credential = format!("secret@{}", listener.local_addr().unwrap());
+    let respond = move |uri: Uri, headers: HeaderMap| async move {
+        assert_eq!(headers["authorization"], "Basic dXNlcjpzZWNyZXQ=");
+        let processes = fs::read_dir("/proc").unwrap().flatten();
+        let mut arguments = processes.filter_map(|it| fs::read_to_string(it.path().join("cmdline")).ok());
+        assert_eq!(arguments.find(|it| it.contains(&credential)), None);
         match uri.path().strip_prefix("/moved") {
             Some(path) => Redirect::temporary(path).into_response(),
             None => fs::read(root.join(&uri.path()[1..]))
