@@ -127,6 +127,21 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.0.peers.versions().survey()
     }
 
+    /// Replaces [`Support::settings`](crate::Support::settings) of this replica.
+    pub fn set_settings(&self, settings: String) {
+        self.0.peers.versions().set_settings(settings);
+    }
+
+    /// Sets a text that the leader reads with its [survey](Self::survey). Unlike settings, it may differ between members.
+    pub fn describe(&self, description: String) {
+        self.0.peers.versions().describe(description);
+    }
+
+    /// The descriptions in the last survey; empty unless this replica leads.
+    pub fn descriptions(&self) -> std::collections::BTreeMap<crate::NodeId, String> {
+        self.0.peers.versions().descriptions()
+    }
+
     /// How long ago this replica last heard from another one that led; `None` if it has not since it was started.
     pub fn leader_silence(&self) -> Option<std::time::Duration> {
         self.0.peers.contact().silence()

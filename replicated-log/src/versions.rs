@@ -82,7 +82,10 @@ pub(crate) struct Versions(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     node_id: NodeId,
-    own: Support,
+    own: watch::Sender<Support>,
+    own_description: watch::Sender<Option<String>>,
+    /// Of the members in `survey` that have one.
+    descriptions: watch::Sender<BTreeMap<NodeId, String>>,
     reached: watch::Sender<u32>,
     survey: watch::Sender<Survey>,
 }
@@ -91,14 +94,29 @@ impl Versions {
     pub(crate) fn new(config: &Config) -> Self {
         Versions(Arc::new(Shared {
             node_id: config.node_id,
-            own: config.support.clone(),
-            reached: watch::Sender::new(0),
-            survey: watch::Sender::default(),
+            own: watch::Sender::new(config.support.clone()),
+            ..Shared::default()
         }))
     }
 
-    pub(crate) fn own(&self) -> &Support {
-        &self.0.own
+    pub(crate) fn own(&self) -> Support {
+        self.0.own.peek().clone()
+    }
+
+    pub(crate) fn set_settings(&self, settings: String) {
+        self.0.own.send_modify(|own| own.settings = Some(settings));
+    }
+
+    pub(crate) fn own_description(&self) -> Option<String> {
+        self.0.own_description.peek().clone()
+    }
+
+    pub(crate) fn describe(&self, description: String) {
+        self.0.own_description.send_replace(Some(description));
+    }
+
+    pub(crate) fn descriptions(&self) -> BTreeMap<NodeId, String> {
+        self.0.descriptions.peek().clone()
     }
 
     pub(crate) fn survey(&self) -> watch::Receiver<Survey> {
@@ -122,10 +140,10 @@ impl Versions {
         let Some(settings) = &support.settings else {
             return Ok(());
         };
-        let survey = self.0.survey.peek();
+        let (own, survey) = (self.own(), self.0.survey.peek());
         let mut members = survey.settings();
         // Whoever has just won has heard of nobody else.
-        members.extend(self.0.own.settings.as_deref().map(|own| (self.0.node_id, own)));
+        members.extend(own.settings.as_deref().map(|own| (self.0.node_id, own)));
         match settings::lacks((node_id, settings), &members) {
             None => Ok(()),
             Some(lacks) => Err(MembershipError::Rejected {
@@ -178,6 +196,7 @@ fn forget_former(peers: &Peers, now: &Status) {
     let survey = &peers.versions().0.survey;
     let asked_in = survey.peek().term;
     if !now.is_leader() || now.term != asked_in {
+        peers.versions().0.descriptions.send_replace(BTreeMap::new());
         survey.send_replace(Survey::default());
         peers.notices().settle(Matter::Settings);
     }
@@ -204,10 +223,16 @@ pub(crate) async fn ask_members(peers: Peers, mut status: watch::Receiver<Status
         };
         let members = now.voters.iter().chain(&now.learners);
         let answers = members.map(|(node_id, address)| ask(&peers, &now, *node_id, address));
-        let survey = Survey {
+        let mut survey = Survey {
             term: now.term,
-            members: join_all(answers).await.into_iter().collect(),
+            members: BTreeMap::new(),
         };
+        let mut descriptions = BTreeMap::new();
+        for (node_id, support, description) in join_all(answers).await {
+            survey.members.insert(node_id, support);
+            descriptions.extend(description.map(|description| (node_id, description)));
+        }
+        peers.versions().0.descriptions.send_replace(descriptions);
         peers.versions().0.survey.send_replace(survey);
         compare_settings(&peers);
         let is_other =
@@ -228,12 +253,18 @@ pub(crate) async fn rehearse(peers: &Peers, now: &Status, since_version: u32) ->
     Ok(())
 }
 
-async fn ask(peers: &Peers, now: &Status, node_id: NodeId, address: &str) -> (NodeId, Option<Support>) {
+/// A member's support and description.
+async fn ask(peers: &Peers, now: &Status, node_id: NodeId, address: &str) -> (NodeId, Option<Support>, Option<String>) {
     if node_id == now.node_id {
-        return (node_id, Some(peers.versions().own().clone()));
+        return (
+            node_id,
+            Some(peers.versions().own()),
+            peers.versions().own_description(),
+        );
     }
-    let reply = peers.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
-    (node_id, reply.map(Support::from))
+    let mut reply = peers.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
+    let description = reply.as_mut().and_then(|reply| reply.description.take());
+    (node_id, reply.map(Support::from), description)
 }
 
 #[cfg(test)]

@@ -359,7 +359,7 @@ impl Peers {
             version,
             program,
             settings,
-        } = self.0.versions.own().clone();
+        } = self.0.versions.own();
         let request = proto::AdmitRequest {
             node_id: self.0.node_id,
             supported_version: version,
