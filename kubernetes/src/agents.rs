@@ -190,11 +190,10 @@ impl Agent {
                 (is_label(&attribute.name) && is_label(&value)).then(|| (attribute.name.clone(), value))
             })
             .collect();
-        if let Some(domain) = info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
-            let mut set =
-                |key: &str, name: &str| labels.insert(format!("topology.kubernetes.io/{key}"), name.to_owned());
-            set("region", &domain.region.name);
-            set("zone", &domain.zone.name);
+        if let Some((region, zone)) = info.domain.as_ref().and_then(|domain| domain.location()) {
+            for (key, name) in [("region", region), ("zone", zone)] {
+                labels.insert(format!("topology.kubernetes.io/{key}"), label_value(name));
+            }
         }
         Some(Agent {
             id: info.id.as_ref()?.value.clone(),
@@ -228,6 +227,14 @@ impl Agent {
             labels,
         })
     }
+}
+
+/// The API server rejects a whole Node for one invalid label, and a domain's names are free text.
+fn label_value(name: &str) -> String {
+    let is_valid = |c: &char| c.is_ascii_alphanumeric() || "-_.".contains(*c);
+    let replaced = name.chars().map(|c| Some(c).filter(is_valid).unwrap_or('-'));
+    let value: String = replaced.take(63).collect();
+    value.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned()
 }
 
 /// What the frameworks of a role, and of those below it, have of all agents.
@@ -326,12 +333,14 @@ mod tests {
             }),
             ..Attribute::default()
         };
+        let domain = br#"{"fault_domain": {"region": {"name": "US East (1)"}, "zone": {"name": "a"}}}"#;
         let listed = Listed {
             agent_info: AgentInfo {
                 id: Some(AgentId::from("S1")),
                 hostname: "host-1".to_owned(),
                 port: Some(5053),
                 attributes: vec![attribute("rack", "r1"), attribute("note", "with blanks")],
+                domain: Some(proto::json::from_slice(domain, "DomainInfo").unwrap()),
                 ..AgentInfo::default()
             },
             active: true,
@@ -363,7 +372,10 @@ mod tests {
             ("10.0.0.7:5053", "10.0.0.7")
         );
         assert_eq!((agent.free.cpus, agent.free.mem, agent.is_active), (2.5, 100.0, true));
-        assert_eq!(agent.labels, [("rack".to_owned(), "r1".to_owned())].into());
+        let labels = serde_json::json!({
+            "rack": "r1", "topology.kubernetes.io/region": "US-East--1", "topology.kubernetes.io/zone": "a",
+        });
+        assert_eq!(serde_json::json!(agent.labels), labels);
         assert_eq!(agent.free_ports, [(31_000, 31_002), (31_005, 31_009)]);
         let cpus = |cpus: f64| Demand {
             cpus,

@@ -41,7 +41,7 @@ pub fn launch_users<'a>(
 /// the user of its agent: neither must lead around a rule against `root`.
 pub fn process_user(user: &str) -> &str {
     let number = user.split_once(':').map_or(user, |(number, _group)| number);
-    if user.is_empty() || number.parse() == Ok(0_u32) {
+    if user.is_empty() || number == "root" || number.parse() == Ok(0_u32) {
         "root"
     } else {
         user

@@ -29,6 +29,7 @@ mod client;
 mod codec;
 mod cross_origin;
 mod date;
+mod firewall;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gzip;
@@ -49,6 +50,7 @@ mod upid;
 
 pub use client::{Answer, BodyReader, ClientError, HttpClient, Request, Response};
 pub use cross_origin::{Initiator, reject_cross_origin};
+pub use firewall::Firewall;
 pub use headers::Headers;
 pub use limits::Limits;
 pub use links::{Exited, Links};

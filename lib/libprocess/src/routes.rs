@@ -94,7 +94,7 @@ impl<T> Routes<T> {
     }
 
     /// Actor and path within it. `inner` is the whole path if the delegate gets it unnamed.
-    fn split<'p>(&self, path: &'p str) -> (&str, &'p str) {
+    pub(crate) fn split<'p>(&self, path: &'p str) -> (&str, &'p str) {
         let without_slash = path.strip_prefix('/').unwrap_or(path);
         let (first, inner) = without_slash.split_at(without_slash.find('/').unwrap_or(without_slash.len()));
         if first.is_empty() && inner.is_empty() {

@@ -28,7 +28,7 @@ struct Scrape(Vec<(Series, f64, Kind)>);
 
 /// The text: samples grouped by metric, each group under its `# TYPE`.
 pub fn text(samples: &[Sample]) -> String {
-    let mut all: Vec<(Series, f64, Kind)> = samples.iter().map(converted).collect();
+    let mut all: Vec<(Series, f64, Kind)> = samples.iter().filter_map(converted).collect();
     all.sort_by(|(a, ..), (b, ..)| a.cmp(b));
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(Scrape(all)));
@@ -61,9 +61,38 @@ impl Collector for Scrape {
     }
 }
 
-fn converted(sample: &Sample) -> (Series, f64, Kind) {
-    let (series, value) = timer(sample).unwrap_or_else(|| (series(sample), sample.value));
-    (series, value, sample.kind)
+fn converted(sample: &Sample) -> Option<(Series, f64, Kind)> {
+    let (series, value) = match sample.name.strip_prefix("master/frameworks/") {
+        Some(rest) => (of_framework(rest, sample.kind)?, sample.value),
+        None => timer(sample).unwrap_or_else(|| (series(sample), sample.value)),
+    };
+    Some((series, value, sample.kind))
+}
+
+/// `NAME/ID/calls/accept` has three labels. `None` for the totals over all types, which a query would count twice.
+fn of_framework(name: &str, kind: Kind) -> Option<Series> {
+    let (framework, rest) = name.split_once('/')?;
+    let framework = String::from_iter(form_urlencoded::parse(framework.as_bytes()).map(|(name, _)| name));
+    let (id, rest) = rest.split_once('/')?;
+    let (family, detail) = match rest.split_once('/') {
+        None if rest == "subscribed" => (rest.to_owned(), Labels::new()),
+        None => return None,
+        Some(("roles", role)) => (
+            "suppressed".to_owned(),
+            label("role", role.strip_suffix("/suppressed")?),
+        ),
+        Some(("tasks", rest)) => {
+            let (group, state) = rest.split_once('/')?;
+            (format!("tasks_{group}"), label("state", state))
+        }
+        Some(("offers", outcome)) => (format!("offers_{outcome}"), Labels::new()),
+        Some((family, name)) => (family.to_owned(), label("type", name)),
+    };
+    let suffix = if kind == Kind::Counter { "_total" } else { "" };
+    Some(Series {
+        name: format!("mesoraft_master_framework_{family}{suffix}"),
+        labels: [label("framework", &framework), label("framework_id", id), detail].concat(),
+    })
 }
 
 /// `allocator/mesos/allocation_run_ms/p99` is in seconds here, with the statistic as a label.

@@ -4,6 +4,7 @@
 //! version or variant it does not know must stop (its caller decides how), since applying something else would let the
 //! replicas drift apart.
 
+mod extended;
 mod operator;
 mod restore;
 
@@ -14,6 +15,7 @@ use proto::internal::{CheckpointResourcesMessage, StatusUpdate, UpdateOperationS
 use proto::v1::offer;
 use proto::v1::task_status::Reason;
 use proto::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, KillPolicy, MasterInfo, Task, TaskInfo, TaskState};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::encoded::Encoded;
@@ -22,6 +24,7 @@ use crate::registry::{Quota, Recovery, Weight};
 use crate::timestamp::Timestamp;
 use crate::version::{ClusterVersion, Feature};
 
+pub use extended::{ExtendedCommand, ExtendedKind};
 pub use operator::{
     DeactivateAgent, DrainAgent, ReactivateAgent, StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule,
 };
@@ -84,7 +87,7 @@ pub enum CommandKind {
     RaiseVersion(RaiseVersion),
     RestoreState(RestoreState),
     RecordRecovery(RecordRecovery),
-    // New kinds go here, each with its feature in `CommandKind::feature`.
+    // This enum is released. New kinds go into `ExtendedKind`.
     #[cfg(debug_assertions)]
     Rehearse(Rehearse),
 }
@@ -496,34 +499,39 @@ impl Command {
 
     /// The same behind a header, in one piece of memory without room to spare: the log keeps it for long.
     pub fn encode_behind(&self, header: &[u8]) -> Bytes {
-        const ALWAYS: &str =
-            "a command is made of integers, texts, bytes and lists of known length, which postcard always encodes";
-        let size = postcard::ser_flavors::Size::default();
-        let length: usize = postcard::serialize_with_flavor(self, size).expect(ALWAYS);
-        let mut bytes = Vec::with_capacity(header.len() + 1 + length);
-        bytes.extend_from_slice(header);
-        bytes.push(FORMAT_VERSION);
-        Bytes::from(postcard::to_extend(self, bytes).expect(ALWAYS))
+        encode(header, FORMAT_VERSION, self)
     }
 
     /// Total: any bytes give a command or an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (&version, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
-        if version != FORMAT_VERSION {
-            return Err(DecodeError::Version {
-                found: version,
-                known: FORMAT_VERSION,
-            });
-        }
-        let (command, excess) = postcard::take_from_bytes(rest).map_err(|source| DecodeError::Malformed {
-            length: bytes.len(),
-            source,
-        })?;
-        if excess.is_empty() {
-            Ok(command)
-        } else {
-            Err(DecodeError::Excess { excess: excess.len() })
-        }
+        decode(bytes, FORMAT_VERSION)
+    }
+}
+
+fn encode(header: &[u8], format: u8, command: &impl Serialize) -> Bytes {
+    const ALWAYS: &str =
+        "a command is made of integers, texts, bytes and lists of known length, which postcard always encodes";
+    let size = postcard::ser_flavors::Size::default();
+    let length: usize = postcard::serialize_with_flavor(command, size).expect(ALWAYS);
+    let mut bytes = Vec::with_capacity(header.len() + 1 + length);
+    bytes.extend_from_slice(header);
+    bytes.push(format);
+    Bytes::from(postcard::to_extend(command, bytes).expect(ALWAYS))
+}
+
+fn decode<C: DeserializeOwned>(bytes: &[u8], known: u8) -> Result<C, DecodeError> {
+    let (&found, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
+    if found != known {
+        return Err(DecodeError::Version { found, known });
+    }
+    let (command, excess) = postcard::take_from_bytes(rest).map_err(|source| DecodeError::Malformed {
+        length: bytes.len(),
+        source,
+    })?;
+    if excess.is_empty() {
+        Ok(command)
+    } else {
+        Err(DecodeError::Excess { excess: excess.len() })
     }
 }
 

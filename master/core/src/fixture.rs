@@ -79,6 +79,17 @@ impl Fixture {
         applied
     }
 
+    /// The same for a command of a later cluster version.
+    pub fn apply_extended(&mut self, kind: crate::command::ExtendedKind) -> Applied {
+        use crate::command::ExtendedCommand;
+        self.index += 1;
+        let command = ExtendedCommand::new(Timestamp(self.index * 1_000_000), kind).encode_behind(&[]);
+        let command = ExtendedCommand::decode(&command).expect("a command survives the log");
+        let applied = self.registry.apply_extended(&command);
+        assert_eq!(self.registry.check_invariants(), Ok(()), "after {command:?}");
+        applied
+    }
+
     /// Subscribes a new framework in role `*`.
     pub fn framework(&mut self, capabilities: &[Type]) -> FrameworkId {
         match self

@@ -86,7 +86,7 @@ pub enum Outcome {
     },
     /// UpdateMaintenanceSchedule, StartMaintenance, StopMaintenance.
     MaintenanceChanged,
-    /// UpdateAgent.
+    /// UpdateAgent, UpdateProviders.
     AgentUpdated {
         /// Which one.
         agent_id: AgentId,
@@ -142,7 +142,7 @@ pub enum Outcome {
     StateImported,
     /// RaiseVersion.
     VersionRaised,
-    /// RecordRecovery.
+    /// RecordRecovery, and the other commands whose outcome tells nothing: UpdateSettings, PruneAgents.
     RecoveryRecorded,
     /// Rehearse.
     #[cfg(debug_assertions)]

@@ -10,7 +10,7 @@
 //! * a terminal task never becomes non-terminal;
 //! * an agent's used resources are the sum over its executors and its tasks that have not ended;
 //! * an agent's total holds its reservations and volumes, and the same quantities as without them;
-//! * an operation belongs to an admitted or unreachable agent, and so does a deactivation;
+//! * an operation belongs to an admitted or unreachable agent, and so do a deactivation and a resource provider;
 //! * no agent is admitted whose machine is down;
 //! * a quota has a valid top-level role and guarantees within its limits, a weight is positive;
 //! * bounded lists stay within their bounds, ids never repeat, the clock never runs backwards.
@@ -30,12 +30,14 @@ mod live_tasks;
 mod maintenance;
 mod operation;
 mod pid;
+mod provider;
 mod quota;
 mod record;
 #[cfg(debug_assertions)]
 mod rehearsal;
 mod restoration;
 mod ring;
+mod settings;
 mod snapshot;
 mod store;
 mod task;
@@ -58,26 +60,28 @@ pub use history::History;
 pub use leaderships::{Comeback, LEADERSHIPS_MAX, LeadershipRecord, Recovery};
 pub use maintenance::{Machine, MachineName};
 pub use operation::{Operation, Settlement};
+pub use provider::{Provider, is_disk_operation, provider_of};
 pub use quota::{Amounts, Quota, Weight, amounts_text};
 #[cfg(debug_assertions)]
 pub use rehearsal::Rehearsal;
 pub use restoration::{Restoration, RestorationParts};
 pub use ring::Ring;
+pub use settings::{ClusterSettings, HistoryLimits, LocalDomain};
 pub use snapshot::{Contents, SnapshotError};
 pub use task::{GroupLaunch, KillRequest, Launch, STATUSES_PER_TASK_MAX, Task, TaskUser, is_terminal, uuid_bytes};
 
 use crate::ids::{AgentId, FrameworkId, TaskId};
 use crate::version::ClusterVersion;
 
-/// Removed frameworks that are remembered and refused, as many as Mesos keeps (`--max_completed_frameworks`).
+/// The default of `--max_completed_frameworks`.
 pub const COMPLETED_FRAMEWORKS_MAX: usize = 50;
-/// Completed tasks kept per framework, as many as Mesos keeps (`--max_completed_tasks_per_framework`).
+/// The default of `--max_completed_tasks_per_framework`.
 pub const COMPLETED_TASKS_PER_FRAMEWORK_MAX: usize = 1000;
-/// Unreachable tasks kept per framework, as many as Mesos keeps (`--max_unreachable_tasks_per_framework`).
+/// The default of `--max_unreachable_tasks_per_framework`.
 pub const UNREACHABLE_TASKS_PER_FRAMEWORK_MAX: usize = 1000;
-/// Unreachable agents kept, as many as Mesos keeps (`--registry_max_agent_count`).
+/// The default of `--registry_max_agent_count`.
 pub const UNREACHABLE_AGENTS_MAX: usize = 102_400;
-/// Gone agents kept, as many as Mesos keeps (`--registry_max_agent_count`).
+/// The same: the flag limits each of the two lists.
 pub const GONE_AGENTS_MAX: usize = 102_400;
 
 /// Where in the log a command stands.
@@ -112,6 +116,10 @@ pub struct Registry {
     weights: OrdMap<Arc<str>, Arc<Weight>>,
     /// By agent, in the order in which they were committed: not confirmed by the agent, or not acknowledged by the framework.
     operations: OrdMap<(AgentId, u64), Arc<Operation>>,
+    /// Of admitted or unreachable agents; never an empty list.
+    providers: OrdMap<AgentId, Arc<[Provider]>>,
+    /// `None`: the defaults.
+    settings: Option<Arc<ClusterSettings>>,
     /// Agents that operators took out of use, admitted or unreachable.
     deactivations: OrdMap<AgentId, Arc<Deactivation>>,
     /// Machines that are to be taken down, or are down.

@@ -29,6 +29,8 @@ pub const FEATURES: &[Feature] = &[
     EXACT_RESTORATION,
     ZOOKEEPER_STORE,
     ZOOKEEPER_QUOTAS,
+    CLUSTER_SETTINGS,
+    RESOURCE_PROVIDERS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -77,6 +79,18 @@ pub const ZOOKEEPER_STORE: Feature = Feature {
 pub const ZOOKEEPER_QUOTAS: Feature = Feature {
     since: 8,
     name: "quotas in the ZooKeeper store",
+};
+
+/// The local region and the sizes of the histories are replicated: the commands `UpdateSettings` and `PruneAgents`, and a record.
+pub const CLUSTER_SETTINGS: Feature = Feature {
+    since: 9,
+    name: "the local region and history limits",
+};
+
+/// The command `UpdateProviders`, its record, and the rules for operations and launches on agents with providers.
+pub const RESOURCE_PROVIDERS: Feature = Feature {
+    since: 10,
+    name: "an operation on a resource provider",
 };
 
 /// The version up to which this program can do everything.

@@ -4,38 +4,34 @@
 //! state needs no locks and effects leave in log order. It never blocks: disk and quorum work happens in the
 //! replicated log, encoding of large answers in the readers' own futures.
 
+mod context;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use libprocess::{Exited, Links, Message, Token, Upid};
+use libprocess::{Exited, Message, Token};
 use master_core::command::AnnounceLeader;
-use master_core::registry::LeaderRecord;
 use master_core::{Command, CommandKind, Encoded, Outcome, Timestamp};
 use proto::v1::MasterInfo;
-use replicated_log::{ProposeError, ReplicatedLog, Role, Status};
-use seams::{Peek, PeekAndUpdate, Seams};
+use replicated_log::{ProposeError, Role, Status};
+use seams::{Peek, PeekAndUpdate};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::authentication::Authentication;
-use crate::config::Config;
+pub(crate) use self::context::Context;
+use crate::agreement;
 use crate::deadline::reached;
-use crate::event_log::EventLog;
-use crate::exposure::WeakPeers;
-use crate::http::event_streams::EventStreams;
 use crate::in_doubt;
 use crate::initial_state::InitialState;
-use crate::leader::{self, LeaderView};
+use crate::leader;
 use crate::leadership::retired::Retired;
 use crate::leadership::{Completion, Leadership, SchedulerCall};
-use crate::logging_level::LoggingLevel;
-use crate::mailbox::{Mailbox, Ticket};
-use crate::metrics::{Event, Metrics};
+use crate::mailbox::Ticket;
+use crate::metrics::Event;
 use crate::raising;
-use crate::state_machine::{self, Batch, ProposalId, Published, ReplicatedRegistry};
+use crate::state_machine::{self, Batch, ProposalId};
 
 /// Requests and messages waiting for the actor; senders wait when it is full.
 pub(crate) const MAILBOX: usize = 4_096;
@@ -45,60 +41,6 @@ const INPUTS_PER_TURN: usize = 64;
 
 /// Pause before a refused announcement is proposed again: about as long as a hand-over takes.
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(10);
-
-/// What every part of one master shares.
-pub(crate) struct Context {
-    pub(crate) config: Config,
-    pub(crate) seams: Seams,
-    pub(crate) links: Links,
-    pub(crate) log: ReplicatedLog<ReplicatedRegistry>,
-    /// Whom this master knows.
-    pub(crate) authentication: Arc<Authentication>,
-    /// `master@ip:port`, what everybody may call this master; see `leadership/names.rs`.
-    pub(crate) pid: Upid,
-    pub(crate) hostname: String,
-    /// What validation has to know of the flags.
-    pub(crate) validation: master_core::validate::Config,
-    pub(crate) published: Arc<ArcSwap<Published>>,
-    /// Recent operator events, in log order.
-    pub(crate) event_log: Arc<EventLog>,
-    /// The open streams of operator events.
-    pub(crate) event_streams: Arc<EventStreams>,
-    pub(crate) metrics: Arc<Metrics>,
-    /// Failed proposals and confirmed reads; bounded by the proposals in flight.
-    pub(crate) completions: mpsc::UnboundedSender<Completion>,
-    pub(crate) mailbox: Mailbox,
-    /// The memory of decoded requests.
-    pub(crate) decoding: proto::limits::Budget,
-    /// Who leads, for the HTTP edge.
-    pub(crate) leader: watch::Sender<LeaderView>,
-    /// The newest leader that could be named to anybody; stays while the next one is elected.
-    pub(crate) last_leader: watch::Sender<Option<LeaderRecord>>,
-    /// Counts of the detection port, if it is open.
-    pub(crate) detection: Option<Arc<detection::Statistics>>,
-    /// With `--zk_store`.
-    pub(crate) store: Option<zookeeper_server::Store>,
-    /// With `--follower_mode=relay`.
-    pub(crate) relay: Option<Arc<crate::relay::Relay>>,
-    pub(crate) logging_level: Arc<LoggingLevel>,
-    pub(crate) health: crate::health::Monitor,
-    /// Empty unless this replica leads.
-    pub(crate) weak_peers: ArcSwap<WeakPeers>,
-    /// While this master leads: the connected agents that cannot start tasks, and why.
-    pub(crate) impaired_agents: ArcSwap<crate::leadership::impaired_agents::Reasons>,
-    pub(crate) backups: Option<Arc<crate::backups::Backups>>,
-    /// When this process started, in microseconds of the wall clock.
-    pub(crate) started_at: u64,
-}
-
-impl std::fmt::Debug for Context {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("Context")
-            .field("node_id", &self.config.node_id)
-            .finish_non_exhaustive()
-    }
-}
 
 /// What the actor is asked.
 #[derive(Debug)]
@@ -453,15 +395,15 @@ fn had_a_leader(context: &Context) -> bool {
     context.published.load().registry.cluster().leader.is_some()
 }
 
-/// Raises the cluster version, then imports the initial state, which may need that version.
+/// Raises the cluster version, then imports the initial state and commits the settings, which may need that version.
 async fn prepare(context: &Context, term: u64) -> Result<(), ProposeError> {
     let initial = context.config.initial_state.as_ref();
     raising::raise_new_cluster(context, term, initial.map_or(0, |it| it.needed_version())).await?;
-    let Some(initial) = initial.filter(|_| !had_a_leader(context)) else {
-        return Ok(());
-    };
-    tracing::info!(node_id = context.config.node_id, %initial, "importing");
-    take_over(context, initial).await
+    if let Some(initial) = initial.filter(|_| !had_a_leader(context)) {
+        tracing::info!(node_id = context.config.node_id, %initial, "importing");
+        take_over(context, initial).await?;
+    }
+    agreement::settle_new_cluster(context, initial.and_then(|it| it.local_domain())).await
 }
 
 /// Proposes the parts one after the other.
@@ -554,7 +496,7 @@ pub(crate) fn master_info(context: &Context, master_id: &str) -> MasterInfo {
             capability(master_info::capability::Type::AgentDraining),
             capability(master_info::capability::Type::QuotaV2),
         ],
-        ..MasterInfo::default()
+        domain: agreement::reported_domain(&context.policy, &context.published.load().registry),
     }
 }
 

@@ -144,7 +144,7 @@ pub struct Config {
     pub detection: Option<DetectionConfig>,
     /// `--propose_timeout`: how long a call waits for its command to be committed; after it the outcome is unknown (10 s).
     pub propose_timeout: Duration,
-    /// `--root_submissions`: whether frameworks may run as root (true).
+    /// `--root_submissions`: whether frameworks and their tasks may run as root (true).
     pub root_submissions: bool,
     /// `--roles`: the only role names allowed; all by default.
     pub roles: Option<Vec<String>>,
@@ -165,7 +165,7 @@ pub struct Config {
     pub authenticate_http_readonly: bool,
     /// `--authenticate_http_readwrite`: the operator API and endpoints that change something demand credentials (false).
     pub authenticate_http_readwrite: bool,
-    /// `--acls`: what principals may do; without them everybody may do everything.
+    /// `--acls`: what principals may do until [`Master::set_acls`](crate::Master::set_acls); without them everybody may do everything.
     pub acls: Option<Arc<Acls>>,
     /// `--audit_log`: where changes and refusals are recorded; nowhere by default.
     pub audit_log: AuditLog,
@@ -297,6 +297,14 @@ impl Config {
         let named = self.raft_advertise.as_ref();
         let named = named.or_else(|| self.initial_cluster.get(&self.node_id)).cloned();
         named.unwrap_or_else(|| format!("{}:{}", self.advertise_ip.unwrap_or(self.ip), self.raft_port))
+    }
+
+    /// What validation has to know of the flags.
+    pub(crate) fn validation(&self) -> master_core::validate::Config {
+        master_core::validate::Config {
+            roles: self.roles.as_ref().map(|roles| roles.iter().cloned().collect()),
+            root_submissions: self.root_submissions,
+        }
     }
 
     /// What this master says of its program.

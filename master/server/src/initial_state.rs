@@ -1,7 +1,7 @@
 //! What a new cluster begins with: a snapshot of a former one (`snapshot`), or quotas, weights, agents and planned maintenance that
 //! `mesoraft import` has read from another master.
 //!
-//! The file of an import is JSON: one `Response` of the v1 operator API that holds the answers to GET_QUOTA, GET_WEIGHTS, GET_AGENTS,
+//! The file of an import is JSON: one `Response` of the v1 operator API that holds the answers to GET_MASTER, GET_QUOTA, GET_WEIGHTS, GET_AGENTS,
 //! GET_MAINTENANCE_SCHEDULE and GET_MAINTENANCE_STATUS at once, as masters give them. It can be read, compared and changed by people;
 //! whatever else it holds is for them only.
 //!
@@ -15,9 +15,14 @@ use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use master_core::command::{DeactivateAgent, ImportState, RestoreState, StartMaintenance, UpdateMaintenanceSchedule};
+use master_core::command::{
+    DeactivateAgent, ExtendedCommand, ExtendedKind, ImportState, RestoreState, StartMaintenance,
+    UpdateMaintenanceSchedule,
+};
 use master_core::ids::AgentId;
+use master_core::registry::LocalDomain;
 use master_core::resources::Resources;
+use master_core::version::CLUSTER_SETTINGS;
 use master_core::{Command, CommandKind, Encoded, Outcome, Position, Registry, Timestamp, decide, validate};
 use proto::internal::RegisterSlaveMessage;
 use proto::v1::master::Response;
@@ -69,6 +74,8 @@ enum Content {
 struct Imported {
     parts: Vec<CommandKind>,
     agents: usize,
+    /// Of the former masters.
+    domain: Option<LocalDomain>,
     /// Of the registry that the parts make: the same for the same content, however it is written.
     hash: u128,
 }
@@ -157,8 +164,18 @@ impl InitialState {
             take(&part)?;
             parts.push(part);
         }
+        let domain = master_domain(state);
+        if domain.is_some() {
+            let mut settings = registry.settings();
+            settings.local_domain.clone_from(&domain);
+            registry.apply_extended(&ExtendedCommand::new(
+                Timestamp::default(),
+                ExtendedKind::UpdateSettings(settings),
+            ));
+        }
         Ok(InitialState(Content::Imported(Imported {
             parts,
+            domain,
             agents: agents.len(),
             hash: registry.state_hash(),
         })))
@@ -169,9 +186,18 @@ impl InitialState {
         match &self.0 {
             Content::Imported(imported) => {
                 let features = imported.parts.iter().filter_map(CommandKind::feature);
+                let features = features.chain(imported.domain.as_ref().map(|_| CLUSTER_SETTINGS));
                 features.map(|feature| feature.since).max().unwrap_or(0)
             }
             Content::Snapshot(snapshot) => snapshot.needed_version(),
+        }
+    }
+
+    /// The region that was local in the imported cluster.
+    pub(crate) fn local_domain(&self) -> Option<&LocalDomain> {
+        match &self.0 {
+            Content::Imported(imported) => imported.domain.as_ref(),
+            Content::Snapshot(_) => None,
         }
     }
 
@@ -226,6 +252,12 @@ impl fmt::Debug for InitialState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)
     }
+}
+
+fn master_domain(state: &Response) -> Option<LocalDomain> {
+    let master = state.get_master.as_ref()?.master_info.as_ref()?;
+    let (region, zone) = master.domain.as_ref()?.location()?;
+    Some(LocalDomain::new(region, zone, true))
 }
 
 /// Masters before 1.9 know guarantees only, which were limits, too.

@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod actor;
+mod agreement;
 mod allocation_runs;
 mod audited;
 mod authentication;
@@ -26,6 +27,7 @@ mod logging_level;
 mod mailbox;
 mod master;
 mod metrics;
+mod policy;
 mod producer;
 mod raising;
 mod rate_limits;
@@ -38,6 +40,7 @@ mod store;
 mod stream_end;
 mod sums;
 mod version;
+mod whitelist;
 
 pub use backups::BackupSettings;
 pub use config::{Config, ConfigError, DetectionConfig, FollowerMode, RemovalRate};
@@ -46,6 +49,7 @@ pub use http::zookeeper::imported_node;
 pub use initial_state::{InitialState, InitialStateError};
 pub use logging_level::LogControl;
 pub use master::{Master, Options, StartError};
+pub use policy::Policy;
 pub use rate_limits::RateLimits;
 pub use relay::RelaySettings;
 pub use secrets::SecretsKeys;

@@ -5,7 +5,8 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use authorization::Acls;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
@@ -18,6 +19,7 @@ use zookeeper_server::Store;
 
 use crate::StoreSettings;
 use crate::actor::{self, Context, Inbox, MAILBOX};
+use crate::agreement::Description;
 use crate::authentication::Authentication;
 use crate::backups::{BackupSettings, Backups};
 use crate::config::{Config, ConfigError};
@@ -28,9 +30,11 @@ use crate::http::Edge;
 use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
+use crate::policy::Policy;
 use crate::relay::{self, RelaySettings};
 use crate::state_machine::{Published, ReplicatedRegistry};
 use crate::store::{self, StoreService};
+use crate::whitelist::Whitelist;
 
 /// The replicated log below `--work_dir`.
 pub(crate) const LOG_DIRECTORY: &str = "replicated_log";
@@ -85,6 +89,8 @@ pub struct Options {
     pub is_learner: bool,
     /// Scheduled backups.
     pub backups: Option<BackupSettings>,
+    /// Fault domains, offers and histories.
+    pub policy: Policy,
 }
 
 /// A running master replica.
@@ -96,7 +102,7 @@ pub struct Master {
     detection: Option<Detection>,
     relay: Option<relay::Running>,
     actor: JoinHandle<()>,
-    /// Keeps spare connections to the agents, serves the members' relays and writes backups, until it is dropped.
+    /// Keeps spare connections to the agents, serves the members' relays, reads the whitelist and writes backups, until it is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -184,6 +190,7 @@ impl Master {
 
     async fn open(config: Config, seams: Seams, options: Options) -> Result<Master, StartError> {
         config.validate()?;
+        options.policy.validate(&config)?;
         let backups = options.backups.map(|it| Backups::new(it, &seams)).transpose()?;
         let authentication = Authentication::start(&config, &seams)?;
         let (server, starting) = open_port(&config, &seams).await?;
@@ -215,7 +222,9 @@ impl Master {
             store.clone(),
         );
         let settings = store.as_ref().map(Store::settings);
-        let log = start_log(&config, options.is_learner, seams.clone(), machine, settings).await?;
+        let log = log_config(&config, &options.policy, settings);
+        let log = start_log(&config, log, options.is_learner, seams.clone(), machine).await?;
+        log.describe(Description::of(&options.policy).to_json());
 
         let (exited_sender, exited) = mpsc::channel(EXITED_QUEUED);
         #[expect(
@@ -230,10 +239,11 @@ impl Master {
             authentication,
             pid,
             hostname,
-            validation: master_core::validate::Config {
-                roles: config.roles.as_ref().map(|roles| roles.iter().cloned().collect()),
-                root_submissions: config.root_submissions,
-            },
+            validation: config.validation(),
+            acls: ArcSwapOption::new(config.acls.clone()),
+            whitelist: Whitelist::open(options.policy.whitelist.as_deref()),
+            policy: options.policy,
+            starved_frameworks: ArcSwap::default(),
             published,
             event_log,
             event_streams: Arc::default(),
@@ -267,12 +277,8 @@ impl Master {
         if starting.0.set(Edge::new(context.clone())).is_err() {
             tracing::error!("the port was assigned to two masters");
         }
-        tracing::info!(
-            node_id = context.config.node_id,
-            pid = %context.pid,
-            cluster = context.config.cluster,
-            "master started"
-        );
+        let Config { node_id, cluster, .. } = &context.config;
+        tracing::info!(node_id, pid = %context.pid, cluster, "master started");
         Ok(Master {
             detection: detection_port.map(|port| port.serve(context.clone())),
             relay: relay.map(|opened| opened.serve(&context)),
@@ -289,6 +295,24 @@ impl Master {
     pub fn reload_credentials(&self) -> Result<(), credentials::CredentialsError> {
         let file = self.context.config.credentials.as_ref();
         file.map_or(Ok(()), |file| self.context.authentication.load(file))
+    }
+
+    /// Replaces the ACLs. Open streams of operator events end, because they were filtered by the previous ones.
+    pub fn set_acls(&self, acls: Arc<Acls>) {
+        let context = &self.context;
+        let previous = context.acls.swap(Some(acls.clone()));
+        if previous.is_some_and(|previous| previous.checksum() == acls.checksum()) {
+            return;
+        }
+        let config = Config {
+            acls: Some(acls),
+            ..context.config.clone()
+        };
+        let store = context.store.as_ref().map(Store::settings);
+        context
+            .log
+            .set_settings(shared_settings(&config, &context.policy, store));
+        context.event_streams.interrupt_all();
     }
 
     /// The address really bound for HTTP and libprocess messages.
@@ -397,6 +421,9 @@ impl Master {
 fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     let mut tasks = JoinSet::from_iter([crate::spares::keep(context.clone())]);
     tasks.spawn(relay::upstream::serve(context.clone()));
+    if let Some(file) = context.policy.whitelist.clone() {
+        tasks.spawn(context.whitelist.clone().follow(file, context.seams.blocking));
+    }
     if let Some(backups) = context.backups.clone() {
         tasks.spawn(backups.run(context.clone()));
     }
@@ -453,16 +480,15 @@ fn advertised(config: &Config, bound: SocketAddr) -> Upid {
 /// Starts the log on its own runtime, where there is one: all its loops stay there.
 async fn start_log(
     config: &Config,
+    log: replicated_log::Config,
     is_learner: bool,
     seams: Seams,
     machine: ReplicatedRegistry,
-    store: Option<&StoreSettings>,
 ) -> Result<ReplicatedLog<ReplicatedRegistry>, replicated_log::StartError> {
     let seams = match &config.encryption.raft_network {
         Some(network) => seams.with_network(network.clone()),
         None => seams.unencrypted(),
     };
-    let log = log_config(config, store);
     let starting = async move {
         match is_learner {
             true => ReplicatedLog::start_as_learner(log, seams, machine).await,
@@ -478,7 +504,15 @@ async fn start_log(
     }
 }
 
-fn log_config(config: &Config, store: Option<&StoreSettings>) -> replicated_log::Config {
+/// The words by which the members compare the flags that keep somebody out.
+fn shared_settings(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> String {
+    let mut words = config.support().settings.unwrap_or_default();
+    words.extend(store.map(|store| store::shared_settings(config, store)));
+    words.extend(policy.restrictions().map(|word| format!(" {word}")));
+    words
+}
+
+fn log_config(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> replicated_log::Config {
     let listen = SocketAddr::new(config.ip.into(), config.raft_port);
     let mut log = replicated_log::Config::new(config.node_id, config.cluster.clone(), listen);
     log.advertise = config.raft_address();
@@ -497,9 +531,7 @@ fn log_config(config: &Config, store: Option<&StoreSettings>) -> replicated_log:
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
-    if let Some((shared, store)) = log.support.settings.as_mut().zip(store) {
-        shared.push_str(&store::shared_settings(config, store));
-    }
+    log.support.settings = Some(shared_settings(config, policy, store));
     log.large_files_since = Some(master_core::version::LARGE_FILES.since);
     let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
     let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());

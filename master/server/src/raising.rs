@@ -20,9 +20,9 @@ use crate::version::VERSION;
 
 /// How long the first leader waits for a member's supported version. All members took part in the bootstrap a moment ago, so
 /// one that stays silent has failed since, and must not keep the cluster from serving.
-const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Looks at what the members have answered last.
 pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
@@ -35,6 +35,7 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
     if let Some(kind) = raise(registry, survey) {
         propose(context, kind);
     }
+    crate::agreement::consider(context);
     #[cfg(debug_assertions)]
     if let Some(kind) = rehearse(registry, survey.term) {
         propose(context, kind);
@@ -78,8 +79,12 @@ fn entry(context: &Context, kind: CommandKind) -> Bytes {
 }
 
 fn propose(context: &Arc<Context>, kind: CommandKind) {
-    let name = kind.name();
-    let proposed = context.log.propose_with(entry(context, kind), move |result| {
+    propose_entry(context, kind.name(), entry(context, kind));
+}
+
+/// Proposes an entry that the next survey proposes again if it is still needed.
+pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes) {
+    let proposed = context.log.propose_with(entry, move |result| {
         if let Err(error) = result {
             tracing::info!(command = name, %error, "not committed; retrying after the next poll of the members");
         }

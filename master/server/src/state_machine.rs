@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use master_core::command::ExtendedCommand;
 use master_core::registry::{Position, SnapshotError};
 use master_core::version::{ClusterVersion, TooOld};
 use master_core::{Applied, Command, CommandKind, Event, Outcome, Registry, Rejection};
@@ -32,22 +33,37 @@ pub(crate) struct ProposalId {
     pub(crate) number: u64,
 }
 
+impl ProposalId {
+    /// For commands that no leadership waits for.
+    pub(crate) const NOBODY: ProposalId = ProposalId { term: 0, number: 0 };
+
+    fn header(self) -> [[u8; 8]; 2] {
+        [self.term, self.number].map(u64::to_be_bytes)
+    }
+}
+
 /// Bytes in front of each command: term and number, both big endian.
 const HEADER_BYTES: usize = 16;
 
 /// A command as the log carries it.
 pub(crate) fn encode(id: ProposalId, command: &Command) -> Bytes {
-    command.encode_behind([id.term, id.number].map(u64::to_be_bytes).as_flattened())
+    command.encode_behind(id.header().as_flattened())
+}
+
+pub(crate) fn encode_extended(id: ProposalId, command: &ExtendedCommand) -> Bytes {
+    command.encode_behind(id.header().as_flattened())
 }
 
 /// The same, proposed by nobody: for programs that prepare the log of a master.
 pub fn log_entry(command: &Command) -> Bytes {
-    encode(ProposalId { term: 0, number: 0 }, command)
+    encode(ProposalId::NOBODY, command)
 }
 
-/// The encoded command in an entry of a master's log; `None` if it is none.
+/// The encoded [`Command`] in an entry of a master's log; `None` if it is none.
 pub fn logged_command(entry: &[u8]) -> Option<&[u8]> {
-    entry.get(HEADER_BYTES..).filter(|_| !entry.starts_with(&ENTRY_HEADER))
+    entry
+        .get(HEADER_BYTES..)
+        .filter(|body| !entry.starts_with(&ENTRY_HEADER) && !ExtendedCommand::is_encoded_in(body))
 }
 
 /// One applied command, as the leadership that proposed it sees it.
@@ -157,6 +173,15 @@ impl ReplicatedRegistry {
         }
     }
 
+    fn apply_extended_command(&mut self, index: u64, id: ProposalId, command: &ExtendedCommand) {
+        self.store.iter().for_each(Store::count_other_command);
+        let mut applied = apply_extended(&mut self.registry, id, command);
+        self.keep_events(index, std::mem::take(&mut applied.events));
+        if self.feeding {
+            self.batch.push(AppliedCommand { id, applied });
+        }
+    }
+
     fn apply_store_batch(&mut self, position: Position, batch: &zookeeper_tree::Batch) {
         if let Some(effects) = self.registry.apply_zookeeper(position, batch)
             && self.store.is_some()
@@ -189,6 +214,7 @@ impl ReplicatedRegistry {
 /// What the log carries.
 pub(crate) enum Logged {
     Command(ProposalId, Command),
+    Extended(ProposalId, ExtendedCommand),
     /// Its header stands in place of a term, and no term is that high.
     Store(zookeeper_tree::Batch),
 }
@@ -210,8 +236,11 @@ pub(crate) fn decode(entry: &[u8]) -> Result<Logged, String> {
         term: word(0),
         number: word(8),
     };
-    let command = Command::decode(body).map_err(|error| error.to_string())?;
-    Ok(Logged::Command(id, command))
+    let logged = match ExtendedCommand::is_encoded_in(body) {
+        true => ExtendedCommand::decode(body).map(|command| Logged::Extended(id, command)),
+        false => Command::decode(body).map(|command| Logged::Command(id, command)),
+    };
+    logged.map_err(|error| error.to_string())
 }
 
 /// Applies one command of the log: the same on every replica, and for whoever reads the log of one that does not run.
@@ -220,6 +249,10 @@ pub(crate) fn apply(registry: &mut Registry, position: Position, id: ProposalId,
         Some(rejection) => rejection.into(),
         None => registry.apply(position, command),
     }
+}
+
+pub(crate) fn apply_extended(registry: &mut Registry, id: ProposalId, command: &ExtendedCommand) -> Applied {
+    stale_term(registry, id).map_or_else(|| registry.apply_extended(command), Applied::from)
 }
 
 /// An entry that this version cannot read. Going on without it would let the replicas drift apart.
@@ -244,8 +277,12 @@ fn stop_as_too_old(too_old: &TooOld) -> ! {
 /// the next: a replica that leads again writes what was still queued. Who decided it did not know what happened since; the
 /// framework it removes may have come back. Commands of nobody (term 0) and announcements are looked at by the registry alone.
 fn outlived(registry: &Registry, id: ProposalId, kind: &CommandKind) -> Option<Rejection> {
+    stale_term(registry, id).filter(|_| !matches!(kind, CommandKind::AnnounceLeader(_)))
+}
+
+fn stale_term(registry: &Registry, id: ProposalId) -> Option<Rejection> {
     let announced = registry.cluster().leader.as_ref()?.term;
-    let is_stale = id.term != 0 && id.term < announced && !matches!(kind, CommandKind::AnnounceLeader(_));
+    let is_stale = id.term != 0 && id.term < announced;
     is_stale.then_some(Rejection::StaleTerm {
         term: id.term,
         announced,
@@ -263,6 +300,7 @@ impl StateMachine for ReplicatedRegistry {
         };
         let (id, command) = match decode(command) {
             Ok(Logged::Command(id, command)) => (id, command),
+            Ok(Logged::Extended(id, command)) => return self.apply_extended_command(position.index, id, &command),
             Ok(Logged::Store(batch)) => return self.apply_store_batch(position_of_entry, &batch),
             Err(problem) => stop_on_unreadable(position, &problem),
         };

@@ -1,5 +1,6 @@
 //! Conveniences on the generated types that every crate would otherwise write for itself.
 
+mod domain;
 pub mod enums;
 pub mod event_position;
 pub mod ids;

@@ -104,7 +104,10 @@ fn what_does_not_fit_into_the_log_gets_413_and_its_tasks_an_update() -> Result<(
                 "task_group": {"tasks": tasks},
             }}),
         };
-        let accept = json!({"offer_ids": [offer["id"]], "operations": [operation]});
+        let small = json!({"name": "small", "task_id": {"value": format!("before-{name}")}, "agent_id": offer["agent_id"],
+                           "resources": resources, "command": {"value": "true"}});
+        let before = json!({"type": "LAUNCH", "launch": {"task_infos": [small]}});
+        let accept = json!({"offer_ids": [offer["id"]], "operations": [before, operation]});
         call(port, &framework, json!({"type": "ACCEPT", "accept": accept}))
     };
     expect(accept("fits", 1, &large, false)?, 202, "")?;
@@ -112,11 +115,21 @@ fn what_does_not_fit_into_the_log_gets_413_and_its_tasks_an_update() -> Result<(
     expect(accept("many", 3_000, "true", false)?, 413, "the limit is 67108864")?;
     // 6 GB, if every task got its copy of the executor.
     expect(accept("group", 2_000, "true", true)?, 413, limit)?;
-    for (task_id, state) in [("pair-1", "TASK_DROPPED"), ("group-1999", "TASK_ERROR")] {
+    for (task_id, state) in [
+        ("before-pair", "TASK_DROPPED"),
+        ("pair-1", "TASK_DROPPED"),
+        ("group-1999", "TASK_ERROR"),
+    ] {
         let (_, status) = framework.wait_for_update(task_id, 0)?;
         let names_limit = status["message"].as_str().is_some_and(|text| text.contains(limit));
         ensure!(status["state"] == state && names_limit, "{status}");
     }
+    let id = framework.framework_id()?;
+    let launched = cluster_tests::master::tasks(port, "tasks", id["value"].as_str().context("no id")?)?;
+    ensure!(
+        launched.iter().all(|(id, _)| id.contains("fits")),
+        "a rejected call was partly applied: {launched:?}"
+    );
     check_peak(&mut cluster.masters[0], PEAK_BYTES_MAX)?;
     cluster.passed()
 }

@@ -123,13 +123,16 @@ impl Agent {
 
     /// Thousandths of a resource that it has.
     pub(super) fn in_total(&self, name: &str) -> i64 {
-        self.outline.total.get(name).unwrap_or_else(|| self.total.scalar(name))
+        self.outline
+            .total
+            .get(name)
+            .unwrap_or_else(|| self.total.quantity(name))
     }
 
     /// Thousandths of a resource that are available.
     pub(super) fn free(&self, name: &str) -> i64 {
         let usual = self.outline.available.get(name);
-        usual.unwrap_or_else(|| self.available.scalar(name))
+        usual.unwrap_or_else(|| self.available.quantity(name))
     }
 
     pub(super) fn has_reservations(&self) -> bool {

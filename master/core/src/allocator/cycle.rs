@@ -277,7 +277,8 @@ impl View<'_> {
     pub(super) fn hidden(&self, visibility: &Visibility<'_>) -> Option<Finding> {
         let (agent, facts) = (&self.agent.facts, self.facts);
         let gpus_hidden = visibility.filter_gpu_resources && self.agent.has_gpus && !facts.gpu_resources;
-        let remote = agent.region.is_some() && agent.region.as_deref() != visibility.master_region;
+        let regions = agent.region.as_deref().zip(visibility.master_region);
+        let remote = regions.is_some_and(|(own, local)| own != local);
         if gpus_hidden {
             Some(Finding::FrameworkLacks("GPU_RESOURCES"))
         } else if remote && !facts.region_aware {
@@ -346,5 +347,5 @@ pub(super) fn is_for_role(kind: &Kind, role: &str) -> bool {
 }
 
 pub(super) fn meets(least: &MinAllocatable, resources: &Resources) -> bool {
-    least.is_met(|name| resources.scalar(name))
+    least.is_met(|name| resources.quantity(name))
 }

@@ -434,7 +434,7 @@ impl Inquiry<'_> {
         resources
             .iter()
             .filter(is_meant)
-            .map(Entry::scalar)
+            .map(Entry::quantity)
             .fold(0, i64::saturating_add)
     }
 }

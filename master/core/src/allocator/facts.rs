@@ -4,7 +4,11 @@ use proto::v1::scheduler::offer_constraints::RoleConstraints;
 use proto::v1::scheduler::{self};
 use proto::v1::{self, agent_info, framework_info};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
+
+use crate::resources::{thousandths_from_f64, thousandths_to_f64};
 
 /// What decides whether an agent may be offered to a framework, apart from its resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +70,45 @@ impl MinAllocatable {
     }
 }
 
+/// The format of `--min_allocatable_resources`: `cpus:0.1;mem:64|disk:1000`. An empty text is no minimum.
+impl FromStr for MinAllocatable {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = |text, separator| str::split(text, separator).map(str::trim).filter(|it| !it.is_empty());
+        let alternative = |text| {
+            let mut quantities = BTreeMap::new();
+            for item in parts(text, ';') {
+                let quantity = item.split_once(':').and_then(|(name, amount)| {
+                    let amount = thousandths_from_f64(amount.trim().parse().ok()?);
+                    (amount >= 0 && !name.trim().is_empty()).then(|| (name.trim().to_owned(), amount))
+                });
+                let (name, amount) =
+                    quantity.ok_or_else(|| format!("'{item}' is not NAME:AMOUNT, such as cpus:0.1"))?;
+                let sum: &mut i64 = quantities.entry(name).or_default();
+                *sum = sum.saturating_add(amount);
+            }
+            Ok(quantities)
+        };
+        parts(text, '|')
+            .map(alternative)
+            .collect::<Result<_, _>>()
+            .map(MinAllocatable)
+    }
+}
+
+impl fmt::Display for MinAllocatable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let alternatives = self.0.iter().map(|quantities| {
+            let items = quantities
+                .iter()
+                .map(|(name, it)| format!("{name}:{}", thousandths_to_f64(*it)));
+            Vec::from_iter(items).join(";")
+        });
+        formatter.write_str(&Vec::from_iter(alternatives).join("|"))
+    }
+}
+
 /// What decides what a framework is offered.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FrameworkFacts {
@@ -105,7 +148,7 @@ impl FrameworkFacts {
             let sets = least.quantities.iter().map(|set| {
                 let amounts = set.quantities.iter();
                 amounts
-                    .map(|(name, amount)| (name.clone(), crate::resources::thousandths_from_f64(amount.value)))
+                    .map(|(name, amount)| (name.clone(), thousandths_from_f64(amount.value)))
                     .collect()
             });
             Some((role.clone(), MinAllocatable(sets.collect())))

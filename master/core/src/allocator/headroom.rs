@@ -277,7 +277,7 @@ impl<'a> Cuts<'a> {
             // Without looking at what can only be taken whole: cheap, and mostly all there is to say.
             let at_most = |name: &str| {
                 let bound = headroom.bound(standing, name, stage, names);
-                available.scalar(name).min(bound.unwrap_or(i64::MAX))
+                available.quantity(name).min(bound.unwrap_or(i64::MAX))
             };
             if !least.is_met(at_most) {
                 return Known::TooLittle;
@@ -285,7 +285,7 @@ impl<'a> Cuts<'a> {
             let cut = headroom.cut(role, available, stage, names);
             let is_enough = match &cut {
                 Cut::Whole => true,
-                Cut::Part(part) => !part.is_empty() && least.is_met(|name| part.scalar(name)),
+                Cut::Part(part) => !part.is_empty() && least.is_met(|name| part.quantity(name)),
                 Cut::Nothing => false,
             };
             if is_enough {

@@ -15,6 +15,7 @@
 mod agents;
 mod constraints;
 mod cycle;
+mod eligibility;
 mod explain;
 mod facts;
 mod filters;
@@ -32,6 +33,7 @@ mod statistics;
 mod tests;
 
 pub use constraints::excluded_agents;
+pub use eligibility::Obstacle;
 pub use explain::{Declined, Demand, EXPLAINED_FRAMEWORKS_MAX, Explained, Finding, Shortage};
 pub use facts::{AgentFacts, FrameworkFacts, MinAllocatable, framework_roles};
 pub use filters::{DEFAULT_REFUSE_SECONDS, MAX_REFUSE_SECONDS, MICROS_PER_SECOND, refuse_duration};
@@ -61,7 +63,7 @@ pub struct AllocatorConfig {
     pub min_allocatable: MinAllocatable,
     /// `--filter_gpu_resources` (true): agents with gpus are only for frameworks with GPU_RESOURCES.
     pub filter_gpu_resources: bool,
-    /// The region of the masters; agents elsewhere are only for REGION_AWARE frameworks.
+    /// The local region; agents elsewhere are only for REGION_AWARE frameworks. Without one, every agent is local.
     pub master_region: Option<String>,
     /// `--fair_sharing_excluded_resource_names` (none): names that do not count for shares.
     pub fair_sharing_excluded: BTreeSet<String>,
@@ -270,6 +272,21 @@ impl Allocator {
     /// Only agents with these host names are offered; None: all.
     pub fn set_whitelist(&mut self, hostnames: Option<BTreeSet<String>>) {
         self.whitelist = hostnames;
+        self.reconsider_agents();
+    }
+
+    /// Changes [`AllocatorConfig::master_region`].
+    pub fn set_local_region(&mut self, region: Option<&str>) {
+        if self.config.master_region.as_deref() != region {
+            self.config.master_region = region.map(str::to_owned);
+            self.reconsider_agents();
+        }
+    }
+
+    /// Forgets which agents were found to be of no use to whom.
+    fn reconsider_agents(&mut self) {
+        let numbers: Vec<u32> = self.agents.iter().map(|(_, number)| number).collect();
+        numbers.into_iter().for_each(|number| self.recompute(number));
     }
 
     /// Sets a role's weight; it must be positive, other values are taken as the default.

@@ -298,11 +298,11 @@ fn kills_of<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Vec<SendKill> {
 impl Reregistration {
     /// The operations to send once `command` was applied, in order: what the agent has reported and these give the list of
     /// the registry. No operation is sent to an agent between its report and the answer, for it would come without those before
-    /// it that the agent has missed.
+    /// it that the agent has missed. Operations on resource providers are never sent again.
     pub fn operations_to_send(&self, registry: &Registry, agent_id: &AgentId) -> Vec<Arc<Operation>> {
         registry
             .operations_of_agent(agent_id)
-            .filter(|operation| operation.is_pending())
+            .filter(|operation| operation.is_pending() && operation.provider().is_none())
             .filter(|operation| {
                 let is_newer = operation.number >= self.operations_after;
                 is_newer || self.missing_operations.contains(&operation.number)

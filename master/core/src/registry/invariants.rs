@@ -1,9 +1,7 @@
 //! What always holds, checked from outside the functions that are meant to keep it.
 
+use crate::registry::Registry;
 use crate::registry::store::decode_resources;
-use crate::registry::{
-    COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Registry, UNREACHABLE_TASKS_PER_FRAMEWORK_MAX,
-};
 use crate::resources::Resources;
 
 impl Registry {
@@ -60,9 +58,11 @@ impl Registry {
                 }
             }
         }
-        for agent_id in self.deactivations.keys() {
+        for agent_id in self.deactivations.keys().chain(self.providers.keys()) {
             if self.last_record(agent_id).is_none() {
-                return Err(format!("agent {agent_id} is deactivated, but not known"));
+                return Err(format!(
+                    "agent {agent_id} is deactivated or has providers, but is not known"
+                ));
             }
         }
         for agent in self.unreachable_agents() {
@@ -148,7 +148,8 @@ impl Registry {
     }
 
     fn check_lists(&self) -> Result<(), String> {
-        if self.completed_frameworks.len() > COMPLETED_FRAMEWORKS_MAX {
+        let limits = self.limits();
+        if self.completed_frameworks.len() > limits.completed_frameworks {
             return Err(format!(
                 "{} completed frameworks are kept",
                 self.completed_frameworks.len()
@@ -163,8 +164,7 @@ impl Registry {
         let mut unreachable = 0;
         for (framework_id, history) in &self.histories {
             unreachable += history.unreachable.len();
-            if history.unreachable.len() > UNREACHABLE_TASKS_PER_FRAMEWORK_MAX
-                || history.completed.len() > COMPLETED_TASKS_PER_FRAMEWORK_MAX
+            if history.unreachable.len() > limits.unreachable_tasks || history.completed.len() > limits.completed_tasks
             {
                 return Err(format!("the history of framework {framework_id} is too long"));
             }

@@ -1,4 +1,4 @@
-//! Operations on an agent's own resources, from their commit until nobody waits for them any more; and what is to be
+//! Operations on an agent's resources, from their commit until nobody waits for them any more; and what is to be
 //! thought of an agent that reports other reservations than the registry holds.
 //!
 //! The registry's list already has an operation in it when it is recorded here. It stays recorded until its agent has
@@ -16,6 +16,7 @@ use crate::ids::{AgentId, FrameworkId};
 use crate::registry::store::decode_resources;
 use crate::registry::{AgentRecord, Registry};
 use crate::resources::{Conversion, Resources};
+use crate::version::RESOURCE_PROVIDERS;
 
 /// One operation that is under way or not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,16 @@ impl Operation {
     /// The id its framework chose; then it wants to know.
     pub fn id(&self) -> Option<v1::OperationId> {
         self.info.decode().ok().and_then(|info| info.id)
+    }
+
+    /// Adds the ids that a framework needs to acknowledge a status, and that providers leave out of some.
+    pub fn identify(&self, status: OperationStatus) -> OperationStatus {
+        OperationStatus {
+            operation_id: self.id(),
+            agent_id: Some(self.agent_id.to_proto()),
+            resource_provider_id: self.provider().map(|value| v1::ResourceProviderId { value }),
+            ..status
+        }
     }
 
     /// What it does to the agent's total.
@@ -153,11 +164,16 @@ impl Settlement {
 }
 
 impl Registry {
+    /// Whether the rules for resource providers apply to an operation.
+    pub fn is_for_provider(&self, operation: &Operation) -> bool {
+        self.has(RESOURCE_PROVIDERS) && operation.provider().is_some()
+    }
+
     /// What becomes of an agent's reservations and operations when it reports `facts`; `resources` are those of its flags.
     pub fn settlement(&self, known: &AgentRecord, facts: &AgentFacts, resources: &[v1::Resource]) -> Settlement {
         let pending: Vec<Arc<Operation>> = self
             .operations_of_agent(&known.id)
-            .filter(|operation| operation.is_pending())
+            .filter(|operation| operation.is_pending() && !self.is_for_provider(operation))
             .cloned()
             .collect();
         // What a snapshot says of the agent is older than what the agent says.

@@ -8,12 +8,13 @@ use planted::{Bug, is_planted};
 use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::ids::AgentId;
 #[cfg(debug_assertions)]
 use crate::registry::Rehearsal;
 use crate::registry::cluster::ClusterRecord;
 use crate::registry::{
-    AgentRecord, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, LeadershipRecord, Machine,
-    Operation, Quota, Registry, Restoration, Task, UnreachableAgent, Weight,
+    AgentRecord, ClusterSettings, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, LeadershipRecord,
+    Machine, Operation, Provider, Quota, Registry, Restoration, Task, UnreachableAgent, Weight,
 };
 use crate::version::ClusterVersion;
 
@@ -40,6 +41,9 @@ pub(crate) enum Record {
     Restoration(Arc<Restoration>),
     Leadership(Arc<LeadershipRecord>),
     ZooKeeper(zookeeper_tree::Record),
+    /// Comes before the lists that it limits.
+    Settings(Arc<ClusterSettings>),
+    Providers(AgentId, Arc<[Provider]>),
     // New kinds go here; they are written once the cluster has their feature.
     #[cfg(debug_assertions)]
     Rehearsal(Arc<Rehearsal>),
@@ -119,6 +123,7 @@ impl Registry {
         let version = self.version.iter().cloned().map(Record::Version);
         version
             .chain(std::iter::once(Record::Cluster(self.cluster().into())))
+            .chain(self.settings.iter().cloned().map(Record::Settings))
             .chain(self.frameworks.values().cloned().map(Record::Framework))
             .chain(
                 self.completed_frameworks
@@ -142,6 +147,11 @@ impl Registry {
             .chain(completed_tasks.map(|(number, task)| Record::CompletedTask(*number, task.clone())))
             .chain(self.quotas.values().cloned().map(Record::Quota))
             .chain(self.weights.values().cloned().map(Record::Weight))
+            .chain(
+                self.providers
+                    .iter()
+                    .map(|(agent_id, providers)| Record::Providers(agent_id.clone(), providers.clone())),
+            )
             .chain(self.operations.values().cloned().map(Record::Operation))
             .chain(self.deactivations.values().cloned().map(Record::Deactivation))
             .chain(self.machines.values().cloned().map(Record::Machine))

@@ -9,13 +9,12 @@ use crate::command::EncodedResources;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use crate::registry::record::Record;
 use crate::registry::{
-    Agent, AgentRecord, COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Cluster, CompletedFramework,
-    Deactivation, Executor, Framework, GONE_AGENTS_MAX, GoneAgent, History, LEADERSHIPS_MAX, LeadershipRecord, Machine,
-    MachineName, Operation, Quota, Registry, Restoration, Task, UNREACHABLE_AGENTS_MAX,
-    UNREACHABLE_TASKS_PER_FRAMEWORK_MAX, UnreachableAgent, Weight,
+    Agent, AgentRecord, Cluster, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, History,
+    LEADERSHIPS_MAX, LeadershipRecord, Machine, MachineName, Operation, Quota, Registry, Restoration, Task,
+    UnreachableAgent, Weight,
 };
 use crate::resources::{Resources, Value};
-use crate::version::ClusterVersion;
+use crate::version::{CLUSTER_SETTINGS, ClusterVersion};
 
 impl Registry {
     /// The cluster's record, which is hashed when it is asked for.
@@ -61,11 +60,11 @@ impl Registry {
         }
     }
 
-    fn hash_in(&mut self, record: &Record) {
+    pub(super) fn hash_in(&mut self, record: &Record) {
         self.records_hash = self.records_hash.wrapping_add(record.hash());
     }
 
-    fn hash_out(&mut self, record: &Record) {
+    pub(super) fn hash_out(&mut self, record: &Record) {
         self.records_hash = self.records_hash.wrapping_sub(record.hash());
     }
 
@@ -120,7 +119,21 @@ impl Registry {
         let completed = Arc::new(completed);
         self.hash_in(&Record::CompletedFramework(number, completed.clone()));
         self.completed_frameworks.push(number, id, completed);
-        while self.completed_frameworks.len() > COMPLETED_FRAMEWORKS_MAX
+        self.trim_completed_frameworks();
+    }
+
+    /// Shortens every history to its limit.
+    pub(super) fn trim_histories(&mut self) {
+        self.trim_completed_frameworks();
+        self.trim_absent_agents();
+        for framework_id in self.histories.clone().keys() {
+            self.trim_unreachable_tasks(framework_id);
+            self.trim_completed_tasks(framework_id);
+        }
+    }
+
+    fn trim_completed_frameworks(&mut self) {
+        while self.completed_frameworks.len() > self.limits().completed_frameworks
             && let Some(oldest) = self.completed_frameworks.oldest().cloned()
         {
             if let Some((number, evicted)) = self.completed_frameworks.remove(&oldest) {
@@ -191,12 +204,39 @@ impl Registry {
         let agent = Arc::new(agent);
         self.hash_in(&Record::UnreachableAgent(number, agent.clone()));
         self.unreachable_agents.push(number, agent.record.id.clone(), agent);
-        while self.unreachable_agents.len() > UNREACHABLE_AGENTS_MAX
+        self.trim_absent_agents();
+    }
+
+    fn trim_absent_agents(&mut self) {
+        let limit = self.limits().agents;
+        while self.unreachable_agents.len() > limit
             && let Some(oldest) = self.unreachable_agents.oldest().cloned()
         {
-            self.take_unreachable_agent(&oldest);
-            self.take_operations(&oldest);
-            self.take_deactivation(&oldest);
+            self.forget_unreachable_agent(&oldest);
+        }
+        while self.gone_agents.len() > limit
+            && let Some(oldest) = self.gone_agents.oldest().cloned()
+        {
+            self.forget_gone_agent(&oldest);
+        }
+    }
+
+    /// Takes an unreachable agent out with everything that belongs to it.
+    pub(super) fn forget_unreachable_agent(&mut self, id: &AgentId) {
+        self.take_unreachable_agent(id);
+        self.take_operations(id);
+        self.take_deactivation(id);
+        if self.has(CLUSTER_SETTINGS) {
+            // Nothing could end them any more.
+            for task in self.unreachable_tasks_of_agent(id) {
+                self.take_unreachable_task(&task.framework_id, &task.id);
+            }
+        }
+    }
+
+    pub(super) fn forget_gone_agent(&mut self, id: &AgentId) {
+        if let Some((number, agent)) = self.gone_agents.remove(id) {
+            self.hash_out(&Record::GoneAgent(number, agent));
         }
     }
 
@@ -212,12 +252,7 @@ impl Registry {
         let agent = Arc::new(agent);
         self.hash_in(&Record::GoneAgent(number, agent.clone()));
         self.gone_agents.push(number, agent.id.clone(), agent);
-        while self.gone_agents.len() > GONE_AGENTS_MAX
-            && let Some(oldest) = self.gone_agents.oldest().cloned()
-            && let Some((number, evicted)) = self.gone_agents.remove(&oldest)
-        {
-            self.hash_out(&Record::GoneAgent(number, evicted));
-        }
+        self.trim_absent_agents();
     }
 
     /// An admitted or unreachable agent is not used, or not for the same reason as before.
@@ -347,10 +382,15 @@ impl Registry {
             .insert((task.agent_id.clone(), framework_id.clone(), task.id.clone()));
         let unreachable = &mut self.history_mut(&framework_id).unreachable;
         unreachable.push(number, task.id.clone(), task);
-        if unreachable.len() > UNREACHABLE_TASKS_PER_FRAMEWORK_MAX
+        self.trim_unreachable_tasks(&framework_id);
+    }
+
+    fn trim_unreachable_tasks(&mut self, framework_id: &FrameworkId) {
+        while let Some(History { unreachable, .. }) = self.histories.get(framework_id).map(Arc::as_ref)
+            && unreachable.len() > self.limits().unreachable_tasks
             && let Some(oldest) = unreachable.oldest().cloned()
         {
-            self.take_unreachable_task(&framework_id, &oldest);
+            self.take_unreachable_task(framework_id, &oldest);
         }
     }
 
@@ -377,12 +417,20 @@ impl Registry {
     /// Adds a task to its framework's completed list; the oldest one makes room.
     pub(crate) fn push_completed_task(&mut self, number: u64, task: Arc<Task>) {
         self.hash_in(&Record::CompletedTask(number, task.clone()));
-        let history = self.history_mut(&task.framework_id.clone());
+        let framework_id = task.framework_id.clone();
+        let history = self.history_mut(&framework_id);
         history.latest_completed.insert(task.id.clone(), number);
         history.completed.insert(number, task);
-        if history.completed.len() > COMPLETED_TASKS_PER_FRAMEWORK_MAX
+        self.trim_completed_tasks(&framework_id);
+    }
+
+    fn trim_completed_tasks(&mut self, framework_id: &FrameworkId) {
+        let limit = self.limits().completed_tasks;
+        while let Some(history) = self.histories.get_mut(framework_id)
+            && history.completed.len() > limit
             && let Some((oldest, evicted)) = history.completed.get_min().cloned()
         {
+            let history = Arc::make_mut(history);
             history.completed.remove(&oldest);
             if history.latest_completed.get(&evicted.id) == Some(&oldest) {
                 history.latest_completed.remove(&evicted.id);
@@ -442,8 +490,9 @@ impl Registry {
         }
     }
 
-    /// Takes all operations of an agent out that will not come back.
+    /// Takes out the operations and resource providers of an agent that will not come back.
     pub(crate) fn take_operations(&mut self, agent_id: &AgentId) -> Vec<Arc<Operation>> {
+        self.put_providers(agent_id, Vec::new());
         let operations: Vec<Arc<Operation>> = self.operations_of_agent(agent_id).cloned().collect();
         for operation in &operations {
             self.take_operation(operation);

@@ -64,6 +64,23 @@ impl Conversion {
         }
     }
 
+    /// Like [`Conversion::of`], for what can be offered right after an operation: CREATE_DISK and DESTROY_DISK consume their
+    /// source, and produce nothing yet.
+    ///
+    /// # Errors
+    /// A resource is invalid.
+    pub fn immediate(operation: &Operation) -> Result<Vec<Conversion>, ResourceError> {
+        let source = match (operation.r#type(), &operation.create_disk, &operation.destroy_disk) {
+            (operation::Type::CreateDisk, Some(create), _) => &create.source,
+            (operation::Type::DestroyDisk, _, Some(destroy)) => &destroy.source,
+            _ => return Conversion::of(operation),
+        };
+        Ok(vec![Conversion {
+            consumed: Resources::from_proto(std::slice::from_ref(source))?,
+            converted: Resources::new(),
+        }])
+    }
+
     /// What undoes it.
     #[must_use]
     pub fn reversed(self) -> Conversion {

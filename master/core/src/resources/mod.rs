@@ -59,6 +59,16 @@ impl Entry {
         }
     }
 
+    /// Like [`Entry::scalar`], but each member of a range or a set counts as one unit.
+    pub(crate) fn quantity(&self) -> i64 {
+        let count = match &self.value {
+            Value::Ranges(ranges) => ranges.count(),
+            Value::Set(items) => items.len() as u64,
+            Value::Scalar(_) | Value::Shared(_) => return self.scalar(),
+        };
+        i64::try_from(count).map_or(i64::MAX, |count| count.saturating_mul(THOUSANDTHS_PER_UNIT))
+    }
+
     /// An amount that nobody shares.
     pub fn is_scalar(&self) -> bool {
         matches!(self.value, Value::Scalar(_))
@@ -236,6 +246,13 @@ impl Resources {
             .iter()
             .filter(|entry| is_meant(&entry.kind.name))
             .fold(0, |sum, entry| sum.saturating_add(entry.scalar()))
+    }
+
+    /// The sum over [`Entry::quantity`] for this name.
+    pub(crate) fn quantity(&self, name: &str) -> i64 {
+        let is_meant = Name::test(name);
+        let named = self.entries.iter().filter(|entry| is_meant(&entry.kind.name));
+        named.map(Entry::quantity).fold(0, i64::saturating_add)
     }
 
     /// All values of this name, of whatever kind (for example every port).

@@ -8,6 +8,7 @@ mod call;
 mod checks;
 mod command;
 mod container;
+mod disks;
 mod executor;
 mod framework_info;
 mod id;

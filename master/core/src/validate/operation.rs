@@ -1,4 +1,4 @@
-//! RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME and SHRINK_VOLUME, by a framework or an operator. Whether the resources are there and free is
+//! Operations other than launches, by a framework or an operator. Whether the resources are there and free is
 //! looked at afterwards, by converting what was offered or what the agent has.
 
 use std::collections::BTreeSet;
@@ -8,15 +8,14 @@ use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, volume};
 
+use super::disks::{check_create_disk, check_destroy_disk};
 use super::resize::{check_grow, check_shrink};
 use super::task_resources::usable;
 use super::{id_text, set_text};
 use crate::registry::{Agent, Framework};
 use crate::resources::{Resources, WireText, check_resource, thousandths_from_f64};
 
-const NO_PROVIDER: &str = "'source' is not managed by a resource provider";
-
-/// The resources an operation names. Launches and operations on resource providers name none here.
+/// The resources an operation names. Launches name none here.
 pub fn operation_resources(operation: &mut Operation) -> Vec<&mut v1::Resource> {
     let mut all: Vec<&mut v1::Resource> = Vec::new();
     if let Some(reserve) = &mut operation.reserve {
@@ -37,6 +36,8 @@ pub fn operation_resources(operation: &mut Operation) -> Vec<&mut v1::Resource> 
     if let Some(shrink) = &mut operation.shrink_volume {
         all.push(&mut shrink.volume);
     }
+    all.extend(operation.create_disk.as_mut().map(|create| &mut create.source));
+    all.extend(operation.destroy_disk.as_mut().map(|destroy| &mut destroy.source));
     all
 }
 
@@ -64,7 +65,7 @@ pub fn operation_format(operation: &mut Operation) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks an operation on the agent's own resources whose formats are valid and in the form with `reservations`.
+/// Checks an operation whose formats are valid and in the form with `reservations`.
 /// `framework`: who asks, with allocation roles filled in; `None` for an operator.
 ///
 /// # Errors
@@ -102,12 +103,8 @@ pub fn operation(agent: &Agent, framework: Option<&Framework>, operation: &Opera
         }
         operation::Type::GrowVolume => check_grow(agent, &operation.grow_volume.clone().unwrap_or_default()),
         operation::Type::ShrinkVolume => check_shrink(agent, &operation.shrink_volume.clone().unwrap_or_default()),
-        operation::Type::CreateDisk if !has_provider(operation.create_disk.as_ref().map(|it| &it.source)) => {
-            Err(NO_PROVIDER.to_owned())
-        }
-        operation::Type::DestroyDisk if !has_provider(operation.destroy_disk.as_ref().map(|it| &it.source)) => {
-            Err(NO_PROVIDER.to_owned())
-        }
+        operation::Type::CreateDisk => check_create_disk(&operation.create_disk.clone().unwrap_or_default()),
+        operation::Type::DestroyDisk => check_destroy_disk(&operation.destroy_disk.clone().unwrap_or_default()),
         other => Err(format!(
             "{} operations are not supported by this master",
             other.as_str_name()
@@ -330,7 +327,10 @@ pub(super) fn check_persistent_volume(resource: &v1::Resource) -> Result<(), Str
 
 fn check_create(agent: &Agent, framework: Option<&Framework>, volumes: &[v1::Resource]) -> Result<(), String> {
     let mut ids: BTreeSet<(String, String)> = BTreeSet::new();
-    let existing = agent.total.checkpointed().to_proto();
+    let existing = agent
+        .total
+        .filter(|entry| entry.kind().is_persistent_volume())
+        .to_proto();
     for volume in existing.iter().chain(volumes) {
         let Some(persistence) = persistence(volume) else {
             continue;
@@ -365,7 +365,7 @@ fn check_destroy(agent: &Agent, volumes: &[v1::Resource]) -> Result<(), String> 
             continue;
         };
         let volume = volume.unallocated();
-        if !agent.total.checkpointed().contains(&volume) {
+        if !agent.total.contains(&volume) {
             return Err("Persistent volumes not found".into());
         }
         if used.contains(&volume) {
@@ -393,10 +393,6 @@ fn check_agent(agent: &Agent, resource: &v1::Resource, what: &str, done: &str) -
         ));
     }
     Ok(())
-}
-
-fn has_provider(resource: Option<&v1::Resource>) -> bool {
-    resource.is_some_and(|resource| resource.provider_id.is_some())
 }
 
 fn is_dynamic(resource: &v1::Resource) -> bool {

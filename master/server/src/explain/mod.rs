@@ -103,17 +103,21 @@ async fn tally<'a>(
 ) -> Result<Tally<'a>, Error> {
     let wanted = question.wanted_attributes()?;
     let lacks = |agent: &'a AgentRecord| {
-        let missing = wanted.iter().find(|wanted| !wanted.is_among(&agent.info.attributes));
+        let missing = wanted.iter().find(|wanted| !wanted.is_met_by(&agent.info));
         missing.map(|missing| Row::Lacks(agent, *missing))
     };
     let (demand, mut tally) = (demand.clone(), Tally::new(registry, question));
-    let impaired = context.impaired_agents.load_full();
+    let (impaired, whitelist) = (context.impaired_agents.load_full(), context.whitelist.hostnames());
     let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.explain(&demand, ids);
     scan(context, registry, look, |agents, findings| {
         for (&agent, found) in agents.iter().zip(findings) {
             let lacking = (!wanted.is_empty()).then(|| lacks(agent.record())).flatten();
             let reason = || Some(Row::Impaired(agent.record(), impaired.get(&agent.id)?.clone()));
-            tally.add(lacking.or_else(reason).unwrap_or(Row::Asked(agent, found)));
+            let is_unlisted = whitelist
+                .as_ref()
+                .is_some_and(|hosts| !hosts.contains(agent.hostname()));
+            let unlisted = is_unlisted.then(|| Row::Unlisted(agent.record()));
+            tally.add(lacking.or(unlisted).or_else(reason).unwrap_or(Row::Asked(agent, found)));
         }
     })
     .await?;

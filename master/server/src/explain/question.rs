@@ -5,7 +5,7 @@ use master_core::allocator::Demand;
 use master_core::ids::FrameworkId;
 use master_core::registry::Amounts;
 use master_core::resources::{Resources, parse_ranges, role_syntax};
-use proto::v1::Attribute;
+use proto::v1::AgentInfo;
 
 use super::{Error, Reason};
 
@@ -106,14 +106,16 @@ impl Wanted<'_> {
         }
     }
 
-    pub(super) fn is_among(&self, attributes: &[Attribute]) -> bool {
-        attributes.iter().filter(|it| it.name == self.name).any(|it| {
-            it.text.as_ref().is_some_and(|text| text.value == self.value)
-                || it
-                    .scalar
-                    .as_ref()
-                    .is_some_and(|scalar| self.value.parse() == Ok(scalar.value))
-                || (it.ranges.is_some() && it.ranges == parse_ranges(self.value))
-        })
+    pub(super) fn is_met_by(&self, agent: &AgentInfo) -> bool {
+        let location = agent.domain.as_ref().and_then(|domain| domain.attribute(self.name));
+        location == Some(self.value)
+            || agent.attributes.iter().filter(|it| it.name == self.name).any(|it| {
+                it.text.as_ref().is_some_and(|text| text.value == self.value)
+                    || it
+                        .scalar
+                        .as_ref()
+                        .is_some_and(|scalar| self.value.parse() == Ok(scalar.value))
+                    || (it.ranges.is_some() && it.ranges == parse_ranges(self.value))
+            })
     }
 }

@@ -43,6 +43,7 @@ reasons! {
     InUse = "in_use", "in use";
     Reserved = "reserved", "reserved for another role";
     Impaired = "impaired", "cannot start tasks";
+    Whitelist = "whitelist", "not in the whitelist";
     Deactivated = "deactivated", "deactivated";
     Draining = "draining", "draining";
     Disconnected = "disconnected", "disconnected";

@@ -20,6 +20,8 @@ pub(super) enum Row<'a> {
     Lacks(&'a AgentRecord, Wanted<'a>),
     /// With the reason that it has reported.
     Impaired(&'a AgentRecord, Arc<str>),
+    /// Not in `--whitelist`.
+    Unlisted(&'a AgentRecord),
     Unreachable(&'a AgentRecord),
     Down(&'a Machine),
 }
@@ -29,6 +31,7 @@ impl Row<'_> {
         match self {
             Row::Lacks(..) => Reason::Attributes,
             Row::Impaired(..) => Reason::Impaired,
+            Row::Unlisted(_) => Reason::Whitelist,
             Row::Unreachable(_) => Reason::Unreachable,
             Row::Down(_) => Reason::Maintenance,
             Row::Asked(agent, (finding, _)) => match finding {
@@ -70,6 +73,7 @@ impl Row<'_> {
         match self {
             Row::Lacks(agent, Wanted { name, value }) => of(agent, &format!("It lacks the attribute {name}:{value}.")),
             Row::Impaired(agent, reason) => of(agent, &format!("It cannot start tasks: {reason}.")),
+            Row::Unlisted(agent) => of(agent, "Its host name is not in the masters' --whitelist."),
             Row::Unreachable(agent) => of(agent, "It has stopped responding and is marked unreachable."),
             Row::Down(machine) => {
                 let name = machine.hostname.as_deref().or(machine.ip.as_deref());

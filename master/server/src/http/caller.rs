@@ -7,7 +7,7 @@ use audit::RequestAudit;
 use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse};
 
-use crate::config::Config;
+use crate::actor::Context;
 
 /// Who makes a call.
 #[derive(Clone, Debug)]
@@ -20,10 +20,10 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(config: &Config, request: &HttpRequest, principal: Option<Arc<str>>) -> Caller {
+    pub(super) fn new(context: &Context, request: &HttpRequest, principal: Option<Arc<str>>) -> Caller {
         Caller {
-            rights: Rights::new(config.acls.as_ref(), principal.as_deref()),
-            audit: config.audit_log.begin(request, principal.as_deref()),
+            rights: context.rights(principal.as_deref()),
+            audit: context.config.audit_log.begin(request, principal.as_deref()),
             principal,
             peer: request.peer,
         }

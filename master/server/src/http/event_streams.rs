@@ -14,7 +14,7 @@ pub(crate) struct EventStreams {
 #[derive(Debug, Default)]
 struct Open {
     next: u64,
-    /// Dropping an entry closes its stream.
+    /// Dropping an entry closes its stream; sending interrupts it.
     streams: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -34,6 +34,14 @@ impl EventStreams {
 
     fn open(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Interrupts every stream, so that its reader subscribes again.
+    pub(crate) fn interrupt_all(&self) {
+        for stream in std::mem::take(&mut self.open().streams).into_values() {
+            // It may be ending already.
+            stream.send(()).ok();
+        }
     }
 
     /// Admits one more. Above `streams_max` the oldest is closed, as Mesos does.
@@ -56,10 +64,9 @@ impl EventStreams {
 }
 
 impl Ticket {
-    /// Resolves when the stream has to make room for a newer one.
-    pub(crate) async fn superseded(&mut self) {
-        // Nothing is ever sent: it resolves because the sender was dropped.
-        drop((&mut self.superseded).await);
+    /// Resolves when the stream has to end: `true` if it makes room for a newer one, `false` if it is interrupted.
+    pub(crate) async fn superseded(&mut self) -> bool {
+        (&mut self.superseded).await.is_err()
     }
 }
 

@@ -10,6 +10,8 @@ use crate::config::Config;
 /// Every setting by flag name; optional ones only when they are set.
 pub(super) fn flags(context: &Context) -> BTreeMap<&'static str, String> {
     let mut flags = config_flags(&context.config);
+    flags.extend(context.policy.flags());
+    flags.extend(context.acls.load().as_ref().map(|acls| ("acls", acls.to_string())));
     // Without --zk_super_digest: the password could be guessed from it offline.
     if let Some(store) = context.store.as_ref().map(|store| store.settings()) {
         flags.insert("zk_store", true.to_string());
@@ -46,18 +48,6 @@ fn config_flags(config: &Config) -> BTreeMap<&'static str, String> {
         ("max_body_bytes", config.max_body_bytes.to_string()),
         ("max_bodies_bytes", config.max_bodies_bytes.to_string()),
         (
-            "max_completed_frameworks",
-            master_core::registry::COMPLETED_FRAMEWORKS_MAX.to_string(),
-        ),
-        (
-            "max_completed_tasks_per_framework",
-            master_core::registry::COMPLETED_TASKS_PER_FRAMEWORK_MAX.to_string(),
-        ),
-        (
-            "max_unreachable_tasks_per_framework",
-            master_core::registry::UNREACHABLE_TASKS_PER_FRAMEWORK_MAX.to_string(),
-        ),
-        (
             "max_operator_event_stream_subscribers",
             config.max_operator_event_stream_subscribers.to_string(),
         ),
@@ -71,10 +61,6 @@ fn config_flags(config: &Config) -> BTreeMap<&'static str, String> {
         (
             "recovery_agent_removal_limit",
             format!("{}%", config.recovery_agent_removal_limit),
-        ),
-        (
-            "registry_max_agent_count",
-            master_core::registry::UNREACHABLE_AGENTS_MAX.to_string(),
         ),
         ("root_submissions", config.root_submissions.to_string()),
         ("snapshot_every", config.snapshot_every.to_string()),
@@ -99,7 +85,6 @@ fn optional_flags(config: &Config) -> impl Iterator<Item = (&'static str, String
         .collect();
     let detection = config.detection.as_ref();
     let optional = [
-        ("acls", config.acls.as_ref().map(ToString::to_string)),
         (
             "audit_log",
             config.audit_log.path().map(|file| file.display().to_string()),

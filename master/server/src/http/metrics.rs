@@ -127,9 +127,19 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     // Before the actor is asked: by the time it answers, what waited is through.
     all.extend(context.mailbox.samples());
     all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));
-    let (state, samples) = actor::ask(context, |it| (it.soft_state(), it.samples())).await.unzip();
-    all.extend(samples.unwrap_or_else(|| vec![Sample::gauge(STUCK_REQUESTS, 0.0)]));
-    all.extend(gauges::cluster(state.as_ref()).into_iter().map(gauge));
+    let read = actor::ask(context, |it| (it.soft_state(), it.samples(), it.framework_metrics())).await;
+    all.extend(
+        gauges::cluster(read.as_ref().map(|(state, ..)| state))
+            .into_iter()
+            .map(gauge),
+    );
+    match read {
+        Some((state, samples, frameworks)) => {
+            all.extend(samples);
+            all.extend(frameworks.iter().flat_map(|it| it.samples(&state.registry)));
+        }
+        None => all.push(Sample::gauge(STUCK_REQUESTS, 0.0)),
+    }
     let registry = context.published.load().registry.clone();
     all.extend(
         context

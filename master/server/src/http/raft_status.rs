@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use authorization::Rights;
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
 use master_core::registry::Restoration;
 use replicated_log::{LogPosition, Role, Status, Support, Survey};
@@ -12,7 +13,7 @@ use super::answer::{json, parameters};
 use crate::actor::Context;
 use crate::exposure;
 use crate::health::{self, Member, Report, Responses};
-use crate::leadership::impaired_agents;
+use crate::leadership::{impaired_agents, starvation};
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -115,6 +116,14 @@ struct StatusJson<'a> {
     /// Open ports, certificates, agents, quotas and backups that need attention, a sentence each. The cluster works all the same.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The region and the zone of this master's `--domain`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    region: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<&'a str>,
+    /// The region whose agents are offered to every framework.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local_region: Option<&'a str>,
     state_hash: StateHash,
     versions: VersionsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -187,6 +196,9 @@ fn status_json<'a>(
         fatal: status.fatal.as_deref(),
         notices: &status.notices,
         warnings: Vec::new(),
+        region: None,
+        zone: None,
+        local_region: None,
         state_hash: StateHash {
             applied_index,
             hash: format!("{hash:032x}"),
@@ -199,7 +211,12 @@ fn status_json<'a>(
 }
 
 /// The answer of this replica.
-pub(super) async fn status(context: &Context, client: &HttpClient, request: &HttpRequest) -> HttpResponse {
+pub(super) async fn status(
+    context: &Context,
+    client: &HttpClient,
+    request: &HttpRequest,
+    rights: &Rights,
+) -> HttpResponse {
     let parameters = parameters(request);
     let responses = match parameters.get("members").map(String::as_str) {
         None | Some("false") => None,
@@ -227,11 +244,18 @@ pub(super) async fn status(context: &Context, client: &HttpClient, request: &Htt
     warnings.extend(exposure::open_store(context));
     warnings.extend(context.weak_peers.load().warnings(&context.config));
     warnings.extend(impaired_agents::warning(context));
+    warnings.extend(starvation::warnings(context, rights));
+    warnings.extend(crate::agreement::warnings(context));
+    warnings.extend(context.whitelist.warning());
     warnings.extend(crate::store::quota_warning(published.registry.zookeeper()));
     warnings.extend(context.backups.as_ref().and_then(|backups| backups.warning()));
     warnings.extend((context.config.encryption.certificate_warnings)());
+    let (region, zone) = context.policy.location().unzip();
     let answer = StatusJson {
         warnings,
+        region,
+        zone,
+        local_region: published.registry.local_domain().map(|local| &*local.region),
         health: Some(health::own_report(context)),
         members: responses.map(|responses| responses.members(&status)),
         began_with: began_with.map(|restoration| BeganWithJson::from(&**restoration)),

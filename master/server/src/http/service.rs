@@ -161,6 +161,9 @@ impl Edge {
         if let Some(path) = of_leadership.or_else(|| relay.and_then(|_| relay::without_actor(&request.path))) {
             request.path = path;
         }
+        if let Some(rejection) = self.context.policy.firewall.reject(&self.routes, &request.path) {
+            return rejection;
+        }
         // As a route of the table the root would be a prefix of every unknown path.
         let root = (request.path == pages::path::OVERVIEW).then_some((&Route::Page, ""));
         let Some((&route, rest)) = root.or_else(|| self.routes.lookup(&request.path)) else {
@@ -169,7 +172,7 @@ impl Edge {
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
         let config = &self.context.config;
         let caller = match self.authenticate(route, &request) {
-            Ok(principal) => Caller::new(config, &request, principal),
+            Ok(principal) => Caller::new(&self.context, &request, principal),
             Err(refusal) => {
                 config.audit_log.begin(&request, None).settle(Some(refusal.status));
                 return refusal;
@@ -215,7 +218,15 @@ impl Edge {
             Route::Flags => return legacy::flags(&self.context, &request),
             Route::MetricsSnapshot => return Box::pin(metrics::snapshot(&self.context, &request)).await,
             Route::Prometheus => return Box::pin(metrics::exposition(&self.context)).await,
-            Route::RaftStatus => return Box::pin(raft_status::status(&self.context, &self.web.client, &request)).await,
+            Route::RaftStatus => {
+                return Box::pin(raft_status::status(
+                    &self.context,
+                    &self.web.client,
+                    &request,
+                    &caller.rights,
+                ))
+                .await;
+            }
             Route::Snapshot => {
                 caller.record("snapshot");
                 caller.audit.describe_change("GET /raft/snapshot", || Value::Null);

@@ -66,6 +66,11 @@ impl Visible for Rights {
         self.redact(&mut agent.total_resources);
         self.redact(&mut agent.allocated_resources);
         self.redact(&mut agent.offered_resources);
+        for provider in &mut agent.resource_providers {
+            self.redact(&mut provider.total_resources);
+            let reservations = &mut provider.resource_provider_info.default_reservations;
+            reservations.retain(|reservation| self.sees_role(reservation.role()));
+        }
         agent
     }
 

@@ -3,6 +3,8 @@
 //! The offers are consumed at once; what the operations do not use returns to the allocator with the framework's
 //! filter. Each LAUNCH or LAUNCH_GROUP that passes validation is one command; `202` means that all of them are durable.
 
+mod rejections;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,23 +16,17 @@ use master_core::ids::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
 use master_core::resources::Resources;
 use master_core::{CommandKind, Encoded, validate};
 use planted::{Bug, is_planted};
-use proto::internal::StatusUpdate;
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
-use proto::v1::task_status::{Reason, Source};
-use proto::v1::{self, ExecutorInfo, TaskInfo, TaskState, TaskStatus};
-use replicated_log::ProposeError;
+use proto::v1::task_status::Reason;
+use proto::v1::{self, ExecutorInfo, TaskInfo};
 
 use super::Leadership;
-use super::launch_sizes::fits_into_log;
 use super::planted_bugs;
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::offer_history::Fate;
 use super::state::offers::Offer;
-
-/// Bytes of the message in an update about a rejected task. It may quote the call, and is repeated for every task.
-const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// What an ACCEPT works on: one agent's offered resources, shrinking.
 pub(super) struct Pool {
@@ -71,9 +67,15 @@ impl Executors {
 }
 
 impl Leadership {
-    pub(super) fn accept(&mut self, framework_id: &FrameworkId, peer: SocketAddr, accept: call::Accept, reply: Reply) {
-        if let Err(response) = self.check_framework_copies(framework_id, &accept.operations) {
-            return reply.send(response);
+    pub(super) fn accept(
+        &mut self,
+        framework_id: &FrameworkId,
+        peer: SocketAddr,
+        mut accept: call::Accept,
+        reply: Reply,
+    ) {
+        if let Err(oversized) = self.check_sizes(framework_id, &mut accept) {
+            return self.reject_oversized(framework_id, &accept, oversized, reply);
         }
         let offer_ids: Vec<OfferId> = accept.offer_ids.iter().map(OfferId::from).collect();
         let lookup = |id: &OfferId| {
@@ -138,38 +140,6 @@ impl Leadership {
             produced: Resources::default(),
             withheld: Resources::default(),
             reply: SharedReply::new(reply),
-        }
-    }
-
-    /// The offers do not fit together: those that exist return without a filter, tasks are dropped.
-    fn refuse_accept(
-        &mut self,
-        framework_id: &FrameworkId,
-        offer_ids: &[OfferId],
-        operations: &[Operation],
-        problem: &str,
-    ) {
-        for offer_id in offer_ids {
-            if let Some(offer) = self.offers.remove_own(framework_id, offer_id, Fate::Rescinded) {
-                self.take_back(&offer, None);
-            }
-        }
-        let message = format!("Task launched with invalid offers: {problem}");
-        for operation in operations {
-            for task in launched_by(operation) {
-                let agent_id = AgentId::from(&task.agent_id);
-                self.drop_task(framework_id, &agent_id, task, Reason::InvalidOffers, &message);
-            }
-            if let Some(id) = &operation.id {
-                let text = format!("Operation attempted with invalid offers: {problem}");
-                self.operation_error(framework_id, id, &text);
-            }
-        }
-    }
-
-    fn drop_tasks(&mut self, pool: &Pool, operations: &[Operation], reason: Reason, message: &str) {
-        for task in operations.iter().flat_map(launched_by) {
-            self.drop_task(&pool.framework_id, &pool.agent_id, task, reason, message);
         }
     }
 
@@ -274,8 +244,7 @@ impl Leadership {
             mut executor,
             mut task_group,
         } = group;
-        let admitted = fits_into_log(&executor, task_group.tasks.len(), &pool.reply)
-            .and_then(|()| validate::launch_group_format(&executor, &task_group))
+        let admitted = validate::launch_group_format(&executor, &task_group)
             .and_then(|()| self.authorize_group(pool, &executor, &task_group.tasks));
         allocate_to(&mut executor.resources, &pool.role);
         self.decrypt_running(pool, &executor);
@@ -358,6 +327,10 @@ impl Leadership {
             self.launches
                 .begin_executor(&pool.agent_id, &pool.framework_id, executor);
         }
+        let kind = group
+            .as_ref()
+            .map_or(operation::Type::Launch, |_| operation::Type::LaunchGroup);
+        self.count(&pool.framework_id, |it| it.operations.count(kind));
         let command = LaunchTasks {
             framework_id: pool.framework_id.clone(),
             agent_id: pool.agent_id.clone(),
@@ -429,84 +402,6 @@ impl Leadership {
             tracing::info!(%framework_id, %agent_id, %missing, %unoffered, "a launch uses more than its offers held");
             self.agent_total_changed(agent_id);
         }
-    }
-
-    fn task_error(&mut self, pool: &Pool, task: &TaskInfo, reason: Reason, message: &str) {
-        self.master_update(
-            &pool.framework_id,
-            &pool.agent_id,
-            task,
-            TaskState::TaskError,
-            reason,
-            message,
-        );
-    }
-
-    pub(super) fn drop_task(
-        &mut self,
-        framework_id: &FrameworkId,
-        agent_id: &AgentId,
-        task: &TaskInfo,
-        reason: Reason,
-        message: &str,
-    ) {
-        let aware = self
-            .registry
-            .framework(framework_id)
-            .is_some_and(|framework| framework.is_partition_aware());
-        let state = if aware {
-            TaskState::TaskDropped
-        } else {
-            TaskState::TaskLost
-        };
-        self.master_update(framework_id, agent_id, task, state, reason, message);
-    }
-
-    /// A launch was certainly not carried out, and its caller gets no answer that would say so.
-    pub(super) fn task_not_launched(
-        &mut self,
-        framework_id: &FrameworkId,
-        agent_id: &AgentId,
-        task_id: &TaskId,
-        why: &ProposeError,
-    ) {
-        let task = TaskInfo {
-            task_id: task_id.to_proto(),
-            ..TaskInfo::default()
-        };
-        let message = format!("The task was not launched: {why}");
-        self.drop_task(framework_id, agent_id, &task, Reason::MasterDisconnected, &message);
-    }
-
-    /// An update about a task that never came to be: no uuid, nothing recorded.
-    fn master_update(
-        &mut self,
-        framework_id: &FrameworkId,
-        agent_id: &AgentId,
-        task: &TaskInfo,
-        state: TaskState,
-        reason: Reason,
-        message: &str,
-    ) {
-        let timestamp = self.wall_seconds();
-        let status = TaskStatus {
-            task_id: task.task_id.clone(),
-            state: state as i32,
-            message: Some(message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned()),
-            source: Some(Source::Master as i32),
-            reason: Some(reason as i32),
-            ..TaskStatus::default()
-        };
-        let update = StatusUpdate {
-            framework_id: framework_id.to_proto(),
-            executor_id: task.executor.as_ref().map(|executor| executor.executor_id.clone()),
-            slave_id: Some(agent_id.to_proto()),
-            status,
-            timestamp,
-            uuid: None,
-            latest_state: None,
-        };
-        self.forward_status(framework_id, update);
     }
 }
 

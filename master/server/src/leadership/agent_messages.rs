@@ -4,6 +4,7 @@ use libprocess::{Message, Upid};
 use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateAgent, UpdateTaskStatus};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::registry::uuid_bytes;
+use master_core::version::RESOURCE_PROVIDERS;
 use master_core::{CommandKind, Encoded};
 use planted::{Bug, is_planted};
 use proto::internal::{
@@ -49,9 +50,7 @@ impl Leadership {
             "ExecutorToFrameworkMessage" => {
                 self.decoded::<ExecutorToFrameworkMessage>(message, Self::executor_message);
             }
-            "UpdateSlaveMessage" => {
-                self.decoded::<UpdateSlaveMessage>(message, |this, from, it| this.update_agent(from, &it))
-            }
+            "UpdateSlaveMessage" => self.decoded::<UpdateSlaveMessage>(message, Self::update_agent),
             "UpdateOperationStatusMessage" => {
                 self.decoded::<UpdateOperationStatusMessage>(message, Self::operation_status);
             }
@@ -205,12 +204,18 @@ impl Leadership {
     }
 
     /// Proposes only what differs from the registry.
-    fn update_agent(&mut self, from: &Upid, message: &UpdateSlaveMessage) {
+    fn update_agent(&mut self, from: &Upid, mut message: UpdateSlaveMessage) {
         let agent_id = AgentId::from(&message.slave_id);
         if !self.agents.contains(&agent_id) || !self.is_from_agent(&agent_id, from) {
             return;
         }
-        let Some(command) = master_core::decide::agent_update(&self.registry, &agent_id, message) else {
+        if let Some(report) = message
+            .resource_providers
+            .take_if(|_| self.registry.has(RESOURCE_PROVIDERS))
+        {
+            self.providers_reported(&agent_id, &report);
+        }
+        let Some(command) = master_core::decide::agent_update(&self.registry, &agent_id, &message) else {
             return;
         };
         // Our agent has one version for each process. This one has taken the answer to its predecessor's report for its own,

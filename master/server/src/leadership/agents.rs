@@ -30,6 +30,7 @@ impl Leadership {
             tracing::warn!(%agent_id, %other, %pid, "disconnecting another agent that was registered at this address");
             self.disconnect_agent(&other);
         }
+        self.provider_reports.outdate(agent_id);
         if connected.is_new {
             self.add_agent_to_allocator(agent_id);
         } else {
@@ -61,9 +62,8 @@ impl Leadership {
             .map(|number| agent_info::Capability { r#type: Some(*number) })
             .collect();
         let facts = AgentFacts::from_info(&agent.info, &capabilities);
-        let used = self.used_by_framework(agent_id);
-        self.allocator
-            .add_agent(agent_id.clone(), facts, agent.total.clone(), &used);
+        let (total, used) = (self.offerable(&agent), self.used_by_framework(agent_id));
+        self.allocator.add_agent(agent_id.clone(), facts, total, &used);
     }
 
     /// What tasks and executors of each framework use on an agent.
@@ -260,6 +260,7 @@ impl Leadership {
         self.rescind_offers_of_agent(agent_id);
         self.rescind_inverse_offers(agent_id);
         self.set_impairment(agent_id, None);
+        self.provider_reports.forget(agent_id);
         self.timers.cancel(&Owner::Agent(agent_id.clone()));
         let is_there = self.agents.own_pid(agent_id).is_some();
         if let Some(agent) = self.agents.remove(agent_id) {

@@ -24,13 +24,13 @@ use crate::audited;
 
 impl Leadership {
     fn rights(&self, principal: Option<&str>) -> Rights {
-        Rights::new(self.context.config.acls.as_ref(), principal)
+        self.context.rights(principal)
     }
 
     /// The framework, unless there is nothing to check and nothing to record. What an unknown one asks fails validation.
     fn watched(&self, framework_id: &FrameworkId) -> Option<&FrameworkInfo> {
         let config = &self.context.config;
-        if config.acls.is_none() && config.audit_log.path().is_none() {
+        if config.root_submissions && config.audit_log.path().is_none() && self.context.acls.load().is_none() {
             return None;
         }
         Some(&self.registry.framework(framework_id)?.info)
@@ -137,8 +137,9 @@ impl Leadership {
         tasks: &'t [TaskInfo],
     ) -> Option<(&'t str, String)> {
         let rights = self.rights(framework.principal.as_deref());
-        let refused_user =
-            |task| launch_users(task, executor, framework).find(|user| !rights.allows(Action::RunTasks, Some(user)));
+        let is_barred = |user: &str| user == "root" && !self.context.config.root_submissions;
+        let is_refused = |user: &&str| is_barred(user) || !rights.allows(Action::RunTasks, Some(user));
+        let refused_user = |task| launch_users(task, executor, framework).find(is_refused);
         let refused = tasks
             .iter()
             .rev()
@@ -151,8 +152,13 @@ impl Leadership {
         }
         let (task_id, user) = refused?;
         let what = format!(
-            "launch task {task_id} of framework {} under user '{user}'",
-            pool.framework_id
+            "launch task {task_id} of framework {} under user '{user}'{}",
+            pool.framework_id,
+            if is_barred(user) {
+                " without --root_submissions set"
+            } else {
+                ""
+            }
         );
         Some((task_id, what))
     }
@@ -198,6 +204,11 @@ impl Leadership {
 
     /// Whether the agent at `from` has proved what it has to and may (re)register. If not, it is not told and tries again.
     pub(super) fn may_register(&self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
+        if self.context.policy.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
+            tracing::warn!(%from, "dropping the registration of an agent without --domain, because of --require_agent_domain");
+            self.context.metrics.dropped_message();
+            return false;
+        }
         let proof = self.agent_principal(from);
         let principal = proof.as_ref().ok().and_then(Option::as_deref);
         let allowed = proof.is_ok() && self.rights(principal).allows_agent(&info.resources);

@@ -142,6 +142,7 @@ impl Leadership {
         reply: Reply,
     ) {
         self.audit_ending(framework_id, peer, kind, &call);
+        self.count(framework_id, |it| it.calls.count(kind));
         match kind {
             call::Type::Teardown => self.teardown(framework_id, reply),
             call::Type::Accept => with(call.accept, "accept", reply, |it, reply| {
@@ -172,11 +173,9 @@ impl Leadership {
                 self.shutdown_executor(framework_id, &it);
                 reply.send(HttpResponse::new(202));
             }),
-            call::Type::Acknowledge => {
-                with(call.acknowledge, "acknowledge", reply, |it, reply| {
-                    self.acknowledge(framework_id, it, reply)
-                });
-            }
+            call::Type::Acknowledge => with(call.acknowledge, "acknowledge", reply, |it, reply| {
+                self.acknowledge(framework_id, it, reply)
+            }),
             call::Type::Reconcile => with(call.reconcile, "reconcile", reply, |it, reply| {
                 self.confirm(Pending::Reconcile(framework_id.clone(), it.tasks, reply));
             }),
@@ -284,6 +283,19 @@ impl Leadership {
             self.context.metrics.event(Event::AcknowledgementValid);
             self.propose(CommandKind::AcknowledgeStatus(command), Pending::Call(reply));
             return;
+        }
+        // An Apache Mesos agent aborts on a UUID of an unknown version. Ours takes any 16 bytes from its executors.
+        let is_apache = || {
+            self.registry
+                .agent(&agent_id)
+                .is_some_and(|it| !it.deduplicates_launches)
+        };
+        if uuid.is_none_or(|uuid| !(1..=5).contains(&(uuid[6] >> 4))) && is_apache() {
+            self.context.metrics.event(Event::AcknowledgementInvalid);
+            return reply.send(HttpResponse::text(
+                400,
+                "Failed to validate scheduler::Call: Not a valid UUID",
+            ));
         }
         let message = StatusUpdateAcknowledgementMessage {
             slave_id: acknowledge.agent_id,

@@ -7,7 +7,7 @@ use libprocess::{HttpResponse, Upid};
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
 use master_core::outcome::StatusChange;
-use master_core::{Applied, Effect, Outcome, Rejection};
+use master_core::{Applied, Effect, Outcome, Registry, Rejection};
 use planted::{Bug, is_planted};
 use proto::internal::{
     DatedShutdownFrameworkMessage, KillTaskMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdate,
@@ -25,7 +25,9 @@ use super::stream::event;
 
 impl Leadership {
     /// First the effects, then the caller's answer: whoever hears `202` finds everything under way.
-    pub(super) fn outcome(&mut self, mut pending: Option<Pending>, applied: Applied) {
+    ///
+    /// `before` is the registry before the command's batch.
+    pub(super) fn outcome(&mut self, mut pending: Option<Pending>, applied: Applied, before: &Registry) {
         let Applied {
             outcome,
             mut effects,
@@ -47,6 +49,7 @@ impl Leadership {
             (Some(Pending::Launch { .. }), _) => self.account_launch(pending.as_ref(), &[], &[]),
             (Some(Pending::Operation(operation)), outcome) => self.account_operation(operation, outcome),
             (Some(Pending::OperatorOperation(operation)), outcome) => self.account_operator(operation, outcome),
+            (Some(Pending::Providers(report)), outcome) => self.providers_committed(report, outcome),
             // Of an earlier leadership of this replica.
             (_, Outcome::OperationApplied { agent_id }) => self.agent_total_changed(agent_id),
             // Counting the agent again would rescind its offers for nothing.
@@ -66,8 +69,9 @@ impl Leadership {
             self.answer(subscribe, outcome.clone());
         }
         self.note_freed(&effects);
+        self.count_ended_tasks(&outcome, &effects);
         for effect in effects {
-            self.perform(effect);
+            self.perform(effect, before);
         }
         match &outcome {
             Outcome::FrameworkRemoved { framework_id, .. } => self.forget_framework(framework_id),
@@ -77,6 +81,7 @@ impl Leadership {
             }
             Outcome::QuotaUpdated { roles } => self.quotas_changed(roles),
             Outcome::WeightsUpdated { roles } => self.weights_changed(roles),
+            Outcome::VersionRaised => self.request_provider_reports(),
             _ => {}
         }
         let subscribed = match &outcome {
@@ -138,6 +143,7 @@ impl Leadership {
                 | Pending::Reconcile(..)
                 | Pending::DriverCall(_)
                 | Pending::AgentMessage(_)
+                | Pending::Providers(_)
                 | Pending::Nobody,
                 _,
             ) => {}
@@ -185,7 +191,7 @@ impl Leadership {
         }
     }
 
-    fn perform(&mut self, effect: Effect) {
+    fn perform(&mut self, effect: Effect, before: &Registry) {
         match effect {
             Effect::SendTasks(launch) => {
                 self.send_tasks(&launch);
@@ -282,7 +288,7 @@ impl Leadership {
                 agent_id,
                 status_uuid,
                 operation_uuid,
-            } => self.acknowledge_operation(&agent_id, &status_uuid, &operation_uuid),
+            } => self.acknowledge_recorded(before, &agent_id, &status_uuid, &operation_uuid),
         }
     }
 
@@ -377,6 +383,7 @@ impl Leadership {
             framework: framework.info.clone(),
             pid: self.pid_for_agents(&launch.framework_id),
             version: agent.resource_version,
+            providers: self.registry.providers(&agent.id).to_vec(),
             launch_executor: launch.launch_executor,
             knows_refinement: agent.has_capability(Capability::ReservationRefinement),
         };

@@ -80,7 +80,9 @@ impl Leadership {
         let Some(subscriber) = self.frameworks.subscriber_mut(framework_id) else {
             return false;
         };
-        match subscriber.send(event, &self.registry) {
+        let sent = subscriber.send(event, &self.registry);
+        self.count(framework_id, |it| it.events.count(event.r#type()));
+        match sent {
             Ok(Sent::Now) => true,
             Ok(Sent::HeldBack) => {
                 self.context.metrics.event(metrics::Event::UpdateHeldBack);
@@ -243,6 +245,7 @@ impl Leadership {
     /// The framework is gone from the registry: its stream ends cleanly, without an ERROR.
     pub(super) fn forget_framework(&mut self, framework_id: &FrameworkId) {
         self.discard_offers_of_framework(framework_id);
+        self.freeze_counters(framework_id);
         self.offers.forget_history(framework_id);
         self.timers.cancel(&Owner::Framework(framework_id.clone()));
         self.forget_idle_principals();

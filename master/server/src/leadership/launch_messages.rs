@@ -7,12 +7,14 @@
 mod as_stored;
 
 use libprocess::Upid;
+use master_core::registry::Provider;
 use master_core::resources::downgrade_resource;
 use master_core::{Decoded, Timestamp};
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
-use proto::v1::{ExecutorInfo, FrameworkInfo, Resource, TaskGroupInfo, TaskInfo, Uuid};
+use proto::v1::{ExecutorInfo, FrameworkInfo, Resource, ResourceProviderId, TaskGroupInfo, TaskInfo};
 
 use super::Leadership;
+use super::operations::uuid;
 
 /// What an agent is to start.
 #[derive(Debug, PartialEq)]
@@ -34,6 +36,7 @@ pub(super) struct Circumstances {
     pub(super) pid: String,
     /// Version of the agent's own resources.
     pub(super) version: Option<[u8; 16]>,
+    pub(super) providers: Vec<Provider>,
     /// Whether the agent starts the executor, or has it.
     pub(super) launch_executor: bool,
     /// Whether the agent knows the format of resources with refined reservations (RESERVATION_REFINEMENT).
@@ -103,25 +106,27 @@ impl Circumstances {
         if let Some(unallocated) = used.iter().find(|resource| !has_role(resource)) {
             return Err(format!("its resource '{}' is allocated to no role", unallocated.name));
         }
-        if used.iter().any(|resource| resource.provider_id.is_some()) {
-            // The versions of providers are not known here; without any list the agent checks none.
+        let has_version = |id: &ResourceProviderId| self.providers.iter().any(|it| it.id == id.value);
+        if !used.iter().filter_map(|it| it.provider_id.as_ref()).all(has_version) {
+            // Without any list the agent checks none, and fails the task if it cannot publish the resource.
             return Ok(Vec::new());
         }
-        Ok(self.own_versions())
+        Ok(self.versions())
     }
 
     fn names_framework(&self) -> bool {
         self.framework.id.as_ref().is_some_and(|id| !id.value.is_empty())
     }
 
-    fn own_versions(&self) -> Vec<ResourceVersionUuid> {
-        let own = self.version.map(|version| ResourceVersionUuid {
-            resource_provider_id: None,
-            uuid: Uuid {
-                value: version.to_vec().into(),
-            },
-        });
-        own.into_iter().collect()
+    /// All of them, or none.
+    fn versions(&self) -> Vec<ResourceVersionUuid> {
+        let Some(own) = &self.version else { return Vec::new() };
+        let providers = self.providers.iter().map(|it| (Some(it.id.clone()), &it.version));
+        let version = |(provider, version): (Option<String>, _)| ResourceVersionUuid {
+            resource_provider_id: provider.map(|value| ResourceProviderId { value }),
+            uuid: uuid(version),
+        };
+        std::iter::once((None, own)).chain(providers).map(version).collect()
     }
 
     /// Puts resources into a format that the agent knows. Errors: there is none.
@@ -177,6 +182,7 @@ mod tests {
             }),
             pid: "@0.0.0.0:0".to_owned(),
             version: Some([7; 16]),
+            providers: Vec::new(),
             launch_executor: true,
             knows_refinement: true,
             launched_at: Some(Timestamp(1)),

@@ -26,6 +26,7 @@ mod explanations;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod former_tasks;
+mod framework_metrics;
 mod frameworks;
 pub(crate) mod glance;
 mod held_back;
@@ -40,7 +41,9 @@ mod nudge;
 pub(crate) mod offers;
 pub(crate) mod operations;
 mod planted_bugs;
+mod policy;
 mod proposals;
+mod providers;
 mod reconcile;
 mod registration;
 pub(crate) mod relayed;
@@ -53,6 +56,7 @@ mod scenario;
 mod senders;
 pub(crate) mod settings;
 pub(crate) mod soft_state;
+pub(crate) mod starvation;
 mod state;
 pub(crate) mod stream;
 pub(crate) mod stuck;
@@ -73,7 +77,7 @@ use std::time::Duration;
 use credentials::sessions::Sessions;
 use libprocess::{Exited, Message};
 use master_core::Registry;
-use master_core::allocator::{Allocator, AllocatorConfig};
+use master_core::allocator::Allocator;
 use planted::{Bug, is_planted};
 use recurring::RecurringBy;
 use replicated_log::ProposeError;
@@ -133,6 +137,12 @@ pub(crate) struct Leadership {
     launches: Launches,
     remainders: Remainders,
     unconfirmed: Unconfirmed,
+    provider_reports: state::provider_reports::ProviderReports,
+    framework_counters: framework_metrics::Counters,
+    /// The list that the allocator has.
+    whitelist: Option<crate::whitelist::Hostnames>,
+    /// The last framework that was checked for starvation; `None`: begin with the first.
+    starvation_cursor: Option<master_core::ids::FrameworkId>,
     proposals: Proposals,
     roll_call: RollCall,
     timers: Timers,
@@ -156,16 +166,17 @@ impl Leadership {
             rejections: RecurringBy::default(),
             names: Names::new(term),
             throttle: Throttle::new(context.config.rate_limits.as_ref(), now),
-            allocator: Allocator::new(AllocatorConfig {
-                allocation_interval: micros(context.config.allocation_interval),
-                ..AllocatorConfig::default()
-            }),
+            allocator: Allocator::new(context.policy.allocator(micros(context.config.allocation_interval))),
             offers: Offers::new(tenure.master_id()),
             inverse_offers: InverseOffers::default(),
             reoffers: reoffers::Reoffers::default(),
             launches: Launches::default(),
             remainders: Remainders::default(),
             unconfirmed: Unconfirmed::default(),
+            provider_reports: Default::default(),
+            framework_counters: Default::default(),
+            whitelist: None,
+            starvation_cursor: None,
             proposals: Proposals::new(term),
             roll_call: RollCall::new(term, &registry, context.log.leader_silence()),
             timers: Timers::default(),
@@ -191,6 +202,7 @@ impl Leadership {
         }
         leadership.recover_frameworks(now);
         leadership.recover_settings();
+        leadership.begin_policy(now);
         leadership
     }
 
@@ -210,7 +222,12 @@ impl Leadership {
             && let Some(timer) = self.timers.pop_due(now)
         {
             match timer {
-                Timer::Allocate => self.allocate_periodically(due, now),
+                Timer::Allocate => {
+                    self.follow_whitelist();
+                    self.allocate_periodically(due, now);
+                    self.check_starvation();
+                }
+                Timer::PruneAgents => self.prune_agents(now),
                 Timer::Heartbeat(framework_id, stream) => self.heartbeat(&framework_id, stream, now),
                 Timer::FailoverTimeout(framework_id, due) => self.failover_timeout(&framework_id, due, now),
                 Timer::Ping(agent_id, generation) => self.ping_due(&agent_id, generation, now),
@@ -278,7 +295,8 @@ impl Leadership {
     pub(crate) fn batch(&mut self, batch: Batch) {
         self.led_at(self.led_when_committing(&batch));
         self.measure_batch(&batch);
-        self.registry = batch.registry;
+        let before = std::mem::replace(&mut self.registry, batch.registry);
+        self.follow_local_region(&before);
         self.applied_index = batch.upto.index;
         for command in batch.commands {
             let mut id = command.id;
@@ -288,7 +306,7 @@ impl Leadership {
                 let reason = "it was never appended to the log".to_owned();
                 self.proposal_failed(overtaken, &ProposeError::Unavailable { reason });
             }
-            self.outcome(pending, command.applied);
+            self.outcome(pending, command.applied, &before);
         }
         // Only now: the registry is that of the end of the batch.
         self.recount_agents();
@@ -368,6 +386,7 @@ impl Drop for Leadership {
         self.context.metrics.allocation_runs.set_requests(0);
         self.context.weak_peers.store(Arc::default());
         self.context.impaired_agents.store(Arc::default());
+        self.context.starved_frameworks.store(Arc::default());
         // Whoever leads next keeps its own connections; messages already queued are still sent.
         for address in self.linked_addresses() {
             self.context.links.unlink(address);

@@ -1,39 +1,36 @@
 //! Operations on the resources of agents, those of an ACCEPT other than launches, and what frameworks and
-//! agents say to each other about them. Those of operators are in `operations/operator.rs`.
+//! the master say about them. Those of operators are in `operations/operator.rs`, the agents' side in `operations/agents.rs`.
 //!
 //! What an operation makes is offered to nobody, and the rest of its offers to nobody else, before it is committed.
 
+mod agents;
 mod operator;
 
-use libprocess::{HttpResponse, Upid};
-use master_core::command::{AcknowledgeOperationStatus, ApplyOperation, ResizeVolume, UpdateOperationStatus};
+use libprocess::HttpResponse;
+use master_core::command::{AcknowledgeOperationStatus, ApplyOperation, ResizeVolume};
 use master_core::ids::{AgentId, FrameworkId};
-use master_core::registry::{Operation, uuid_bytes};
+use master_core::registry::{provider_of, uuid_bytes};
 use master_core::resources::{Conversion, Descriptions, Resources, upgrade_resource};
 use master_core::{CommandKind, Encoded, Outcome, validate};
-use proto::internal::{
-    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, ResourceVersionUuid,
-    UpdateOperationStatusMessage,
-};
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::offer::operation::Type;
 use proto::v1::scheduler::{Event, call, event};
 use proto::v1::{self, OperationState, OperationStatus, Uuid, offer};
+use replicated_log::ProposeError;
 
 use super::Leadership;
 use super::accept::{Pool, allocate_to};
 use super::proposals::Pending;
 use super::reply::{Reply, SharedReply};
 use super::state::remainders::{Rest, Settled};
-use super::state::unconfirmed::Request;
 use super::stream::event;
 pub(crate) use operator::{HeldOperation, OperatorOperation};
-use std::sync::Arc;
 
 /// An operation of an ACCEPT on its way through the log.
 #[derive(Debug)]
 pub(crate) struct AcceptedOperation {
     accept: u64,
+    id: Option<v1::OperationId>,
     framework_id: FrameworkId,
     pub(super) agent_id: AgentId,
     conversions: Vec<Conversion>,
@@ -85,7 +82,8 @@ impl Leadership {
             return Err(format!("Agent {} is not registered", pool.agent_id));
         };
         let understands = agent.has_capability(Capability::ResourceProvider);
-        if operation.id.is_some() && !(understands && agent.has_capability(Capability::AgentOperationFeedback)) {
+        let reports = provider_of(operation).is_some() || agent.has_capability(Capability::AgentOperationFeedback);
+        if operation.id.is_some() && !(understands && reports) {
             return Err(format!(
                 "Operation on agent default resources requested feedback, but agent {} does not have the required \
                  AGENT_OPERATION_FEEDBACK and RESOURCE_PROVIDER capabilities",
@@ -93,7 +91,8 @@ impl Leadership {
             ));
         }
         validate::operation(agent, Some(framework), operation).map_err(|why| format!("{why}; on {}", agent.named()))?;
-        let conversions = Conversion::of(operation).map_err(|error| error.0)?;
+        self.check_provider(&agent.id, operation)?;
+        let conversions = Conversion::immediate(operation).map_err(|error| error.0)?;
         let mut converted = pool.available.clone();
         converted.convert(&conversions).map_err(|error| error.0)?;
         let mut consumed = conversions.iter().map(|conversion| &conversion.consumed);
@@ -119,9 +118,12 @@ impl Leadership {
 
     fn propose_operation(&mut self, pool: &Pool, operation: offer::Operation, conversions: Vec<Conversion>) {
         self.remainders.begin_operation(pool.number);
+        self.count(&pool.framework_id, |it| it.operations.count(operation.r#type()));
+        let id = operation.id.clone();
         let command = self.operation_command(&pool.agent_id, Some(&pool.framework_id), operation);
         let pending = AcceptedOperation {
             accept: pool.number,
+            id,
             framework_id: pool.framework_id.clone(),
             agent_id: pool.agent_id.clone(),
             conversions,
@@ -226,6 +228,12 @@ impl Leadership {
         self.operation_settled(operation, false);
     }
 
+    pub(super) fn operation_too_large(&mut self, operation: &AcceptedOperation, error: &ProposeError) {
+        if let Some(id) = &operation.id {
+            self.operation_error(&operation.framework_id, id, &error.to_string());
+        }
+    }
+
     fn operation_settled(&mut self, operation: &AcceptedOperation, is_done: bool) {
         if let Some(settled) = self.remainders.end_operation(operation.accept, is_done) {
             self.accept_settled(&operation.framework_id, &operation.agent_id, settled);
@@ -264,126 +272,6 @@ impl Leadership {
             ..event(event::Type::UpdateOperationStatus)
         };
         self.send_event(framework_id, &update)
-    }
-
-    /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it
-    /// has missed: without them it could not carry it out.
-    pub(super) fn send_new_operation(&mut self, operation: &Operation) {
-        self.unconfirmed
-            .sent(&operation.agent_id, Request::operation(operation));
-        if self.agents.awaits_operation(&operation.agent_id, operation.number) {
-            self.send_operation(operation);
-        }
-    }
-
-    /// ApplyOperationMessage.
-    fn send_operation(&self, operation: &Operation) {
-        let Some(agent) = self.registry.agent(&operation.agent_id) else {
-            return;
-        };
-        let Ok(operation_info) = operation.info.decode() else {
-            return;
-        };
-        let version = agent.resource_version.unwrap_or_default();
-        let message = ApplyOperationMessage {
-            framework_id: operation.framework_id.as_ref().map(FrameworkId::to_proto),
-            operation_info,
-            operation_uuid: uuid(&operation.uuid),
-            resource_version_uuid: ResourceVersionUuid {
-                resource_provider_id: None,
-                uuid: uuid(&version),
-            },
-        };
-        self.send_to_agent(&operation.agent_id, &message);
-    }
-
-    /// CheckpointResourcesMessage with the whole list.
-    pub(super) fn send_checkpointed_resources(&self, agent_id: &AgentId) {
-        let Some(agent) = self.registry.agent(agent_id) else {
-            return;
-        };
-        let checkpointed = agent.total.checkpointed();
-        let resources = if agent.has_capability(Capability::ReservationRefinement) {
-            checkpointed.to_proto()
-        } else if checkpointed.has_refined_reservations() {
-            // The agent takes the list for whole: what is left out would be gone there, with its volumes.
-            tracing::warn!(%agent_id, %checkpointed, "reservations not sent: the agent lacks RESERVATION_REFINEMENT");
-            return;
-        } else {
-            checkpointed.to_proto_pre_refinement()
-        };
-        self.send_to_agent(agent_id, &CheckpointResourcesMessage { resources });
-    }
-
-    /// An agent is back: it gets the operations it has missed, or the whole list if it does not understand operations.
-    pub(super) fn bring_reservations_up_to_date(&mut self, agent_id: &AgentId, operations: &[Arc<Operation>]) {
-        if let Some(last) = operations.last() {
-            self.agents.sent_operations_upto(agent_id, last.number);
-        }
-        let Some(agent) = self.registry.agent(agent_id) else {
-            return;
-        };
-        if !agent.has_capability(Capability::ResourceProvider) {
-            self.send_checkpointed_resources(agent_id);
-        }
-        for operation in operations {
-            tracing::info!(%agent_id, number = operation.number, "resending an operation");
-            self.send_operation(operation);
-        }
-    }
-
-    pub(super) fn acknowledge_operation(&self, agent_id: &AgentId, status: &[u8; 16], operation: &[u8; 16]) {
-        let message = AcknowledgeOperationStatusMessage {
-            status_uuid: uuid(status),
-            operation_uuid: uuid(operation),
-            resource_provider_id: None,
-        };
-        self.send_to_agent(agent_id, &message);
-    }
-
-    /// UpdateOperationStatusMessage.
-    pub(super) fn operation_status(&mut self, from: &Upid, message: UpdateOperationStatusMessage) {
-        let Some(agent_id) = message.slave_id.as_ref().map(AgentId::from) else {
-            return;
-        };
-        if !self.agents.contains(&agent_id) {
-            self.stray_message(&agent_id, from);
-            return;
-        }
-        if !self.is_from_agent(&agent_id, from) {
-            return;
-        }
-        let framework_id = message.framework_id.as_ref().map(FrameworkId::from);
-        let operation_uuid = message.operation_uuid.as_ref().map(|uuid| &*uuid.value);
-        let Some(operation_uuid) = uuid_bytes(operation_uuid) else {
-            // The answer to a framework's reconciliation.
-            if let Some(framework_id) = framework_id {
-                self.forward_operation_status(&framework_id, message.status);
-            }
-            return;
-        };
-        let status_uuid = uuid_bytes(message.status.uuid.as_ref().map(|uuid| &*uuid.value));
-        let Some(known) = self.registry.operation(&agent_id, &operation_uuid) else {
-            // Settled before: the agent need not repeat it.
-            if let Some(status_uuid) = status_uuid {
-                self.acknowledge_operation(&agent_id, &status_uuid, &operation_uuid);
-            }
-            return;
-        };
-        // A removed framework acknowledges nothing. The command then ends the operation, which would block a drain for ever.
-        let listener = known.framework_id.clone();
-        if let Some(framework_id) = listener.filter(|id| self.registry.framework(id).is_some())
-            && known.latest_status() == message.status
-        {
-            // On record; its framework has not acknowledged it.
-            self.forward_operation_status(&framework_id, message.status);
-            return;
-        }
-        let command = UpdateOperationStatus {
-            agent_id,
-            update: Encoded::new(&message),
-        };
-        self.propose(CommandKind::UpdateOperationStatus(command), Pending::Nobody);
     }
 
     /// ACKNOWLEDGE_OPERATION_STATUS; what is not known is passed over.
@@ -429,6 +317,7 @@ impl Leadership {
             let mut status = match (asked.next(), all.next()) {
                 (Some(one), _) => match by_id.get(&one.operation_id.value) {
                     Some(known) => known.latest_status(),
+                    None if self.forward_reconciliation(framework_id, one) => continue,
                     None => self.unknown_operation(one),
                 },
                 (None, Some(operation)) => operation.latest_status(),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use libprocess::HttpResponse;
-use master_core::command::LoseTasks;
+use master_core::command::{ExtendedCommand, ExtendedKind, LoseTasks};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::resources::Resources;
 use master_core::version::Feature;
@@ -69,6 +70,8 @@ pub(crate) enum Pending {
     DriverCall(Box<super::driver_retries::DriverCall>),
     /// A message that this agent sends only once.
     AgentMessage(AgentId),
+    /// UpdateProviders.
+    Providers(Box<super::providers::ReportedProviders>),
     /// Nobody waits.
     Nobody,
 }
@@ -125,41 +128,50 @@ impl Leadership {
     /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
     /// [`Leadership::proposal_failed`].
     pub(super) fn propose(&mut self, mut kind: CommandKind, pending: Pending) {
-        if let Some(missing) = kind.feature().filter(|feature| !self.registry.has(*feature)) {
-            self.proposal_failed(
-                pending,
-                &ProposeError::Unavailable {
-                    reason: not_yet(missing),
-                },
-            );
+        let Some((id, proposed_at)) = self.begin_proposal(kind.feature(), pending) else {
             return;
-        }
-        let id = match self.proposals.insert(pending) {
-            Ok(id) => id,
-            Err(pending) => {
-                let error = ProposeError::Unavailable { reason: too_many() };
-                self.proposal_failed(pending, &error);
-                return;
-            }
         };
         crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
         #[cfg(test)]
         self.proposed.push((id.number, kind.clone()));
-        let now = Timestamp(self.context.seams.clock.now_micros());
-        let command = Command {
-            proposed_at: self.proposals.next_time(now, self.registry.cluster().clock),
-            kind,
+        self.submit(id, state_machine::encode(id, &Command { proposed_at, kind }));
+    }
+
+    pub(super) fn propose_extended(&mut self, kind: ExtendedKind, pending: Pending) {
+        if let Some((id, proposed_at)) = self.begin_proposal(Some(kind.feature()), pending) {
+            self.submit(
+                id,
+                state_machine::encode_extended(id, &ExtendedCommand::new(proposed_at, kind)),
+            );
+        }
+    }
+
+    /// The id and the time of the next command; `None` if it cannot be proposed, which has been handled.
+    fn begin_proposal(&mut self, feature: Option<Feature>, pending: Pending) -> Option<(ProposalId, Timestamp)> {
+        let inserted = match feature.filter(|feature| !self.registry.has(*feature)) {
+            Some(missing) => Err((pending, not_yet(missing))),
+            None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
         };
+        match inserted {
+            Ok(id) => {
+                let now = Timestamp(self.context.seams.clock.now_micros());
+                Some((id, self.proposals.next_time(now, self.registry.cluster().clock)))
+            }
+            Err((pending, reason)) => {
+                self.proposal_failed(pending, &ProposeError::Unavailable { reason });
+                None
+            }
+        }
+    }
+
+    fn submit(&mut self, id: ProposalId, entry: Bytes) {
         let completions = self.context.completions.clone();
-        let queued = self
-            .context
-            .log
-            .propose_with(state_machine::encode(id, &command), move |result| {
-                if let Err(error) = result {
-                    // Nobody listens any more only when the master is stopping.
-                    completions.send(Completion::Failed(id, error)).ok();
-                }
-            });
+        let queued = self.context.log.propose_with(entry, move |result| {
+            if let Err(error) = result {
+                // Nobody listens any more only when the master is stopping.
+                completions.send(Completion::Failed(id, error)).ok();
+            }
+        });
         if queued.is_err()
             && let Some(pending) = self.proposals.take(id)
         {
@@ -273,6 +285,8 @@ impl Leadership {
             Pending::Operation(operation) => {
                 if asks_leader {
                     operation.reply.ask_leader();
+                } else if is_too_large {
+                    self.operation_too_large(&operation, error);
                 } else {
                     operation.reply.fail(response());
                 }
@@ -289,7 +303,7 @@ impl Leadership {
                     self.launches.end_executor(&agent_id, &framework_id, &executor_id);
                 }
                 for (task_id, resources) in tasks {
-                    // Other operations of the call may have succeeded, so a 413 does not say which tasks it is about.
+                    // Other operations of the call may have succeeded, and a 413 would deny that.
                     if is_too_large || (!reply.is_heard() && error.is_certainly_not_proposed()) {
                         self.task_not_launched(&framework_id, &agent_id, &task_id, error);
                     }
@@ -298,7 +312,7 @@ impl Leadership {
                 }
                 if asks_leader {
                     reply.ask_leader();
-                } else {
+                } else if !is_too_large {
                     reply.fail(response());
                 }
             }
@@ -316,6 +330,10 @@ impl Leadership {
             }
             Pending::DriverCall(call) if !is_too_large => self.retry_later(call),
             Pending::AgentMessage(agent_id) => self.require_report(&agent_id),
+            Pending::Providers(report) if !is_too_large => self.require_report(&report.agent_id),
+            Pending::Providers(report) => {
+                tracing::error!(agent_id = %report.agent_id, %error, "the resources of an agent's providers are not offered");
+            }
             Pending::DriverCall(_) | Pending::Nobody => {}
         }
     }
@@ -331,7 +349,7 @@ fn unconfirmed(error: &ReadError) -> ProposeError {
     }
 }
 
-fn not_yet(missing: Feature) -> String {
+pub(super) fn not_yet(missing: Feature) -> String {
     format!(
         "{} requires cluster version {}: upgrade every master first",
         missing.name, missing.since

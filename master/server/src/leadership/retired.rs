@@ -67,6 +67,7 @@ impl Retired {
             | Pending::Reconcile(..)
             | Pending::Register { .. }
             | Pending::Admitted(..)
+            | Pending::Providers(_)
             | Pending::Refused(..)
             | Pending::Reregister(_)
             | Pending::Unreachable(_)
@@ -120,6 +121,7 @@ fn refuse(pending: Pending, is_certain: bool) {
         Pending::Subscribe(subscription) => subscription.reply.send(unknown_outcome()),
         Pending::Register { .. }
         | Pending::Admitted(..)
+        | Pending::Providers(_)
         | Pending::Refused(..)
         | Pending::Reregister(_)
         | Pending::Unreachable(_)

@@ -198,6 +198,7 @@ impl Leadership {
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.roll_call.framework_subscribed(framework_id);
+        self.count(framework_id, |it| it.calls.count(call::Type::Subscribe));
         self.tell_subscribed(framework_id);
         // Also starts the periodic ones.
         self.heartbeat(framework_id, subscriber_id, Instant::now());

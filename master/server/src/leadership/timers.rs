@@ -17,6 +17,8 @@ use super::state::throttle::QueueId;
 pub(crate) enum Timer {
     /// Run the allocator over all agents.
     Allocate,
+    /// Forget the agents that exceed `--registry_max_agent_age`.
+    PruneAgents,
     /// Send HEARTBEAT on the stream, if it is still this one.
     Heartbeat(FrameworkId, Uuid),
     /// A disconnected framework's failover timeout, if it still ends at that moment.

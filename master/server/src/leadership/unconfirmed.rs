@@ -80,7 +80,12 @@ impl Leadership {
         for kill in &decision.kill_again {
             self.expect_kill(kill);
         }
-        for operation in self.registry.operations_of_agent(agent_id) {
+        // The list of providers, which follows, accounts for their operations.
+        for operation in self
+            .registry
+            .operations_of_agent(agent_id)
+            .filter(|it| !self.registry.is_for_provider(it))
+        {
             self.unconfirmed.sent(agent_id, Request::operation(operation));
         }
     }
@@ -210,6 +215,9 @@ impl Leadership {
             return;
         };
         (watch.asked_at, watch.ignored, watch.needs_report) = (None, 0, false);
+        watch.requests.retain(|request, _| {
+            !matches!(request.subject(&self.registry, agent_id), Some(Subject::Operation(it)) if self.registry.is_for_provider(&it))
+        });
         let (missing, mut abandoned) = (missing_tasks(decision), Vec::new());
         for (request, overdue) in &mut watch.requests {
             let is_conclusive = std::mem::take(&mut overdue.awaits_report);

@@ -66,6 +66,13 @@ fn encrypt_command(key: &Key, seams: &Seams, command: &mut CommandKind) {
     }
 }
 
+/// An upper bound for the bytes that encryption adds to a task or an executor.
+pub(crate) fn growth(message: &mut impl HasSecrets) -> usize {
+    /// The prefix, the key's id, the nonce and the tag, in base64.
+    const PER_SECRET: usize = 160;
+    message.secrets().map(|field| field.get().len() / 3 + PER_SECRET).sum()
+}
+
 fn encrypt_each<M>(key: &Key, seams: &Seams, messages: &mut [Encoded<M>], framework_of: impl Fn(&M) -> String)
 where
     M: HasSecrets + Message + Default,

@@ -55,6 +55,7 @@ pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Re
         };
         match logged {
             Logged::Command(id, command) => drop(state_machine::apply(&mut registry, position, id, &command)),
+            Logged::Extended(id, command) => drop(state_machine::apply_extended(&mut registry, id, &command)),
             Logged::Store(batch) => drop(registry.apply_zookeeper(position, &batch)),
         }
     }

@@ -32,7 +32,8 @@ impl Page for List<AgentItem> {
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let headings = [
+        let has_locations = self.items.iter().any(|agent| agent.extra.location.is_some());
+        let mut headings = vec![
             "Host",
             "State",
             "Since",
@@ -44,6 +45,7 @@ impl Page for List<AgentItem> {
             "Memory allocated",
             "Mesos version",
         ];
+        headings.extend(has_locations.then_some("Region/zone"));
         html! {
             (parts::filter::<AgentState>("Part of a hostname, address or id", "State", visit))
             (parts::table(&headings, &self.items, "No agents found.", |AgentItem { base: agent, extra }| html! {
@@ -54,6 +56,7 @@ impl Page for List<AgentItem> {
                 td { (agent.task_count) }
                 @for resource in Measurement::RESOURCES { (resource_cells(agent, extra.usage.as_ref(), resource)) }
                 td { (optional(agent.version.as_deref().map(name))) }
+                @if has_locations { td { (optional(extra.location.as_ref().map(|it| name(&it.to_string())))) } }
             }))
             (usage::notes(self.items.iter().flat_map(|agent| &agent.extra.usage)))
             (parts::pager(self, visit))
@@ -76,6 +79,7 @@ impl Page for AgentPage {
             dl.card.facts {
                 (fact("Agent id", code(&agent.id)))
                 (fact("Address", optional(agent.address.as_deref().map(name))))
+                @if let Some(location) = &self.extra.location { (fact("Region/zone", name(&location.to_string()))) }
                 (fact("Mesos version", optional(agent.version.as_deref().map(name))))
                 (fact("In this state since", optional(agent.since.map(text::date))))
                 (fact("Maintenance", optional(self.base.maintenance.as_ref().map(|window| html! {

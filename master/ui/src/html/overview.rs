@@ -62,6 +62,15 @@ impl Page for OverviewPage {
                 }
             }
             (usage::notes(&workload.usage))
+            @if let Some(region) = &workload.local_region {
+                h2 { "Fault domains" }
+                dl.card.facts {
+                    (parts::fact("Local region", parts::name(region)))
+                    @for (node_id, location) in &workload.master_locations {
+                        (parts::fact(&format!("Master {node_id}"), parts::name(&location.to_string())))
+                    }
+                }
+            }
         }
     }
 }

@@ -116,6 +116,35 @@ impl TaskPage {
     }
 }
 
+/// The fault domain of an agent or a master.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Location {
+    pub region: String,
+    pub zone: String,
+    /// It is outside the local region. Such an agent is offered only to frameworks with REGION_AWARE.
+    pub is_remote: bool,
+}
+
+impl Location {
+    /// Without a local region, nothing is remote.
+    pub fn new((region, zone): (&str, &str), local_region: Option<&str>) -> Self {
+        Location {
+            region: region.to_owned(),
+            zone: zone.to_owned(),
+            is_remote: local_region.is_some_and(|local| local != region),
+        }
+    }
+}
+
+impl std::fmt::Display for Location {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let remote = if self.is_remote { " (remote)" } else { "" };
+        write!(formatter, "{}/{}{remote}", self.region, self.zone)
+    }
+}
+
 /// Additions to an agent or a framework.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -126,6 +155,9 @@ pub struct Workload {
     /// One for each item of the view's `tasks`, in the same order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub task_conditions: Vec<TaskCondition>,
+    /// Of an agent with a fault domain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<Location>,
 }
 
 impl Workload {
@@ -153,6 +185,12 @@ pub struct ClusterWorkload {
     pub failed_tasks: u64,
     /// The latest unhealthy tasks, then the latest failed ones.
     pub problem_tasks: Vec<TaskItem>,
+    /// The region whose agents are offered to every framework.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_region: Option<String>,
+    /// The voters that have a fault domain, by node id.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub master_locations: Vec<(u64, Location)>,
 }
 
 /// The tasks of one framework that have the same name.

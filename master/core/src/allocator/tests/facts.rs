@@ -185,6 +185,7 @@ fn agents_are_hidden_from_frameworks_that_cannot_use_them() {
     ];
     for (change_agent, more, change_framework, role) in rows {
         let mut allocator = Allocator::new(AllocatorConfig::default());
+        allocator.set_local_region(Some("near"));
         let mut agent = agent_facts();
         change_agent(&mut agent);
         allocator.add_agent(agent_id(0), agent, resources(&format!("{more}cpus:4")), &[]);

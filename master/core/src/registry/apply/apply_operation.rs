@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proto::v1::agent_info::capability::Type as Capability;
-use proto::v1::{OperationState, OperationStatus, offer};
+use proto::v1::{OperationState, OperationStatus, ResourceProviderId, offer};
 
 use super::Changes;
 use crate::command::ApplyOperation;
@@ -13,8 +13,9 @@ use crate::encoded::Encoded;
 use crate::ids::FrameworkId;
 use crate::outcome::{Outcome, Rejection};
 use crate::registry::operation::encoded_resources;
-use crate::registry::{Agent, AgentRecord, Operation, Registry};
+use crate::registry::{Agent, AgentRecord, Operation, Registry, provider_of};
 use crate::resources::{Conversion, Resources};
+use crate::version::RESOURCE_PROVIDERS;
 
 impl Registry {
     pub(super) fn apply_operation(
@@ -27,21 +28,20 @@ impl Registry {
             why: error.to_string(),
         })?;
         let converted = self.convert_free(command, &info);
-        let (agent, checkpointed) = match converted {
+        let (agent, record) = match converted {
             Ok(converted) => converted,
             Err(rejection) => {
                 self.tell_refused(command.framework_id.as_ref(), &info, &rejection, changes);
                 return Err(rejection);
             }
         };
-        let record = AgentRecord {
-            checkpointed_resources: encoded_resources(&checkpointed),
-            ..AgentRecord::clone(agent.record())
-        };
         let updated = self.put_agent(record);
         debug_assert_eq!(updated.total.quantities(), agent.total.quantities());
         if agent.has_capability(Capability::ResourceProvider) {
             let status = OperationStatus {
+                resource_provider_id: self
+                    .provider_for(&info)
+                    .map(|id| ResourceProviderId { value: id.to_owned() }),
                 operation_id: info.id,
                 state: OperationState::OperationPending.into(),
                 agent_id: Some(agent.id.to_proto()),
@@ -67,13 +67,18 @@ impl Registry {
         })
     }
 
-    /// The agent, and its reservations and volumes after the operation. Errors: what is to be converted is not there, or
+    /// Before [`RESOURCE_PROVIDERS`], every operation counts as the agent's own.
+    fn provider_for<'a>(&self, info: &'a offer::Operation) -> Option<&'a str> {
+        provider_of(info).filter(|_| self.has(RESOURCE_PROVIDERS))
+    }
+
+    /// The agent, and its record after the operation. Errors: what is to be converted is not there, or
     /// somebody uses it.
     fn convert_free(
         &self,
         command: &ApplyOperation,
         info: &offer::Operation,
-    ) -> Result<(Arc<Agent>, Resources), Rejection> {
+    ) -> Result<(Arc<Agent>, AgentRecord), Rejection> {
         let refused = |why: String| Rejection::OperationRefused(why);
         let agent = self
             .agent(&command.agent_id)
@@ -86,12 +91,23 @@ impl Registry {
         if self.operation(&command.agent_id, &command.uuid).is_some() {
             return Err(refused("the operation has been applied already".to_owned()));
         }
-        let conversions = Conversion::of(info).map_err(|error| refused(error.0))?;
+        let provider = self.provider_for(info);
+        let conversions = match provider {
+            Some(_) => Conversion::immediate(info),
+            None => Conversion::of(info),
+        };
+        let conversions = conversions.map_err(|error| refused(error.0))?;
         if conversions.is_empty() {
             return Err(refused("the operation changes nothing".to_owned()));
         }
         agent.free().convert(&conversions).map_err(|error| refused(error.0))?;
         one_volume_per_id(agent, &conversions).map_err(refused)?;
+        if let Some(provider) = provider {
+            return Ok((
+                agent.clone(),
+                self.convert_provided(agent, provider, info, &conversions)?,
+            ));
+        }
         let mut total = agent.total.clone();
         total.convert(&conversions).map_err(|error| refused(error.0))?;
         let checkpointed = total.checkpointed();
@@ -103,7 +119,11 @@ impl Registry {
                 "{checkpointed} is not backed by the agent's resources"
             )));
         }
-        Ok((agent.clone(), checkpointed))
+        let record = AgentRecord {
+            checkpointed_resources: encoded_resources(&checkpointed),
+            ..AgentRecord::clone(agent.record())
+        };
+        Ok((agent.clone(), record))
     }
 
     fn tell_refused(

@@ -30,7 +30,7 @@ impl Registry {
         }
     }
 
-    fn finish_drain(&mut self, agent_id: &AgentId, changes: &mut Changes) {
+    pub(super) fn finish_drain(&mut self, agent_id: &AgentId, changes: &mut Changes) {
         let Some(deactivation) = self.deactivation(agent_id).cloned() else {
             return;
         };

@@ -1,5 +1,6 @@
 //! LaunchTasks: accepted offers become tasks. Checked again here, since other commands may have come in between.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use planted::{Bug, is_planted};
@@ -17,7 +18,8 @@ use crate::event::Event;
 use crate::ids::{ExecutorId, TaskId};
 use crate::outcome::{Outcome, RefusedTask, Rejection};
 use crate::registry::{Agent, Executor, GroupLaunch, Launch, Registry, Task};
-use crate::resources::{Descriptions, Resources};
+use crate::resources::{Descriptions, Entry, Resources};
+use crate::version::RESOURCE_PROVIDERS;
 
 /// A task ready to be recorded, with its payload.
 struct Candidate {
@@ -215,6 +217,21 @@ impl Registry {
         if taken { Err(duplicate(&task.id)) } else { Ok(()) }
     }
 
+    /// What is in use and could be in the way of `wanted`. Tasks keep their disks while a provider is away, so what they use
+    /// can exceed the agent's total.
+    fn competing<'a>(&self, agent: &'a Agent, wanted: &Resources) -> Cow<'a, Resources> {
+        let is_provided = |entry: &Entry| entry.kind().provider().is_some();
+        if !self.has(RESOURCE_PROVIDERS) || !agent.used.iter().any(is_provided) {
+            return Cow::Borrowed(&agent.used);
+        }
+        let is_wanted = |entry: &Entry| {
+            wanted
+                .iter()
+                .any(|it| it.kind().unallocated() == entry.kind().unallocated())
+        };
+        Cow::Owned(agent.used.filter(|entry| !is_provided(entry) || is_wanted(entry)))
+    }
+
     /// The agent is admitted and has room: what is used and what is asked for fit into its total.
     fn check_room<'a>(
         &self,
@@ -256,7 +273,7 @@ impl Registry {
             })?;
             wanted.add(&self.as_on_agent(&command.agent_id, resources));
         }
-        if fits(agent, &wanted) {
+        if fits(agent, &self.competing(agent, &wanted), &wanted) {
             return Ok(());
         }
         let message = format!(
@@ -341,9 +358,9 @@ fn without_same_resources(payload: &Encoded<TaskInfo>, other: &Encoded<TaskInfo>
 }
 
 /// Allocation roles do not matter for room, nor does who else holds a shared volume.
-fn fits(agent: &Agent, wanted: &Resources) -> bool {
+fn fits(agent: &Agent, in_use: &Resources, wanted: &Resources) -> bool {
     let mut used = Resources::new();
-    used.add_exclusive(&agent.used);
+    used.add_exclusive(in_use);
     used.add_exclusive(wanted);
     let shared_are_there = wanted.iter().filter(|entry| entry.kind().is_shared()).all(|entry| {
         agent

@@ -16,6 +16,8 @@ mod launch_tasks;
 mod lose_tasks;
 mod mark_agent_gone;
 mod mark_agent_unreachable;
+mod provider_operation;
+mod prune_agents;
 mod raise_version;
 mod reactivate_agent;
 mod remove_agent;
@@ -32,13 +34,17 @@ mod subscribe_framework;
 mod update_agent;
 mod update_maintenance_schedule;
 mod update_operation_status;
+mod update_providers;
 mod update_quota;
 mod update_task_status;
 mod update_weights;
 
-use crate::command::{Command, CommandKind, ResizeVolume};
+use std::sync::Arc;
+
+use crate::command::{Command, CommandKind, ExtendedCommand, ExtendedKind, ResizeVolume};
 use crate::outcome::{Applied, Outcome, Rejection};
 use crate::registry::{Position, Registry};
+use crate::timestamp::Timestamp;
 
 use changes::Changes;
 
@@ -47,11 +53,7 @@ impl Registry {
     /// every replica, and nothing panics. Checks again what was validated before proposing, because other commands may
     /// have been committed in between.
     pub fn apply(&mut self, position: Position, command: &Command) -> Applied {
-        let now = self.cluster().clock.max(command.proposed_at);
-        if now != self.cluster().clock {
-            self.cluster_mut().clock = now;
-        }
-        let mut changes = Changes::new(now);
+        let mut changes = self.begin(command.proposed_at);
         let result = self.dispatch(command, &mut changes);
         if result.is_ok() {
             self.finish_drains(&command.kind, &mut changes);
@@ -69,6 +71,31 @@ impl Registry {
             Ok(outcome) => changes.with(outcome),
             Err(rejection) => changes.with(Outcome::Rejected(rejection)),
         }
+    }
+
+    /// [`Registry::apply`] for the commands of later cluster versions.
+    pub fn apply_extended(&mut self, command: &ExtendedCommand) -> Applied {
+        let mut changes = self.begin(command.proposed_at);
+        let outcome = match &command.kind {
+            ExtendedKind::UpdateSettings(settings) => {
+                self.put_settings(Arc::new(settings.clone()));
+                Outcome::RecoveryRecorded
+            }
+            ExtendedKind::PruneAgents(before) => self.prune_agents(*before),
+            ExtendedKind::UpdateProviders(agent_id, report) => self
+                .update_providers(agent_id, report, &mut changes)
+                .unwrap_or_else(Outcome::Rejected),
+        };
+        changes.with(outcome)
+    }
+
+    /// Advances the clock to the time of a command.
+    fn begin(&mut self, proposed_at: Timestamp) -> Changes {
+        let now = self.cluster().clock.max(proposed_at);
+        if now != self.cluster().clock {
+            self.cluster_mut().clock = now;
+        }
+        Changes::new(now)
     }
 
     fn dispatch(&mut self, command: &Command, changes: &mut Changes) -> Result<Outcome, Rejection> {

@@ -84,8 +84,9 @@ impl Registry {
             Record::Deactivation(deactivation) => self.put_deactivation(Deactivation::clone(&deactivation)),
             Record::Machine(machine) => self.put_machine(Machine::clone(&machine)),
             Record::ZooKeeper(record) => self.zookeeper.put_record(record),
+            Record::Settings(settings) => self.put_settings(settings),
             // Left out of what is taken over.
-            Record::Operation(_) | Record::Version(_) | Record::Leadership(_) => {}
+            Record::Operation(_) | Record::Providers(..) | Record::Version(_) | Record::Leadership(_) => {}
             #[cfg(debug_assertions)]
             Record::Rehearsal(_) => {}
         }

@@ -8,7 +8,7 @@ use super::Changes;
 use crate::command::{UpdateOperationStatus, UuidBytes};
 use crate::effect::Effect;
 use crate::encoded::Encoded;
-use crate::ids::AgentId;
+use crate::ids::{AgentId, FrameworkId};
 use crate::outcome::{Outcome, Rejection};
 use crate::registry::operation::encoded_resources;
 use crate::registry::{AgentRecord, Operation, Registry, uuid_bytes};
@@ -33,6 +33,17 @@ impl Registry {
             acknowledge(&command.agent_id, status_uuid, uuid, changes);
             return Ok(Outcome::OperationStatusRecorded);
         };
+        if self.is_for_provider(&operation) {
+            // Only the first terminal status counts, but a repetition of it still has to be acknowledged.
+            let is_first = operation.is_pending();
+            if update.status.state().is_terminal() && (is_first || status_uuid.is_some()) {
+                if is_first {
+                    self.end_provider_operation(&operation, &update.status, changes);
+                }
+                self.record_operation_status(&operation, operation.identify(update.status), status_uuid, changes);
+            }
+            return Ok(Outcome::OperationStatusRecorded);
+        }
         let failed = matches!(
             update.status.state(),
             OperationState::OperationFailed | OperationState::OperationError | OperationState::OperationDropped
@@ -44,6 +55,12 @@ impl Registry {
         Ok(Outcome::OperationStatusRecorded)
     }
 
+    /// The framework that acknowledges the statuses of an operation; `None`: the master does.
+    pub fn listener<'a>(&self, operation: &'a Operation) -> Option<&'a FrameworkId> {
+        let framework_id = operation.framework_id.as_ref();
+        framework_id.filter(|framework_id| operation.id().is_some() && self.framework(framework_id).is_some())
+    }
+
     /// Records a status and tells the framework that asked for it. Where nobody did, the operation is over and the agent
     /// gets its acknowledgement at once.
     fn record_operation_status(
@@ -53,17 +70,14 @@ impl Registry {
         status_uuid: Option<UuidBytes>,
         changes: &mut Changes,
     ) {
-        let listener = operation
-            .framework_id
-            .as_ref()
-            .filter(|framework_id| operation.id().is_some() && self.framework(framework_id).is_some());
+        let listener = self.listener(operation);
         if let Some(framework_id) = listener {
             changes.effect(Effect::ForwardOperationStatus {
                 framework_id: framework_id.clone(),
                 status: Box::new(status.clone()),
             });
         }
-        if !is_terminal(status.state()) || (listener.is_some() && status_uuid.is_some()) {
+        if !status.state().is_terminal() || (listener.is_some() && status_uuid.is_some()) {
             self.put_operation(Operation {
                 status: Encoded::new(&status),
                 ..Operation::clone(operation)
@@ -143,26 +157,12 @@ impl Registry {
 }
 
 /// A status the master makes.
-fn operation_verdict(operation: &Operation, state: OperationState, message: &str) -> OperationStatus {
-    OperationStatus {
-        operation_id: operation.id(),
+pub(super) fn operation_verdict(operation: &Operation, state: OperationState, message: &str) -> OperationStatus {
+    operation.identify(OperationStatus {
         state: state.into(),
         message: Some(message.to_owned()),
-        agent_id: Some(operation.agent_id.to_proto()),
         ..OperationStatus::default()
-    }
-}
-
-/// Terminal operation states do not change any more.
-fn is_terminal(state: OperationState) -> bool {
-    matches!(
-        state,
-        OperationState::OperationFinished
-            | OperationState::OperationFailed
-            | OperationState::OperationError
-            | OperationState::OperationDropped
-            | OperationState::OperationGoneByOperator
-    )
+    })
 }
 
 fn acknowledge(agent_id: &AgentId, status_uuid: Option<UuidBytes>, operation_uuid: UuidBytes, changes: &mut Changes) {

@@ -18,11 +18,7 @@ use crate::ids::{AgentId, ExecutorId, FrameworkId};
 use crate::registry::live_tasks::{LiveTasks, TasksById};
 use crate::registry::record::Record;
 use crate::registry::store::total_resources;
-use crate::registry::{
-    Agent, AgentRecord, COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_PER_FRAMEWORK_MAX, Cluster, Executor,
-    GONE_AGENTS_MAX, History, LEADERSHIPS_MAX, Registry, Task, UNREACHABLE_AGENTS_MAX,
-    UNREACHABLE_TASKS_PER_FRAMEWORK_MAX,
-};
+use crate::registry::{Agent, AgentRecord, Cluster, Executor, History, LEADERSHIPS_MAX, Registry, Task};
 use crate::resources::Resources;
 use crate::version::{ClusterVersion, READABLE, SUPPORTED, TooOld};
 
@@ -136,7 +132,7 @@ impl Assembly {
     }
 
     fn put(&mut self, record: Record) -> Result<(), String> {
-        let registry = &mut self.registry;
+        let (limits, registry) = (self.registry.limits(), &mut self.registry);
         match record {
             Record::Cluster(cluster) => *registry.cluster_mut() = Cluster::from(cluster),
             Record::Framework(framework) => {
@@ -147,15 +143,15 @@ impl Assembly {
             }
             Record::CompletedFramework(number, completed) => {
                 let (list, id) = (&mut registry.completed_frameworks, completed.framework.id.clone());
-                list.put_back(number, id, completed, COMPLETED_FRAMEWORKS_MAX)?;
+                list.put_back(number, id, completed, limits.completed_frameworks)?;
             }
             Record::UnreachableAgent(number, agent) => {
                 let (list, id) = (&mut registry.unreachable_agents, agent.record.id.clone());
-                list.put_back(number, id, agent, UNREACHABLE_AGENTS_MAX)?;
+                list.put_back(number, id, agent, limits.agents)?;
             }
             Record::GoneAgent(number, agent) => {
                 let (list, id) = (&mut registry.gone_agents, agent.id.clone());
-                list.put_back(number, id, agent, GONE_AGENTS_MAX)?;
+                list.put_back(number, id, agent, limits.agents)?;
             }
             Record::Executor(executor) => {
                 let agent = self.places.get(&executor.agent_id);
@@ -178,6 +174,30 @@ impl Assembly {
             Record::CompletedTask(number, mut task) => {
                 self.share_ids(&mut task);
                 self.put_completed_task(number, task)?;
+            }
+            Record::Agent(agent) => {
+                let total = total_resources(&agent);
+                self.put_agent(agent, total)?;
+            }
+            Record::Task(task) => self.put_task(task)?,
+            other => self.put_independent(other)?,
+        }
+        Ok(())
+    }
+
+    /// Puts in a record that refers to no other.
+    fn put_independent(&mut self, record: Record) -> Result<(), String> {
+        let registry = &mut self.registry;
+        match record {
+            Record::Settings(settings) => {
+                if registry.settings.replace(settings).is_some() {
+                    return Err("duplicate settings".to_owned());
+                }
+            }
+            Record::Providers(agent_id, providers) => {
+                if providers.is_empty() || registry.providers.insert(agent_id.clone(), providers).is_some() {
+                    return Err(format!("empty or duplicate resource providers of agent {agent_id}"));
+                }
             }
             Record::Quota(quota) => {
                 let role = quota.role.clone();
@@ -225,16 +245,21 @@ impl Assembly {
                     return Err("duplicate record of the restored snapshot".to_owned());
                 }
             }
-            Record::Agent(agent) => {
-                let total = total_resources(&agent);
-                self.put_agent(agent, total)?;
-            }
-            Record::Task(task) => self.put_task(task)?,
             Record::ZooKeeper(record) => registry.zookeeper.put_record(record),
             // Looked at before it comes here.
             Record::Version(version) => registry.version = Some(version),
             #[cfg(debug_assertions)]
             Record::Rehearsal(rehearsal) => registry.rehearsal = Some(rehearsal),
+            Record::Cluster(_)
+            | Record::Framework(_)
+            | Record::CompletedFramework(..)
+            | Record::Agent(_)
+            | Record::UnreachableAgent(..)
+            | Record::GoneAgent(..)
+            | Record::Executor(_)
+            | Record::Task(_)
+            | Record::UnreachableTask(..)
+            | Record::CompletedTask(..) => self.put(record)?,
         }
         Ok(())
     }
@@ -243,19 +268,20 @@ impl Assembly {
         let (framework_id, task_id) = (task.framework_id.clone(), task.id.clone());
         let index = (task.agent_id.clone(), framework_id.clone(), task_id.clone());
         self.registry.unreachable_by_agent.insert(index);
+        let limit = self.registry.limits().unreachable_tasks;
         let history = self.history_mut(&framework_id);
         let list = &mut history.unreachable;
-        list.put_back(number, task_id, task, UNREACHABLE_TASKS_PER_FRAMEWORK_MAX)
+        list.put_back(number, task_id, task, limit)
     }
 
     fn put_completed_task(&mut self, number: u64, task: Arc<Task>) -> Result<(), String> {
-        let framework_id = task.framework_id.clone();
+        let (framework_id, limit) = (task.framework_id.clone(), self.registry.limits().completed_tasks);
         let history = self.history_mut(&framework_id);
         history.latest_completed.insert(task.id.clone(), number);
         if history.completed.insert(number, task).is_some() {
             return Err(format!("two completed tasks of {framework_id} have number {number}"));
         }
-        if history.completed.len() > COMPLETED_TASKS_PER_FRAMEWORK_MAX {
+        if history.completed.len() > limit {
             return Err(format!("too many completed tasks for {framework_id}"));
         }
         Ok(())

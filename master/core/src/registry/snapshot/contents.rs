@@ -90,6 +90,8 @@ impl Contents {
             Record::CompletedFramework(..)
             | Record::Executor(_)
             | Record::Operation(_)
+            | Record::Settings(_)
+            | Record::Providers(..)
             | Record::Deactivation(_)
             | Record::Restoration(_)
             | Record::ZooKeeper(_)

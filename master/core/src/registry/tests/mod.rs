@@ -5,6 +5,7 @@ mod deactivation;
 mod equivalent_resources;
 mod events;
 mod executors;
+mod extended;
 mod frameworks;
 mod leaderships;
 mod maintenance;

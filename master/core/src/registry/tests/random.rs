@@ -427,7 +427,7 @@ fn nonsense() -> impl Strategy<Value = CommandKind> {
         })
 }
 
-fn command() -> impl Strategy<Value = Command> {
+pub(super) fn command() -> impl Strategy<Value = Command> {
     let kind = prop_oneof![3 => frameworks(), 6 => agents(), 8 => launches(), 10 => tasks(), 3 => quotas(), 8 => operations(), 1 => maintenance(), 1 => nonsense()];
     (0_u64..100, kind).prop_map(|(time, kind)| Command {
         proposed_at: Timestamp(time),

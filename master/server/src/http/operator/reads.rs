@@ -1,6 +1,6 @@
 //! The answers of the operator API that show the state of the cluster.
 
-use master_core::registry::Agent;
+use master_core::registry::{Agent, Provider};
 use master_core::resources::upgrade_resource;
 use proto::ext::resource::scalar;
 use proto::v1::master::response::{self, get_agents, get_executors, get_frameworks};
@@ -45,7 +45,11 @@ pub(super) fn stream_state(to: &mut Writer, view: &View<'_>) {
         let message = |agent: &std::sync::Arc<master_core::registry::Agent>| {
             let deactivation = registry.deactivation(&agent.id).map(|it| &**it);
             let message = event_message::agent(agent, view.state.is_active(&agent.id), deactivation);
-            view.rights.redact_agent(message)
+            let resource_providers = resource_providers(registry.providers(&agent.id), agent);
+            view.rights.redact_agent(get_agents::Agent {
+                resource_providers,
+                ..message
+            })
         };
         to.list(1, "agents", registry.agents().map(message));
         to.list(2, "recovered_agents", std::iter::empty::<v1::AgentInfo>());
@@ -148,7 +152,7 @@ fn offers(view: &View<'_>, framework: &FrameworkView<'_>) -> Vec<v1::Offer> {
 }
 
 fn agents(to: &mut Writer, view: &View<'_>) {
-    to.list(1, "agents", view.agents().map(|agent| agent_message(&agent)));
+    to.list(1, "agents", view.agents().map(|agent| agent_message(view, &agent)));
     let recovered = view.recovered_agents().map(|agent| {
         let mut info = agent_info(agent);
         view.rights.redact(&mut info.resources);
@@ -164,10 +168,19 @@ fn agent_info(agent: &Agent) -> v1::AgentInfo {
     info
 }
 
-fn agent_message(shown: &AgentView<'_>) -> get_agents::Agent {
+fn resource_providers(providers: &[Provider], agent: &Agent) -> Vec<get_agents::agent::ResourceProvider> {
+    let message = |provider: &Provider| get_agents::agent::ResourceProvider {
+        resource_provider_info: provider.info.decode().unwrap_or_default(),
+        total_resources: endpoint_format(&provider.resources(agent)),
+    };
+    providers.iter().map(message).collect()
+}
+
+fn agent_message(view: &View<'_>, shown: &AgentView<'_>) -> get_agents::Agent {
     let agent = shown.agent;
     shown.rights.redact_agent(get_agents::Agent {
         agent_info: agent_info(agent),
+        resource_providers: resource_providers(view.state.registry.providers(&agent.id), agent),
         pid: Some(shown.soft.pid.to_string()),
         reregistered_time: shown.reregistered_at.map(|at| at.to_proto()),
         offered_resources: shown.offered.map(endpoint_format).unwrap_or_default(),

@@ -2,7 +2,7 @@
 //!
 //! A stream is a position in this replica's [`EventLog`]. It starts behind the last entry of the state it is given, taken in
 //! one turn of the actor, or behind the position a reader names that was here, or at another master, before; from then on it
-//! sends what follows. It is interrupted ([`stream_end`]) when the leadership is over or its reader has fallen so far
+//! sends what follows. It is interrupted ([`stream_end`]) when the leadership is over, the ACLs change, or its reader has fallen so far
 //! behind that the events it would need are gone. It ends with its final chunk when too many newer streams were opened.
 //!
 //! Two header fields of the request are ours; whoever does not send them gets what Mesos sends. See `docs/reference/events.md`.
@@ -129,7 +129,9 @@ pub(super) async fn subscribe(
         tokio::select! {
             biased;
             () = over(leadership) => {}
-            () = ticket.superseded() => return tracing::info!("closing an event stream to admit a newer one"),
+            is_superseded = ticket.superseded() => if is_superseded {
+                return tracing::info!("closing an event stream to admit a newer one");
+            },
             () = sender.closed() => return,
             () = sending => {}
         }

@@ -8,7 +8,7 @@ use master_core::ids::{AgentId, OfferId};
 use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{AgentRecord, Deactivation};
 use pages::text;
-use pages::view::{Action, Agent, AgentItem, AgentPage, AgentRow, AgentState, List, Maintenance};
+use pages::view::{Action, Agent, AgentItem, AgentPage, AgentRow, AgentState, List, Location, Maintenance};
 
 use super::query::Window;
 use super::scene::{Scene, agent_address, agent_name};
@@ -132,6 +132,7 @@ pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentItem>, Answer> {
             let item = |id| {
                 let mut item = AgentItem::from(row(scene, id, &offers)?);
                 item.extra.usage = usage::of_agent(scene, id);
+                item.extra.location = location(&scene.registry, id);
                 Ok(item)
             };
             let rows: Result<Vec<_>, Answer> = ids.iter().map(item).collect();
@@ -162,6 +163,7 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
     };
     let (tasks, mut extra) = tasks::newest(scene, &filter);
     extra.usage = usage::of_agent(scene, id);
+    extra.location = location(registry, id);
     let base = Agent {
         explanation: explanation(scene, agent.state),
         total: registry
@@ -184,6 +186,14 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
         agent,
     };
     Ok(AgentPage { base, extra })
+}
+
+fn location(registry: &Registry, id: &AgentId) -> Option<Location> {
+    let names = registry.last_record(id)?.info.domain.as_ref()?.location()?;
+    Some(Location::new(
+        names,
+        registry.local_domain().map(|local| &*local.region),
+    ))
 }
 
 fn attributes(record: &AgentRecord) -> BTreeMap<String, String> {

@@ -5,14 +5,16 @@ use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use pages::view::{
-    AgentState, ClusterWorkload, FrameworkState, Overview, OverviewPage, Problem, Sample, Severity, Word,
+    AgentState, ClusterWorkload, FrameworkState, Location, Overview, OverviewPage, Problem, Sample, Severity, Word,
 };
 use pages::{path, text};
 
 use super::problem_tasks::Kind;
 use super::scene::Scene;
 use super::{Web, agents, frameworks, locked, masters, tasks, usage};
+use crate::agreement;
 use crate::leadership::reply::Answer;
+use crate::leadership::starvation;
 use crate::sums::Sums;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -85,13 +87,19 @@ pub(super) fn overview(scene: &Scene) -> Result<OverviewPage, Answer> {
         *frameworks.entry(frameworks::state(scene, &framework.id)).or_default() += 1;
     }
     let offered = scene.census.offered.values().sum();
-    let extra = workload(scene);
+    let mut extra = workload(scene);
+    let local_region = scene.registry.local_domain().map(|local| &*local.region);
+    extra.local_region = local_region.map(str::to_owned);
+    for (node_id, (region, zone)) in agreement::locations(&web.context) {
+        (extra.master_locations).push((node_id, Location::new((&region, &zone), local_region)));
+    }
     let base = Overview {
         cluster: web.context.config.cluster.clone(),
         problems: [
             masters.problems,
             problems(&agents, &frameworks),
             impaired_agents(web),
+            setting_problems(scene),
             task_problems(scene, &extra),
         ]
         .concat(),
@@ -161,6 +169,31 @@ fn impaired_agents(web: &Web) -> Vec<Problem> {
         advice: "Free space in the work directory. Offers resume automatically.".to_owned(),
         page: path::WHY_NOT.to_owned(),
     }))
+}
+
+/// The warnings of `mesoraft status` about flags, and about frameworks that get no offers.
+fn setting_problems(scene: &Scene) -> Vec<Problem> {
+    let context = &scene.web.context;
+    let problem = |advice: &'static str, page: &'static str| {
+        move |warning: String| {
+            let mut characters = warning.chars();
+            let first = characters.next().map(|it| it.to_ascii_uppercase());
+            Problem {
+                severity: Severity::Warning,
+                text: first.into_iter().chain(characters).chain(['.']).collect(),
+                advice: advice.to_owned(),
+                page: page.to_owned(),
+            }
+        }
+    };
+    let starved = starvation::warnings(context, &scene.query.rights).into_iter();
+    let flags = agreement::warnings(context)
+        .into_iter()
+        .chain(context.whitelist.warning());
+    starved
+        .map(problem("Check its capabilities, roles and constraints.", path::WHY_NOT))
+        .chain(flags.map(problem("Check the masters' flags.", path::MASTERS)))
+        .collect()
 }
 
 fn task_problems(scene: &Scene, workload: &ClusterWorkload) -> Vec<Problem> {

@@ -62,7 +62,7 @@ pub(super) fn find<'a>(
     let task = runs.find(|task| task.id == id && launched_at.is_none_or(|at| at == task.launched_at));
     task.and_then(|task| Some((owner(registry, query, task)?, task)))
         .ok_or_else(|| {
-            let kept = registry::COMPLETED_TASKS_PER_FRAMEWORK_MAX;
+            let kept = registry.limits().completed_tasks;
             refusal(
                 404,
                 format!(

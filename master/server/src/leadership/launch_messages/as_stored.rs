@@ -50,7 +50,7 @@ impl Launch {
         put_delimited(PID, of.pid.as_bytes(), &mut body);
         put_delimited(TASK, task, &mut body);
         let rest = Rest {
-            resource_version_uuids: of.own_versions(),
+            resource_version_uuids: of.versions(),
             launch_executor: Some(of.launch_executor),
             launched_at: of.launched_at.map(|at| at.0),
         };

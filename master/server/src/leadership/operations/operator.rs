@@ -124,6 +124,8 @@ impl Leadership {
             };
             HttpResponse::text(400, format!("Invalid {name} operation{at}: {problem}"))
         })?;
+        self.check_provider(agent_id, operation)
+            .map_err(|problem| HttpResponse::text(409, problem))?;
         let conversions = Conversion::of(operation).map_err(|error| HttpResponse::text(400, error.0))?;
         let conflict = |error: master_core::resources::ResourceError| HttpResponse::text(409, error.0);
         agent.total.clone().convert(&conversions).map_err(conflict)?;

@@ -8,6 +8,7 @@ pub(super) mod launches;
 pub(super) mod offer_history;
 pub(super) mod offers;
 pub(super) mod proposals;
+pub(super) mod provider_reports;
 pub(super) mod remainders;
 pub(super) mod roll_call;
 pub(super) mod senders;

@@ -211,6 +211,7 @@ impl Proposals {
                 },
                 Pending::Register { .. }
                 | Pending::Admitted(..)
+                | Pending::Providers(_)
                 | Pending::Refused(..)
                 | Pending::Reregister(_)
                 | Pending::Unreachable(_)

@@ -15,7 +15,7 @@ use super::framework::{error, named, registered, subscribe, task, version};
 use super::peer::{Peer, agent, master, scalar};
 
 fn running(framework_id: &v1::FrameworkId, agent_id: &AgentId) -> StatusUpdate {
-    let uuid = Some(vec![9; 16].into());
+    let uuid = Some(vec![0x49; 16].into());
     StatusUpdate {
         framework_id: framework_id.clone(),
         executor_id: Some(v1::ExecutorId { value: "e".to_owned() }),

@@ -1,0 +1,114 @@
+//! `--firewall_rules`: endpoints that answer `403` to everybody.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use serde_json::{Value, json};
+
+use crate::{HttpResponse, Routes};
+
+/// The disabled endpoints, written as `{"disabled_endpoints":{"paths":["/files/browse"]}}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Firewall {
+    paths: BTreeSet<String>,
+}
+
+impl Firewall {
+    /// Whether nothing is disabled.
+    pub fn is_empty(&self) -> bool {
+        self.paths.is_empty()
+    }
+
+    /// The response to a request for a disabled endpoint. A rule covers every path that leads to the same handler, so
+    /// that `/state/x` is no way around `/state`.
+    pub fn reject<T: PartialEq>(&self, routes: &Routes<T>, path: &str) -> Option<HttpResponse> {
+        let covers = |listed: &String| match routes.lookup(listed) {
+            Some((handler, "")) => routes.lookup(path).is_some_and(|(other, _)| other == handler),
+            _ => routes.split(listed) == routes.split(without_trailing_slashes(path)),
+        };
+        let is_disabled = self.paths.iter().any(covers);
+        is_disabled.then(|| HttpResponse::text(403, format!("Endpoint '{path}' is disabled")))
+    }
+}
+
+fn without_trailing_slashes(path: &str) -> &str {
+    Some(path.trim_end_matches('/'))
+        .filter(|it| !it.is_empty())
+        .unwrap_or("/")
+}
+
+impl FromStr for Firewall {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        /// A misspelled key would disable nothing.
+        fn only<'a>(object: &'a Value, key: &str) -> Result<Option<&'a Value>, String> {
+            let object = object
+                .as_object()
+                .ok_or_else(|| format!("expected an object with '{key}'"))?;
+            match object.keys().find(|other| *other != key) {
+                Some(other) => Err(format!("unknown field '{other}', expected '{key}'")),
+                None => Ok(object.get(key)),
+            }
+        }
+        let rules: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+        let endpoints = only(&rules, "disabled_endpoints")?;
+        let Some(paths) = endpoints.map(|it| only(it, "paths")).transpose()?.flatten() else {
+            return Ok(Firewall::default());
+        };
+        let paths: Vec<String> = serde_json::from_value(paths.clone()).map_err(|error| format!("'paths': {error}"))?;
+        let paths = paths.iter().map(|path| format!("/{}", path.trim_matches('/')));
+        Ok(Firewall { paths: paths.collect() })
+    }
+}
+
+impl fmt::Display for Firewall {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        json!({"disabled_endpoints": {"paths": self.paths}}).fmt(formatter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_covers_every_spelling_of_its_endpoint_and_nothing_else() {
+        let routes = Routes::new("master")
+            .route("/master/api/v1", "operator")
+            .route("/master/api/v1/scheduler", "scheduler")
+            .route("/files/browse", "browse")
+            .route("/files/browse.json", "browse")
+            .route("/ui", "pages");
+        let rules = r#"{"disabled_endpoints": {"paths": ["/api/v1", "files/browse/", "/ui/agents", "/"]}}"#;
+        let firewall: Firewall = rules.parse().unwrap();
+        for path in [
+            "/",
+            "/api/v1",
+            "/master/api/v1/x",
+            "/%6Daster/api/v1",
+            "/files/browse.json",
+            "/ui/agents/",
+        ] {
+            assert_eq!(firewall.reject(&routes, path).map(|it| it.status), Some(403), "{path}");
+        }
+        for path in ["/api/v1/scheduler", "/ui/tasks", "/nothing"] {
+            assert!(firewall.reject(&routes, path).is_none(), "{path}");
+        }
+        assert_eq!(firewall.to_string().parse(), Ok(firewall));
+    }
+
+    #[test]
+    fn rules_that_would_disable_nothing_by_mistake_are_rejected() {
+        for rules in [
+            r#"{"disabled_endpoint": {}}"#,
+            r#"{"disabled_endpoints": {"paths": "/a"}}"#,
+            "[]",
+            "/a",
+        ] {
+            assert!(rules.parse::<Firewall>().is_err(), "{rules}");
+        }
+        assert_eq!("{}".parse(), Ok(Firewall::default()));
+    }
+}

@@ -1,0 +1,120 @@
+//! The resource providers of Apache Mesos agents.
+//!
+//! Their resources are in [`AgentRecord::provider_resources`], each with its provider's id. A provider keeps its own
+//! reservations and volumes, so its report replaces what is recorded here.
+
+use std::sync::Arc;
+
+use proto::v1::offer::{self, operation::Type};
+use proto::v1::{Resource, ResourceProviderInfo};
+use serde::{Deserialize, Serialize};
+
+use super::record::Record;
+use super::store::decode_resources;
+use super::{Agent, AgentRecord, Operation, Registry};
+use crate::command::UuidBytes;
+use crate::encoded::Encoded;
+use crate::ids::AgentId;
+use crate::resources::Resources;
+
+/// A provider as its agent last reported it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Provider {
+    /// Same as `info.id`.
+    pub id: String,
+    /// Its type, name and so on.
+    pub info: Encoded<ResourceProviderInfo>,
+    /// The version of its resources, which operations and launches must repeat.
+    pub version: UuidBytes,
+}
+
+impl Provider {
+    /// Its part of its agent's total.
+    pub fn resources(&self, agent: &Agent) -> Resources {
+        agent.total.filter(|entry| entry.kind().provider() == Some(&self.id))
+    }
+}
+
+/// The first resource of an operation other than a launch. An Apache Mesos agent finds the provider by the same one.
+fn first_resource(operation: &offer::Operation) -> Option<&Resource> {
+    match operation.r#type() {
+        Type::Reserve => operation.reserve.as_ref()?.resources.first(),
+        Type::Unreserve => operation.unreserve.as_ref()?.resources.first(),
+        Type::Create => operation.create.as_ref()?.volumes.first(),
+        Type::Destroy => operation.destroy.as_ref()?.volumes.first(),
+        Type::GrowVolume => Some(&operation.grow_volume.as_ref()?.volume),
+        Type::ShrinkVolume => Some(&operation.shrink_volume.as_ref()?.volume),
+        Type::CreateDisk => Some(&operation.create_disk.as_ref()?.source),
+        Type::DestroyDisk => Some(&operation.destroy_disk.as_ref()?.source),
+        Type::Launch | Type::LaunchGroup | Type::Unknown => None,
+    }
+}
+
+/// The provider that carries an operation out; `None`: the agent itself.
+pub fn provider_of(operation: &offer::Operation) -> Option<&str> {
+    Some(&first_resource(operation)?.provider_id.as_ref()?.value)
+}
+
+/// CREATE_DISK or DESTROY_DISK, whose result is known only when the provider reports it.
+pub fn is_disk_operation(operation: &offer::Operation) -> bool {
+    matches!(operation.r#type(), Type::CreateDisk | Type::DestroyDisk)
+}
+
+impl Operation {
+    /// `None`: the agent itself carries it out.
+    pub fn provider(&self) -> Option<String> {
+        provider_of(&self.info.decode().ok()?).map(str::to_owned)
+    }
+
+    /// The input of a CREATE_DISK or DESTROY_DISK.
+    pub fn source_disk(&self) -> Option<Resources> {
+        let info = self.info.decode().ok().filter(is_disk_operation)?;
+        let source = Resources::from_proto(std::slice::from_ref(first_resource(&info)?));
+        Some(source.ok()?.unallocated())
+    }
+}
+
+impl AgentRecord {
+    /// The sum over its providers.
+    pub(super) fn provided(&self) -> Resources {
+        let decoded = self.provider_resources.as_ref().map(decode_resources);
+        // Checked before it was recorded.
+        decoded.and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+impl Registry {
+    /// The providers of an admitted or unreachable agent, ordered by id.
+    pub fn providers(&self, agent_id: &AgentId) -> &[Provider] {
+        self.providers.get(agent_id).map_or(&[], |providers| providers)
+    }
+
+    /// One of them.
+    pub fn provider(&self, agent_id: &AgentId, id: &str) -> Option<&Provider> {
+        self.providers(agent_id).iter().find(|provider| provider.id == id)
+    }
+
+    /// The inputs of an agent's pending disk operations: they are part of its total, but nobody can have them.
+    pub fn busy_disks(&self, agent_id: &AgentId) -> Resources {
+        let mut disks = Resources::new();
+        if self.providers.contains_key(agent_id) {
+            let pending = self.operations_of_agent(agent_id).filter(|it| it.is_pending());
+            pending
+                .filter_map(|operation| operation.source_disk())
+                .for_each(|disk| disks.add(&disk));
+        }
+        disks
+    }
+
+    pub(super) fn put_providers(&mut self, agent_id: &AgentId, providers: Vec<Provider>) {
+        if let Some(former) = self.providers.remove(agent_id) {
+            self.hash_out(&Record::Providers(agent_id.clone(), former));
+        }
+        if !providers.is_empty() {
+            let providers: Arc<[Provider]> = providers.into();
+            self.hash_in(&Record::Providers(agent_id.clone(), providers.clone()));
+            self.providers.insert(agent_id.clone(), providers);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! What the actor, the HTTP edge and the background tasks of one master share.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use libprocess::{Links, Upid};
+use master_core::registry::LeaderRecord;
+use replicated_log::ReplicatedLog;
+use seams::Seams;
+use tokio::sync::{mpsc, watch};
+
+use crate::authentication::Authentication;
+use crate::config::Config;
+use crate::event_log::EventLog;
+use crate::exposure::WeakPeers;
+use crate::http::event_streams::EventStreams;
+use crate::leader::LeaderView;
+use crate::leadership::Completion;
+use crate::logging_level::LoggingLevel;
+use crate::mailbox::Mailbox;
+use crate::metrics::Metrics;
+use crate::state_machine::{Published, ReplicatedRegistry};
+
+/// What every part of one master shares.
+pub(crate) struct Context {
+    pub(crate) config: Config,
+    pub(crate) policy: crate::Policy,
+    /// In force; `config` has those of the start.
+    pub(crate) acls: ArcSwapOption<authorization::Acls>,
+    pub(crate) whitelist: Arc<crate::whitelist::Whitelist>,
+    /// While this master leads: the frameworks that want offers and cannot get any, and why.
+    pub(crate) starved_frameworks: ArcSwap<crate::leadership::starvation::Causes>,
+    pub(crate) seams: Seams,
+    pub(crate) links: Links,
+    pub(crate) log: ReplicatedLog<ReplicatedRegistry>,
+    /// Whom this master knows.
+    pub(crate) authentication: Arc<Authentication>,
+    /// `master@ip:port`, what everybody may call this master; see `leadership/names.rs`.
+    pub(crate) pid: Upid,
+    pub(crate) hostname: String,
+    /// What validation has to know of the flags.
+    pub(crate) validation: master_core::validate::Config,
+    pub(crate) published: Arc<ArcSwap<Published>>,
+    /// Recent operator events, in log order.
+    pub(crate) event_log: Arc<EventLog>,
+    /// The open streams of operator events.
+    pub(crate) event_streams: Arc<EventStreams>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Failed proposals and confirmed reads; bounded by the proposals in flight.
+    pub(crate) completions: mpsc::UnboundedSender<Completion>,
+    pub(crate) mailbox: Mailbox,
+    /// The memory of decoded requests.
+    pub(crate) decoding: proto::limits::Budget,
+    /// Who leads, for the HTTP edge.
+    pub(crate) leader: watch::Sender<LeaderView>,
+    /// The newest leader that could be named to anybody; stays while the next one is elected.
+    pub(crate) last_leader: watch::Sender<Option<LeaderRecord>>,
+    /// Counts of the detection port, if it is open.
+    pub(crate) detection: Option<Arc<detection::Statistics>>,
+    /// With `--zk_store`.
+    pub(crate) store: Option<zookeeper_server::Store>,
+    /// With `--follower_mode=relay`.
+    pub(crate) relay: Option<Arc<crate::relay::Relay>>,
+    pub(crate) logging_level: Arc<LoggingLevel>,
+    pub(crate) health: crate::health::Monitor,
+    /// Empty unless this replica leads.
+    pub(crate) weak_peers: ArcSwap<WeakPeers>,
+    /// While this master leads: the connected agents that cannot start tasks, and why.
+    pub(crate) impaired_agents: ArcSwap<crate::leadership::impaired_agents::Reasons>,
+    pub(crate) backups: Option<Arc<crate::backups::Backups>>,
+    /// When this process started, in microseconds of the wall clock.
+    pub(crate) started_at: u64,
+}
+
+impl Context {
+    pub(crate) fn rights(&self, principal: Option<&str>) -> authorization::Rights {
+        authorization::Rights::new(self.acls.load().as_ref(), principal)
+    }
+}
+
+impl std::fmt::Debug for Context {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("Context")
+            .field("node_id", &self.config.node_id)
+            .finish_non_exhaustive()
+    }
+}
