@@ -285,7 +285,10 @@ impl Actor {
                 && self.lingers_until.is_none_or(|until| until <= Instant::now())
                 && (self.book.live_processes().is_empty() || by <= Instant::now())
             {
-                return Ok(());
+                if self.book.options.cleans_up {
+                    self.book.forget_registration();
+                }
+                return self.settle();
             }
             let next_wake = self.next_wake();
             tokio::select! {

@@ -22,7 +22,7 @@ use crate::config::{Config, ConfigError};
 use crate::detector;
 use crate::host::{Host, Linux};
 use crate::http::Port;
-use crate::options::Options;
+use crate::options::{DefaultHostname, Options};
 use crate::processes::Change;
 use crate::reload::CredentialsHandle;
 use crate::store::{Files, Layout, Recovered, StoreError, recover};
@@ -59,7 +59,7 @@ pub enum AgentError {
     },
     /// The settings no longer fit what was registered.
     #[error(
-        "--{setting} changed from {former} to {present} since this agent was registered; restore it, or remove {path} to register as a new agent"
+        "--{setting} changed from {former} to {present} since this agent was registered; restore it, or remove {path} to register as a new agent (run once with --recover=cleanup to kill its tasks first)"
     )]
     Incompatible {
         /// Which setting.
@@ -98,7 +98,8 @@ pub struct Agent {
     actor: Actor,
     inbox: Inbox,
     server: Server,
-    detector: JoinHandle<()>,
+    /// `None` with `--recover=cleanup`.
+    detector: Option<JoinHandle<()>>,
     pid: Upid,
     /// `None` on a simulated machine.
     lock: Option<File>,
@@ -151,19 +152,26 @@ impl Agent {
 
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
-        let port = Arc::new(Port::new(&config, layout.clone(), inputs_sender.clone(), &seams));
-        let http = port.access.known.clone();
+        let port = Arc::new(Port::new(
+            &config,
+            &options,
+            layout.clone(),
+            inputs_sender.clone(),
+            &seams,
+        ));
+        let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let server = Server::start(seams.clone(), address, Limits::default(), port)
             .await
             .map_err(|source| AgentError::Listen { address, source })?;
         let listens_on = server.local_addr().port();
         let own = SocketAddrV4::new(config.advertised_ip(), config.advertise_port.unwrap_or(listens_on));
         let pid = Upid::new(ACTOR_ID, own);
-        let info = agent_info(&config, own)?;
-        if let Some(change) = recovered
-            .agent
-            .as_ref()
-            .and_then(|agent| incompatible(&config, agent.info.as_ref()?, &info, &layout))
+        let registered = recovered.agent.as_ref().and_then(|agent| agent.info.as_ref());
+        let info = agent_info(&config, &options, own, registered)?;
+        let cleans_up = options.cleans_up;
+        if let Some(change) = registered
+            .filter(|_| !cleans_up)
+            .and_then(|it| incompatible(&config, it, &info, &layout))
         {
             if !rebooted {
                 return Err(change);
@@ -183,7 +191,7 @@ impl Agent {
             groups,
             host.is_root(),
         );
-        book.options = options;
+        (book.options, book.acls) = (options, acls.clone());
         book.restore(recovered);
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
@@ -197,6 +205,7 @@ impl Agent {
                 .as_ref()
                 .map(|authentication| authentication.credential.clone()),
             http,
+            acls,
             seams: seams.clone(),
         };
         let mut actor = Actor::new(
@@ -214,7 +223,11 @@ impl Agent {
         if !is_same_boot {
             record_boot(actor.host(), &layout, &boot_id)?;
         }
-        let detector = tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
+        if cleans_up {
+            actor.end_everything();
+        }
+        let follow = || tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
+        let detector = (!cleans_up).then(follow);
         let inbox = Inbox {
             inputs,
             leaders,
@@ -291,7 +304,7 @@ impl Agent {
             ..
         } = self;
         let result = actor.run(inbox, async { drop(stopped.await) }).await;
-        detector.abort();
+        detector.inspect(JoinHandle::abort);
         server.stop(STOP_GRACE).await;
         result
     }
@@ -318,18 +331,35 @@ fn record_boot(host: &dyn Host, layout: &Layout, boot_id: &str) -> Result<(), St
     }
 }
 
-fn agent_info(config: &Config, own: SocketAddrV4) -> Result<AgentInfo, AgentError> {
+fn agent_info(
+    config: &Config,
+    options: &Options,
+    own: SocketAddrV4,
+    registered: Option<&AgentInfo>,
+) -> Result<AgentInfo, AgentError> {
     let unusable =
         |flag: &'static str| move |text: String| AgentError::Config(ConfigError(format!("--{flag}: {text}")));
     let resources = crate::resources::offered(&config.resources, &config.default_role, &config.work_dir);
     let attributes = crate::resources::parse_attributes(&config.attributes);
+    let default_hostname = match &options.default_hostname {
+        DefaultHostname::Address => None,
+        DefaultHostname::LookedUp(name) => Some(name),
+        DefaultHostname::Registered => registered
+            .map(|it| &it.hostname)
+            .filter(|it| it.parse::<Ipv4Addr>().is_err()),
+    };
     Ok(AgentInfo {
-        hostname: config.hostname.clone().unwrap_or_else(|| own.ip().to_string()),
+        hostname: config
+            .hostname
+            .as_ref()
+            .or(default_hostname)
+            .cloned()
+            .unwrap_or_else(|| own.ip().to_string()),
         resources: resources.map_err(unusable("resources"))?,
         attributes: attributes.map_err(unusable("attributes"))?,
         id: None,
         port: Some(i32::from(own.port())),
-        domain: None,
+        domain: options.domain.clone(),
         checkpoint: Some(true),
     })
 }

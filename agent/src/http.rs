@@ -16,7 +16,7 @@ use authorization::{Action, Rights};
 use bytes::Bytes;
 use client::{Encoding, NEXT_OFFSET_HEADER};
 use futures_util::future::BoxFuture;
-use libprocess::{BodyStream, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service, Token};
+use libprocess::{BodyStream, Firewall, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service, Token};
 use proto::json::JsonMessage;
 use proto::limits::{Lease, Rejection};
 use proto::v1::agent::{Call as OperatorCall, Response, call as operator_call, response};
@@ -32,6 +32,7 @@ use crate::authentication::is_authenticatee;
 use crate::book::view::{Question, View};
 use crate::config::{Config, MESOS_VERSION};
 use crate::decoding;
+use crate::options::Options;
 use crate::output::reader::Part;
 use crate::sessions::Sessions;
 use crate::store::Layout;
@@ -42,7 +43,7 @@ use guard::Caller;
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Endpoint {
     Executor,
     Operator,
@@ -94,6 +95,7 @@ impl Endpoint {
 #[derive(Debug)]
 pub(crate) struct Port {
     routes: Routes<Endpoint>,
+    firewall: Firewall,
     inputs: mpsc::Sender<Input>,
     files: Files,
     sessions: Sessions,
@@ -103,7 +105,13 @@ pub(crate) struct Port {
 
 impl Port {
     /// A port that asks the actor behind `inputs`.
-    pub(crate) fn new(config: &Config, layout: Layout, inputs: mpsc::Sender<Input>, seams: &Seams) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        options: &Options,
+        layout: Layout,
+        inputs: mpsc::Sender<Input>,
+        seams: &Seams,
+    ) -> Self {
         let own = |path: &str| format!("/{ACTOR_ID}{path}");
         let routes = Routes::new(ACTOR_ID)
             .route(&own("/api/v1/executor"), Endpoint::Executor)
@@ -127,6 +135,7 @@ impl Port {
             .route("/files/download.json", Endpoint::Download);
         Port {
             routes,
+            firewall: options.firewall.clone(),
             inputs,
             sessions: Sessions::new(&layout, config.supervisor.clone()),
             files: Files::new(layout),
@@ -136,6 +145,9 @@ impl Port {
     }
 
     async fn route(&self, request: HttpRequest) -> HttpResponse {
+        if let Some(rejection) = self.firewall.reject(&self.routes, &request.path) {
+            return rejection;
+        }
         let Some((endpoint, _)) = self.routes.lookup(&request.path) else {
             return HttpResponse::status(404);
         };

@@ -60,11 +60,12 @@ mod task_settings;
 mod terminal;
 
 pub use agent::{Agent, AgentError};
+pub use book::check_container;
 pub use config::{Config, ConfigError};
 pub use containers::settings::ContainerSettings;
 #[cfg(any(test, feature = "fixture"))]
 pub use host::simulated;
-pub use options::Options;
+pub use options::{DefaultHostname, Options};
 pub use output::settings::OutputSettings;
 pub use reconfiguration::ReconfigurationPolicy;
 pub use reload::CredentialsHandle;

@@ -13,7 +13,7 @@ pub enum ReconfigurationPolicy {
     /// Nothing.
     #[default]
     Equal,
-    /// Resources and attributes may be added.
+    /// Resources, attributes and a domain may be added.
     Additive,
 }
 
@@ -55,6 +55,14 @@ impl ReconfigurationPolicy {
         }
         if !self.allows_attributes(&former.attributes, &present.attributes) {
             return change("attributes", json(&former.attributes), json(&present.attributes));
+        }
+        if former.domain != present.domain && (self == Self::Equal || former.domain.is_some()) {
+            let shown = |info: &AgentInfo| {
+                info.domain
+                    .as_ref()
+                    .map_or("none".to_owned(), |_| json(info.domain.as_slice()))
+            };
+            return change("domain", shown(former), shown(present));
         }
         None
     }

@@ -1,18 +1,20 @@
-//! Replacing the credentials of a running agent.
+//! Replacing the credentials and ACLs of a running agent.
 
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use authorization::Acls;
 use credentials::{BasicVerifier, Credential, Credentials};
 use seams::Seams;
 
 use crate::config::ConfigError;
 
-/// Replaces the credentials of an agent while it runs.
+/// Replaces the credentials and ACLs of an agent while it runs.
 #[derive(Clone, Debug)]
 pub struct CredentialsHandle {
     pub(crate) own: Option<Arc<ArcSwap<Credential>>>,
     pub(crate) http: Arc<ArcSwapOption<BasicVerifier>>,
+    pub(crate) acls: Arc<ArcSwapOption<Acls>>,
     pub(crate) seams: Seams,
 }
 
@@ -28,6 +30,11 @@ impl CredentialsHandle {
         own.ok_or_else(|| ConfigError("changing the agent's principal requires a restart".to_owned()))?
             .store(Arc::new(credential));
         Ok(())
+    }
+
+    /// Sets the ACLs for further requests and launches.
+    pub fn set_acls(&self, acls: Arc<Acls>) {
+        self.acls.store(Some(acls));
     }
 
     /// Sets the credentials that HTTP requests are checked against.

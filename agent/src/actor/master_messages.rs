@@ -225,7 +225,7 @@ impl Actor {
     }
 
     /// A repeated request does not postpone the exit.
-    fn end_everything(&mut self) {
+    pub(crate) fn end_everything(&mut self) {
         self.book.shut_down_everything();
         let grace = self.book.longest_shutdown_grace().min(SHUTDOWN_GRACE_MAX);
         self.ends_by.get_or_insert(Instant::now() + grace + SHUTDOWN_LIMIT);

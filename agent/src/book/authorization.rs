@@ -66,7 +66,7 @@ impl Book {
         executor: &ExecutorInfo,
         tasks: &[TaskInfo],
     ) -> Result<(), String> {
-        let rights = Rights::new(self.config.acls.as_ref(), framework.principal.as_deref());
+        let rights = Rights::new(self.acls.load().as_ref(), framework.principal.as_deref());
         let refused = tasks.iter().find_map(|task| {
             let mut users = launch_users(task, Some(executor), framework);
             Some((task, users.find(|user| !rights.allows(Action::RunTasks, Some(user)))?))

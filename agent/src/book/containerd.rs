@@ -1,5 +1,7 @@
 //! Which containers containerd runs, and the parts of their process specs and status updates that differ.
 
+use std::path::Path;
+
 use proto::v1::network_info::{IpAddress, PortMapping, Protocol};
 use proto::v1::{ContainerInfo, DurationInfo, NetworkInfo, TaskInfo};
 
@@ -8,6 +10,24 @@ use super::{Book, Executor, ExecutorKind};
 use crate::containers::request::{self, Request, is_docker, mesos_image};
 use crate::containers::spec::Attached;
 use crate::supervisor::spec::ProcessSpec;
+
+/// Checks what of a container does not depend on an agent's flags or host. Returns a sentence for each setting that has no
+/// effect.
+///
+/// Errors: why a task with this container fails.
+pub fn check_container(info: &ContainerInfo) -> Result<Vec<String>, String> {
+    let sandboxes = Sandboxes {
+        own: "/sandbox".into(),
+        parent: Some("/parent".into()),
+        persistent: Vec::new(),
+        has_many_users: false,
+    };
+    volumes::read(
+        Some(&request::with_host_paths(info, Path::new("/volumes"))?),
+        &sandboxes,
+    )?;
+    request::check_image_and_parameters(info)
+}
 
 impl Book {
     pub(super) fn uses_containerd(&self, container: Option<&ContainerInfo>) -> bool {

@@ -8,7 +8,9 @@ use planted::AgentBug;
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::executor_info::Type as ExecutorType;
 use proto::v1::task_status::Reason;
-use proto::v1::{CommandInfo, ExecutorId, ExecutorInfo, FrameworkInfo, Resource, Task, TaskInfo, TaskState};
+use proto::v1::{
+    CommandInfo, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkInfo, Resource, Task, TaskInfo, TaskState,
+};
 
 use super::model::Verdict;
 use super::repeated::{ABANDONED, Repetition};
@@ -33,6 +35,21 @@ struct Launch {
     /// See `repeated.rs`.
     launched_at: Option<u64>,
     is_group: bool,
+}
+
+impl Launch {
+    /// Applies `--default_container_info`. Returns whether the executor got it.
+    fn use_default_container(&mut self, default: Option<&ContainerInfo>) -> bool {
+        let container = match (self.kind, self.tasks.first_mut()) {
+            (ExecutorKind::Command, Some(task)) => &mut task.container,
+            _ => &mut self.executor.container,
+        };
+        if container.is_some() || default.is_none() {
+            return false;
+        }
+        *container = default.cloned();
+        self.kind != ExecutorKind::Command
+    }
 }
 
 impl Book {
@@ -96,6 +113,7 @@ impl Book {
         let own = launch.executor.resources.iter_mut();
         own.chain(launch.tasks.iter_mut().flat_map(|task| &mut task.resources))
             .for_each(upgrade_resource);
+        let has_default_container = launch.use_default_container(self.options.default_container.as_ref());
         let framework_id = launch
             .framework
             .id
@@ -168,7 +186,7 @@ impl Book {
             }
             return;
         }
-        self.accept(launch, framework_id, agent_id);
+        self.accept(launch, framework_id, agent_id, has_default_container);
     }
 
     fn has_injected_shutdown(&self, framework: &str) -> bool {
@@ -342,7 +360,7 @@ impl Book {
                 .any(|known| known.name == resource.name && same_reservations(known, resource))
     }
 
-    fn accept(&mut self, launch: Launch, framework_id: String, agent_id: String) {
+    fn accept(&mut self, launch: Launch, framework_id: String, agent_id: String, has_default_container: bool) {
         let Launch {
             framework,
             pid,
@@ -374,6 +392,7 @@ impl Book {
         let Some(run) = self.executor_mut(&framework_id, &executor_id) else {
             return;
         };
+        run.has_default_container |= is_new && has_default_container;
         let group = (is_group || kind == ExecutorKind::Default).then(|| {
             run.next_group += 1;
             run.next_group
@@ -440,6 +459,7 @@ impl Book {
             is_subscribed: false,
             subscribe_by: None,
             is_abandoned: false,
+            has_default_container: false,
             pid: None,
             exit_status: None,
             networks: Vec::new(),

@@ -42,6 +42,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ::authorization::Acls;
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use proto::internal::ExitedExecutorMessage;
 use proto::v1::{AgentInfo, DrainConfig, Resource};
@@ -49,6 +51,7 @@ use seams::Seams;
 use tokio::time::Instant;
 
 pub(crate) use authorization::Ownership;
+pub use containerd::check_container;
 pub(crate) use containers::{ListedContainer, TaskContainer};
 use denied::Denied;
 pub(crate) use disk::DiskQuota;
@@ -78,6 +81,8 @@ struct ProcessOwner {
 pub(crate) struct Book {
     config: Arc<Config>,
     pub(crate) options: Options,
+    /// Shared with the port, and replaced on SIGHUP.
+    pub(crate) acls: Arc<ArcSwapOption<Acls>>,
     layout: Layout,
     seams: Seams,
     /// Own address as text, e.g. `slave(1)@10.0.0.7:5051`.
@@ -133,6 +138,7 @@ impl Book {
     ) -> Self {
         let resource_version = Bytes::copy_from_slice(&seams.random_uuid());
         Book {
+            acls: Arc::new(config.acls.clone().into()),
             config,
             options: Options::default(),
             layout,

@@ -129,6 +129,8 @@ pub(crate) struct Executor {
     pub(crate) subscribe_by: Option<Instant>,
     /// The master has already ended its tasks; see `shutdown.rs`.
     pub(crate) is_abandoned: bool,
+    /// Its container is `--default_container_info`. A master that heard of it would reject further tasks for this executor.
+    pub(crate) has_default_container: bool,
     /// Process id of a custom executor.
     pub(crate) pid: Option<i32>,
     /// How it ended, as `waitpid` says it.

@@ -78,6 +78,7 @@ impl Book {
                 if executor.kind != ExecutorKind::Command && executor.state != ExecutorState::Terminated {
                     let mut info = executor.info.clone();
                     info.resources = downgraded(&info.resources);
+                    info.container.take_if(|_| executor.has_default_container);
                     message.executor_infos.push(info);
                 }
             }

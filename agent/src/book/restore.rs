@@ -181,6 +181,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         is_subscribed: false,
         subscribe_by: None,
         is_abandoned: record.abandoned,
+        has_default_container: record.has_default_container,
         pid: None,
         exit_status: record.exit_status,
         networks: Vec::new(),

@@ -67,6 +67,18 @@ impl Book {
         }
     }
 
+    /// The next agent of this work directory registers as a new one, with the reservations and volumes of this one.
+    pub(crate) fn forget_registration(&mut self) {
+        let (agent_id, left) = (self.agent_id().unwrap_or_default(), self.processes.len());
+        if left > 0 {
+            tracing::warn!(left, "some processes did not exit; the next start kills them again");
+        }
+        tracing::info!(agent_id, "cleaned up; the next start registers a new agent");
+        (self.registered_info, self.drain) = (None, None);
+        self.operations.pending.clear();
+        self.save_agent();
+    }
+
     fn abandon_framework(&mut self, framework: &str) {
         let Some(known) = self.frameworks.get(framework) else {
             return;

@@ -56,6 +56,9 @@ impl Book {
             "frameworks": live.into_iter().map(shown).collect::<Vec<_>>(),
             "completed_frameworks": idle.into_iter().map(shown).collect::<Vec<_>>(),
         });
+        if let Some((region, zone)) = self.info.domain.as_ref().and_then(|it| it.location()) {
+            state["domain"] = json!({"fault_domain": {"region": {"name": region}, "zone": {"name": zone}}});
+        }
         if rights.allows(Action::ViewFlags, None) {
             state["flags"] = json!({"work_dir": self.layout.work_dir().display().to_string()});
         }

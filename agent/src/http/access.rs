@@ -31,7 +31,7 @@ pub(crate) struct Access {
     pub(crate) known: Arc<ArcSwapOption<BasicVerifier>>,
     readonly: bool,
     readwrite: bool,
-    acls: Option<Arc<Acls>>,
+    pub(crate) acls: Arc<ArcSwapOption<Acls>>,
     pub(super) audit_log: AuditLog,
 }
 
@@ -45,7 +45,7 @@ impl Access {
             )),
             readonly: config.authenticate_http_readonly,
             readwrite: config.authenticate_http_readwrite,
-            acls: config.acls.clone(),
+            acls: Arc::new(config.acls.clone().into()),
             audit_log: config.audit_log.clone(),
         }
     }
@@ -61,7 +61,7 @@ impl Access {
             return Err(rejection);
         }
         Ok(Caller {
-            rights: Rights::new(self.acls.as_ref(), principal.as_deref()),
+            rights: Rights::new(self.acls.load().as_ref(), principal.as_deref()),
             audit,
         })
     }

@@ -110,6 +110,9 @@ pub(crate) struct ExecutorRecord {
     /// It was told to shut down.
     #[prost(bool, tag = "11")]
     pub(crate) terminating: bool,
+    /// The container in `info` is the agent's default, not the framework's.
+    #[prost(bool, tag = "12")]
+    pub(crate) has_default_container: bool,
 }
 
 /// One task.

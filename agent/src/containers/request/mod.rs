@@ -25,6 +25,8 @@ use crate::supervisor::spec::ProcessSpec;
 /// Docker's default.
 const SHM_BYTES: u64 = 64 << 20;
 
+const ONLY_DOCKER_IMAGES: &str = "this agent supports only images of type DOCKER";
+
 /// The definition of a task or a custom executor.
 pub(crate) struct Request<'a> {
     pub(crate) options: &'a Options,
@@ -47,6 +49,16 @@ pub(crate) fn is_docker(info: &ContainerInfo) -> bool {
 
 pub(crate) fn mesos_image(info: &ContainerInfo) -> Option<&Image> {
     info.mesos.as_ref()?.image.as_ref()
+}
+
+/// Returns the warnings of the parameters.
+pub(crate) fn check_image_and_parameters(info: &ContainerInfo) -> Result<Vec<String>, String> {
+    if mesos_image(info).is_some_and(|image| image.docker.is_none()) {
+        return Err(ONLY_DOCKER_IMAGES.to_owned());
+    }
+    let docker = info.docker.as_ref().filter(|_| is_docker(info));
+    let parameters = docker.map_or(&[][..], |docker| &docker.parameters);
+    Ok(Parameters::apply(parameters, &mut ContainerSpec::default())?.warnings)
 }
 
 impl Request<'_> {
@@ -139,10 +151,7 @@ impl Request<'_> {
         let (image, is_forced, secret) = match (self.docker(), mesos_image(self.info)) {
             (Some(docker), _) => (Reference::parse(&docker.image, None)?, docker.force_pull_image(), None),
             (None, Some(image)) => {
-                let docker = image
-                    .docker
-                    .as_ref()
-                    .ok_or("this agent supports only images of type DOCKER")?;
+                let docker = image.docker.as_ref().ok_or(ONLY_DOCKER_IMAGES)?;
                 (
                     Reference::parse(&docker.name, settings.docker_registry.as_deref())?,
                     !image.cached(),
