@@ -55,6 +55,14 @@ impl Operations {
         Some(update)
     }
 
+    /// Errors: a new operation does not fit the agent's resources.
+    pub(super) fn check(&self, info: &AgentInfo, message: &ApplyOperationMessage) -> Result<(), String> {
+        match self.known.contains_key(&message.operation_uuid.value) {
+            true => Ok(()),
+            false => self.converted(info, message).map(drop),
+        }
+    }
+
     fn converted(&self, info: &AgentInfo, message: &ApplyOperationMessage) -> Result<Vec<Resource>, String> {
         let text = |error: master_core::resources::ResourceError| error.to_string();
         let mut total = Resources::agent_total(&info.resources, &self.checkpointed).map_err(text)?;

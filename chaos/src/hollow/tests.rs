@@ -109,6 +109,7 @@ fn run_task(task: &str) -> RunTaskMessage {
         name: task.to_owned(),
         task_id: TaskId::from(task),
         agent_id: AgentId::from("S0"),
+        command: Some(Default::default()),
         ..TaskInfo::default()
     };
     RunTaskMessage {

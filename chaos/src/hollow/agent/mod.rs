@@ -1,6 +1,7 @@
 //! One hollow agent: messages in, messages out. No I/O here, and no clock but the times handed in.
 
 mod executors;
+mod fatal;
 mod messages;
 mod task;
 mod tasks;
@@ -11,11 +12,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::internal::{
-    AcknowledgeOperationStatusMessage, ApplyOperationMessage, DrainSlaveMessage, FrameworkToExecutorMessage,
-    KillTaskMessage, PingSlaveMessage, PongSlaveMessage, RegisterSlaveMessage, ReregisterSlaveMessage,
-    RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, SlaveRegisteredMessage,
-    SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage, UnregisterSlaveMessage, UpdateFrameworkMessage,
-    UpdateSlaveMessage, update_slave_message,
+    AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, DrainSlaveMessage,
+    FrameworkToExecutorMessage, KillTaskMessage, PingSlaveMessage, PongSlaveMessage, ReconcileOperationsMessage,
+    RegisterSlaveMessage, ReregisterSlaveMessage, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage,
+    ShutdownFrameworkMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, StatusUpdateAcknowledgementMessage,
+    UnregisterSlaveMessage, UpdateFrameworkMessage, UpdateSlaveMessage, update_slave_message,
 };
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::task_status::Reason;
@@ -255,20 +256,43 @@ impl HollowAgent {
                 ..pong
             }]);
         }
-        if !from_leader {
-            return Ok(Vec::new());
+        match from_leader {
+            true => self.take_from_leader(name, body, around),
+            false => Ok(Vec::new()),
         }
+    }
+
+    fn take_from_leader(
+        &mut self,
+        name: &str,
+        body: Bytes,
+        around: &Surroundings<'_>,
+    ) -> Result<Vec<Outgoing>, prost::DecodeError> {
+        let (enforce, is_ours) = (|check| fatal::enforce(name, check), self.deduplicates);
+        // For what masters may send only to our own agent.
+        let unless_ours = |check| if is_ours { Ok(()) } else { check };
         Ok(match name {
             "SlaveRegisteredMessage" => self.registered_as(SlaveRegisteredMessage::decode(body)?.slave_id, around),
             "SlaveReregisteredMessage" => self.reregistered(&SlaveReregisteredMessage::decode(body)?, around),
             "RunTaskMessage" => {
                 let message = RunTaskMessage::decode(body)?;
+                enforce(fatal::task(
+                    &message.framework,
+                    &message.task,
+                    &message.resource_version_uuids,
+                ));
                 let (tasks, executor) = (std::slice::from_ref(&message.task), message.task.executor.as_ref());
                 self.launch(&message.framework, tasks, executor, message.launch_executor, around)
             }
             "RunTaskGroupMessage" => {
                 let message = RunTaskGroupMessage::decode(body)?;
                 let (tasks, executor) = (&message.task_group.tasks, Some(&message.executor));
+                enforce(fatal::launch(
+                    &message.framework,
+                    tasks,
+                    executor,
+                    &message.resource_version_uuids,
+                ));
                 self.launch(&message.framework, tasks, executor, message.launch_executor, around)
             }
             "KillTaskMessage" => self.kill(&KillTaskMessage::decode(body)?, around),
@@ -278,7 +302,20 @@ impl HollowAgent {
                 self.drain(around)
             }
             "StatusUpdateAcknowledgementMessage" => {
-                self.acknowledged(&StatusUpdateAcknowledgementMessage::decode(body)?, around)
+                let message = StatusUpdateAcknowledgementMessage::decode(body)?;
+                enforce(unless_ours(fatal::acknowledgement(&message)));
+                self.acknowledged(&message, around)
+            }
+            "CheckpointResourcesMessage" => {
+                enforce(fatal::checkpoint(
+                    &self.info,
+                    &CheckpointResourcesMessage::decode(body)?,
+                ));
+                Vec::new()
+            }
+            "ReconcileOperationsMessage" => {
+                enforce(fatal::reconciliation(&ReconcileOperationsMessage::decode(body)?));
+                Vec::new()
             }
             "ShutdownFrameworkMessage" => {
                 self.remove_framework(&ShutdownFrameworkMessage::decode(body)?.framework_id, around);
@@ -287,6 +324,8 @@ impl HollowAgent {
             "ShutdownExecutorMessage" => self.shut_executor_down(&ShutdownExecutorMessage::decode(body)?, around),
             "ApplyOperationMessage" => {
                 let message = ApplyOperationMessage::decode(body)?;
+                let fits = unless_ours(self.operations.check(&self.info, &message));
+                enforce(fatal::operation(&message, fits));
                 let status = self.operations.apply(&self.info, &message, (around.uuid)());
                 status.iter().map(operation_status).collect()
             }
