@@ -9,10 +9,10 @@ use authorization::Acls;
 use user_file::Kind;
 
 /// What callers may do, and where that is recorded.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Authorization")]
 pub(crate) struct AccessFlags {
-    /// Access control lists in the Mesos JSON format, as a file or inline JSON [default: all actions are allowed]
+    /// Access control lists in the Mesos JSON format, as inline JSON or a file, which SIGHUP reloads [default: all actions are allowed]
     #[arg(long = "acls", env = "MESOS_ACLS", value_name = "FILE")]
     acls: Option<String>,
 
@@ -31,6 +31,14 @@ impl AccessFlags {
         }
         tracing::info!(checksum = acls.checksum(), "ACLs loaded");
         Ok(Some(Arc::new(acls)))
+    }
+
+    /// Reads the rules again, and hands them to `apply` unless they are invalid.
+    pub(crate) fn reload(&self, apply: impl FnOnce(Arc<Acls>)) -> Result<()> {
+        if let Some(acls) = self.acls()? {
+            apply(acls);
+        }
+        Ok(())
     }
 
     /// Opens the audit log.

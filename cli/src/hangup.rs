@@ -1,4 +1,4 @@
-//! SIGHUP, which makes a service reopen its log files and reload its certificates and credentials.
+//! SIGHUP, which makes a service reopen its log files and reload its certificates, credentials and ACLs.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -28,7 +28,7 @@ impl Hangups {
     }
 
     /// Handles signals until it is dropped. The audit log needs none: its writer notices a rotation by itself.
-    pub(crate) async fn handle(mut self, reload_credentials: impl Fn() -> anyhow::Result<()>) -> Infallible {
+    pub(crate) async fn handle(mut self, reload: impl Fn() -> anyhow::Result<()>) -> Infallible {
         while self.signal.recv().await.is_some() {
             for file in &self.log_files {
                 if let Err(error) = file.reopen() {
@@ -36,9 +36,11 @@ impl Hangups {
                 }
             }
             tls::request_reload();
-            match reload_credentials() {
+            match reload() {
                 Ok(()) => tracing::info!("SIGHUP handled"),
-                Err(error) => tracing::error!("cannot reload the credentials; keeping the previous ones: {error:#}"),
+                Err(error) => {
+                    tracing::error!("cannot reload the credentials or ACLs; keeping the previous ones: {error:#}")
+                }
             }
         }
         std::future::pending().await

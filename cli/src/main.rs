@@ -13,6 +13,7 @@ mod credential;
 mod duration;
 mod flags;
 mod hangup;
+mod host_flags;
 mod logging;
 mod output;
 mod patient_network;

@@ -9,11 +9,12 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::{Agent, Config, CredentialsHandle, Options, ReconfigurationPolicy};
+use agent::{Agent, Config, CredentialsHandle, DefaultHostname, Options, ReconfigurationPolicy};
 use anyhow::Context;
 use clap::builder::BoolishValueParser;
 use client::MasterList;
 use credentials::{Credential, Credentials};
+use proto::v1::ContainerInfo;
 use seams::Seams;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
@@ -21,6 +22,7 @@ use tracing::info;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
 use crate::hangup::Hangups;
+use crate::host_flags::{HostFlags, look_up_hostname};
 use crate::logging::LogFlags;
 use crate::patient_network;
 use crate::shutdown::StopSignals;
@@ -117,7 +119,7 @@ pub(crate) struct Args {
           default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     authenticate_http_executors: bool,
 
-    /// Configuration changes allowed across a restart: none (equal), or added resources and attributes (additive)
+    /// Configuration changes allowed across a restart: none (equal), or added resources, attributes and a domain (additive)
     #[arg(
         long = "reconfiguration_policy",
         env = "MESOS_RECONFIGURATION_POLICY",
@@ -125,6 +127,19 @@ pub(crate) struct Args {
         default_value = "equal"
     )]
     reconfiguration_policy: ReconfigurationPolicy,
+
+    /// What to do with the tasks of the previous agent: reconnect to them, or kill them, forget the agent's id and exit
+    #[arg(long = "recover", env = "MESOS_RECOVER", value_name = "MODE", default_value = "reconnect",
+          value_parser = ["reconnect", "cleanup"])]
+    recover: String,
+
+    /// Container of executors and command tasks that specify none: a ContainerInfo as JSON or file:///path
+    #[arg(long = "default_container_info", env = "MESOS_DEFAULT_CONTAINER_INFO", value_name = "JSON",
+          value_parser = container_info, hide_env_values = true)]
+    default_container_info: Option<ContainerInfo>,
+
+    #[command(flatten)]
+    host: HostFlags,
 
     #[command(flatten)]
     access: AccessFlags,
@@ -307,9 +322,10 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
         let seams = args.seams()?;
         let authenticates_executors = args.authenticate_http_executors;
-        let files = CredentialFiles {
+        let files = ReloadedFiles {
             own: args.credential.clone(),
             http: args.http_credentials.clone(),
+            access: args.access.clone(),
         };
         let options = args.options()?;
         let config = args.into_config()?;
@@ -322,14 +338,21 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
 }
 
 /// The files that SIGHUP reloads.
-struct CredentialFiles {
+struct ReloadedFiles {
     own: Option<PathBuf>,
     http: Option<PathBuf>,
+    access: AccessFlags,
 }
 
-impl CredentialFiles {
-    /// Changes nothing unless both files are usable.
+impl ReloadedFiles {
+    /// An error in the ACLs does not delay the revocation of a credential, nor the reverse.
     fn reload(&self, agent: &CredentialsHandle) -> anyhow::Result<()> {
+        let acls = self.access.reload(|acls| agent.set_acls(acls));
+        self.reload_credentials(agent).and(acls)
+    }
+
+    /// Changes nothing unless both files are usable.
+    fn reload_credentials(&self, agent: &CredentialsHandle) -> anyhow::Result<()> {
         let http = self.http.as_deref().map(Credentials::read).transpose()?;
         if let Some(file) = &self.own {
             agent.set_credential(Credential::read(file)?)?;
@@ -345,7 +368,7 @@ async fn serve(
     config: Config,
     options: Options,
     authenticates_executors: bool,
-    files: CredentialFiles,
+    files: ReloadedFiles,
     seams: Seams,
 ) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
@@ -374,6 +397,10 @@ async fn serve(
     Ok(ExitCode::SUCCESS)
 }
 
+fn container_info(text: &str) -> Result<ContainerInfo, String> {
+    proto::json::from_slice(text.as_bytes(), "ContainerInfo").map_err(|error| error.to_string())
+}
+
 impl Args {
     fn seams(&self) -> anyhow::Result<Seams> {
         let mut settings = self.tls.settings(self.master.asks_for_tls())?;
@@ -392,6 +419,14 @@ impl Args {
         options.tasks = self.tasks.clone().into_settings(&isolation);
         options.containers = self.containers.clone().into_settings()?;
         options.output = self.output.settings()?;
+        options.domain.clone_from(&self.host.domain);
+        options.firewall = self.host.firewall.clone().unwrap_or_default();
+        options.default_container.clone_from(&self.default_container_info);
+        options.cleans_up = self.recover == "cleanup";
+        if self.host.hostname_lookup && self.hostname.is_none() {
+            let name = look_up_hostname(self.advertise_ip.unwrap_or(self.ip));
+            options.default_hostname = name.map_or(DefaultHostname::Registered, DefaultHostname::LookedUp);
+        }
         Ok(options)
     }
 

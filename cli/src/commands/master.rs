@@ -4,6 +4,8 @@ mod authentication;
 mod backups;
 mod encryption;
 mod leader_detection;
+mod policy;
+mod raft;
 mod relay;
 mod store;
 
@@ -23,11 +25,14 @@ use self::authentication::AuthenticationFlags;
 use self::backups::BackupFlags;
 use self::encryption::EncryptionFlags;
 use self::leader_detection::DetectionFlags;
+use self::policy::{HistoryFlags, OfferFlags};
+use self::raft::RaftFlags;
 use self::relay::RelayFlags;
 use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
 use crate::hangup::Hangups;
+use crate::host_flags::{HostFlags, look_up_hostname};
 use crate::logging::LogFlags;
 use crate::output;
 use crate::patient_network;
@@ -136,7 +141,16 @@ pub(crate) struct Args {
     external_log_file: Option<PathBuf>,
 
     #[command(flatten)]
+    host: HostFlags,
+
+    #[command(flatten)]
     fleet: FleetFlags,
+
+    #[command(flatten)]
+    offers: OfferFlags,
+
+    #[command(flatten)]
+    history: HistoryFlags,
 
     #[command(flatten)]
     authentication: AuthenticationFlags,
@@ -252,8 +266,7 @@ struct FleetFlags {
     )]
     heartbeat_interval: MesosDuration,
 
-    /// Allow frameworks to subscribe with root as their user. Does not restrict the user of individual tasks; use
-    /// --acls for that
+    /// Allow root as the user of frameworks, executors and tasks
     #[arg(long = "root_submissions", env = "MESOS_ROOT_SUBMISSIONS", value_name = "BOOL", default_value_t = true,
           action = clap::ArgAction::Set)]
     root_submissions: bool,
@@ -290,76 +303,6 @@ struct FleetFlags {
     require_peer_address_ip_match: bool,
 }
 
-/// Flags about the replicated log.
-#[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Raft")]
-struct RaftFlags {
-    /// Interval at which followers probe the leader; must be less than --raft_election_min
-    #[arg(
-        long = "raft_heartbeat",
-        env = "MESOS_RAFT_HEARTBEAT",
-        value_name = "DURATION",
-        default_value = "15ms"
-    )]
-    raft_heartbeat: MesosDuration,
-
-    /// Extra time that a follower waits after --raft_election_max before it requests an election; must be less than
-    /// that value
-    #[arg(
-        long = "raft_election_min",
-        env = "MESOS_RAFT_ELECTION_MIN",
-        value_name = "DURATION",
-        default_value = "50ms"
-    )]
-    raft_election_min: MesosDuration,
-
-    /// Minimum time without contact before a leader can be replaced; measured round-trip times and jitter are added
-    #[arg(
-        long = "raft_election_max",
-        env = "MESOS_RAFT_ELECTION_MAX",
-        value_name = "DURATION",
-        default_value = "100ms"
-    )]
-    raft_election_max: MesosDuration,
-
-    /// Number of applied log entries between snapshots
-    #[arg(
-        long = "snapshot_every",
-        env = "MESOS_SNAPSHOT_EVERY",
-        value_name = "ENTRIES",
-        default_value_t = 50_000
-    )]
-    snapshot_every: u64,
-
-    /// Number of log entries retained from before a snapshot, so that lagging followers can catch up from the log
-    #[arg(
-        long = "entries_kept",
-        env = "MESOS_ENTRIES_KEPT",
-        value_name = "ENTRIES",
-        default_value_t = 10_000
-    )]
-    entries_kept: u64,
-
-    /// How long a request waits for a leader before it gets a 503; also how long zk:// sessions survive without a
-    /// quorum
-    #[arg(
-        long = "follower_wait",
-        env = "MESOS_FOLLOWER_WAIT",
-        value_name = "DURATION",
-        default_value = "5secs"
-    )]
-    follower_wait: MesosDuration,
-
-    /// Timeout for committing a call to the replicated log; the outcome of a call that times out is unknown
-    #[arg(
-        long = "propose_timeout",
-        env = "MESOS_PROPOSE_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "10secs"
-    )]
-    propose_timeout: MesosDuration,
-}
-
 /// Runs the replica until SIGTERM or SIGINT (it hands leadership over and exits with 0) or a fatal error.
 pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
     let log_runtime = threads("replicated-log", LOG_THREADS)?;
@@ -381,6 +324,8 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         options.is_learner = args.learner;
         options.backups = args.backups.settings();
         options.relay = args.relay.settings(&args.detection)?;
+        options.policy = policy::policy(args.host.clone(), args.offers.clone(), &args.history);
+        let access = args.access.clone();
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
         options.certificates = Some(certificates);
@@ -394,7 +339,10 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
             open_files -= open_files / DETECTION_SHARE;
         }
         config.max_connections = connections(open_files).min(config.max_connections);
-        Ok(with_last_lines(config.audit_log.clone(), serve(config, seams, options)))
+        Ok(with_last_lines(
+            config.audit_log.clone(),
+            serve(config, seams, options, access),
+        ))
     });
     log_runtime.shutdown_background();
     if let Some(runtime) = detection_runtime {
@@ -422,7 +370,7 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
         .with_context(|| format!("cannot start the threads of {name}"))
 }
 
-async fn serve(config: Config, seams: Seams, options: Options) -> anyhow::Result<ExitCode> {
+async fn serve(config: Config, seams: Seams, options: Options, access: AccessFlags) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let node_id = config.node_id;
@@ -430,13 +378,18 @@ async fn serve(config: Config, seams: Seams, options: Options) -> anyhow::Result
         .await
         .context("cannot start the master")?;
     info!(node_id, address = %master.local_addr(), "master started");
+    let reload = || {
+        let acls = access.reload(|acls| master.set_acls(acls));
+        master.reload_credentials()?;
+        acls
+    };
     tokio::select! {
         signal = stop.next() => {
             info!(node_id, signal, "stopping; transferring leadership first if this master leads");
             master.shutdown(true).await;
             Ok(ExitCode::SUCCESS)
         }
-        never = hangups.handle(|| Ok(master.reload_credentials()?)) => match never {},
+        never = hangups.handle(reload) => match never {},
         failure = master.failed() => {
             output::complain(&format!("mesoraft master: the replicated log failed: {failure}"));
             Ok(ExitCode::FAILURE)
@@ -446,13 +399,15 @@ async fn serve(config: Config, seams: Seams, options: Options) -> anyhow::Result
 
 impl Args {
     fn into_config(self) -> anyhow::Result<Config> {
+        let address = self.advertise_ip.unwrap_or(self.ip);
+        let looked_up = || self.host.hostname_lookup.then(|| look_up_hostname(address))?;
         let config = Config {
             node_id: self.node_id,
             ip: self.ip,
             port: self.port,
             advertise_ip: self.advertise_ip,
             advertise_port: self.advertise_port,
-            hostname: self.hostname,
+            hostname: self.hostname.or_else(looked_up),
             raft_port: self.raft_port,
             cluster: self.cluster,
             initial_cluster: parse_members(&self.initial_cluster)?,

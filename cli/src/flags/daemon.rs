@@ -36,7 +36,14 @@ const LIBPROCESS: [(&str, &str, &str); 4] = [
 /// Before the path of a file that holds the value of a flag.
 const FILE: &str = "file://";
 /// Flags that take a file by name and read it themselves.
-const NAME_FILES: [&str; 5] = ["acls", "master", "credential", "credentials", "http_credentials"];
+const NAME_FILES: [&str; 6] = [
+    "acls",
+    "master",
+    "credential",
+    "credentials",
+    "http_credentials",
+    "whitelist",
+];
 
 /// What a master or an agent is started with.
 #[derive(Debug, Default)]

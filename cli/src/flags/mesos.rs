@@ -82,14 +82,14 @@ pub(super) struct Group(pub(super) Fate, pub(super) &'static str, pub(super) &'s
 
 /// The programs of Mesos whose settings people bring along.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Daemon {
+pub(crate) enum Daemon {
     Master,
     Agent,
 }
 
 impl Daemon {
     /// The subcommand of ours that takes its place.
-    pub(super) fn subcommand(self) -> &'static str {
+    pub(crate) fn subcommand(self) -> &'static str {
         match self {
             Daemon::Master => "master",
             Daemon::Agent => "agent",

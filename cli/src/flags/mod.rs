@@ -6,6 +6,7 @@
 mod config_file;
 mod daemon;
 mod mesos;
+mod reported;
 mod spelling;
 mod table;
 #[cfg(test)]
@@ -19,7 +20,8 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory, FromArgMatches};
 
 use self::daemon::Settings;
-use self::mesos::Daemon;
+pub(crate) use self::mesos::Daemon;
+pub(crate) use self::reported::{Translator, Treatment};
 
 /// The command line, understood.
 #[derive(Debug)]

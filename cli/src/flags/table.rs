@@ -42,8 +42,28 @@ pub(super) const MASTER: &[Group] = &[
             flag("authenticate_http_readwrite").once("authenticate_http"),
             flag("authentication_v0_timeout"),
             flag("credentials").means_something_empty(),
+            flag("require_agent_domain"),
+            flag("whitelist"),
+            flag("weights"),
+            flag("min_allocatable_resources").means_something_empty(),
+            flag("filter_gpu_resources"),
+            flag("fair_sharing_excluded_resource_names"),
+            flag("publish_per_framework_metrics"),
+            flag("registry_gc_interval"),
         ],
     ),
+    Group(
+        Fate::Works,
+        "takes effect once all voters have the same value",
+        &[
+            flag("max_completed_frameworks"),
+            flag("max_completed_tasks_per_framework"),
+            flag("max_unreachable_tasks_per_framework"),
+            flag("registry_max_agent_count"),
+        ],
+    ),
+    Group(Fate::Works, "masters may be in different regions", &[flag("domain")]),
+    FIREWALL,
     IP_DISCOVERY,
     HELP,
     Group(
@@ -58,7 +78,13 @@ pub(super) const MASTER: &[Group] = &[
         "freed resources are offered sooner; periodic runs are skipped while the reregistration backlog is long",
         &[flag("allocation_interval")],
     ),
+    Group(
+        Fate::Differs,
+        "without it, unreachable and gone agents are pruned by count only; Apache Mesos defaults to `2weeks`",
+        &[flag("registry_max_agent_age")],
+    ),
     LOGGING_LEVEL,
+    HOSTNAME_LOOKUP,
     Group(
         Fate::Differs,
         "only the built-in `crammd5` and `basic` are supported",
@@ -88,15 +114,8 @@ pub(super) const MASTER: &[Group] = &[
         Fate::Ignored,
         "fixed at the Apache Mesos default",
         &[
-            flag("max_completed_frameworks").same_as(&["50"]),
-            flag("max_completed_tasks_per_framework").same_as(&["1000"]),
-            flag("max_unreachable_tasks_per_framework").same_as(&["1000"]),
-            flag("registry_max_agent_count").same_as(&["102400"]),
             flag("role_sorter").once("user_sorter").same_as(&["drf"]),
             flag("framework_sorter").same_as(&["drf"]),
-            flag("filter_gpu_resources").same_as(&["true"]),
-            flag("min_allocatable_resources"),
-            flag("fair_sharing_excluded_resource_names"),
         ],
     ),
     Group(
@@ -106,21 +125,6 @@ pub(super) const MASTER: &[Group] = &[
             flag("allocator_agent_recovery_factor"),
             flag("allocator_recovery_timeout"),
         ],
-    ),
-    Group(
-        Fate::Ignored,
-        "unreachable and gone agents are pruned by count, not by age",
-        &[flag("registry_gc_interval"), flag("registry_max_agent_age")],
-    ),
-    Group(
-        Fate::Ignored,
-        "weights are set with `mesoraft weights set`",
-        &[flag("weights")],
-    ),
-    Group(
-        Fate::Ignored,
-        "per-framework metrics are not supported",
-        &[flag("publish_per_framework_metrics").same_as(&["false"])],
     ),
     Group(
         Fate::Ignored,
@@ -136,24 +140,12 @@ pub(super) const MASTER: &[Group] = &[
         "applies only to the port mapping network isolator",
         &[flag("max_executors_per_agent").once("max_executors_per_slave")],
     ),
-    HOSTNAME_LOOKUP,
     MEMORY_PROFILING,
     LOG_FILES,
     Group(
         Fate::Refused,
         NO_AUTHORIZERS,
         &[flag("authorizers").same_as(&["local"])],
-    ),
-    FIREWALL,
-    Group(
-        Fate::Refused,
-        "agent whitelists are not supported: use `mesoraft agents deactivate`",
-        &[flag("whitelist")],
-    ),
-    Group(
-        Fate::Refused,
-        "fault domains are not supported: agents of all regions are offered to every framework",
-        &[flag("domain"), flag("require_agent_domain").same_as(&["false"])],
     ),
     Group(
         Fate::Refused,
@@ -219,8 +211,12 @@ pub(super) const AGENT: &[Group] = &[
             flag("fetcher_cache_size"),
             flag("fetcher_stall_timeout"),
             flag("max_completed_executors_per_framework"),
+            flag("domain"),
+            flag("default_container_info"),
+            flag("recover"),
         ],
     ),
+    FIREWALL,
     IP_DISCOVERY,
     HELP,
     Group(
@@ -388,7 +384,6 @@ pub(super) const AGENT: &[Group] = &[
             flag("http_authenticators").same_as(&["basic"]),
         ],
     ),
-    FIREWALL,
     Group(
         Fate::Refused,
         "the agent does not enforce it",
@@ -399,21 +394,6 @@ pub(super) const AGENT: &[Group] = &[
             flag("xfs_kill_containers").same_as(&["false"]),
             flag("egress_rate_limit_per_container"),
         ],
-    ),
-    Group(
-        Fate::Refused,
-        "not supported: tasks would start without it",
-        &[flag("default_container_info")],
-    ),
-    Group(
-        Fate::Refused,
-        "fault domains are not supported: frameworks would not see this agent's region and zone",
-        &[flag("domain")],
-    ),
-    Group(
-        Fate::Refused,
-        "tasks keep running across an agent restart; use `mesoraft agents drain` to stop them",
-        &[flag("recover").same_as(&["reconnect"])],
     ),
     Group(
         Fate::Refused,
@@ -431,15 +411,15 @@ const NO_AUTHORIZERS: &str = "only the built-in authorizer is supported; configu
 const NO_MODULES: &str = "modules cannot be loaded";
 
 const FIREWALL: Group = Group(
-    Fate::Refused,
-    "endpoints cannot be disabled: use a reverse proxy",
+    Fate::Works,
+    "a rule also covers the other paths of its endpoint, such as `/master/state` for `/state`",
     &[flag("firewall_rules")],
 );
 const HELP: Group = Group(Fate::Works, "the output differs", &[flag("help"), flag("version")]);
 const HOSTNAME_LOOKUP: Group = Group(
-    Fate::Ignored,
-    "there is no DNS lookup: `--hostname` defaults to the advertised address",
-    &[flag("hostname_lookup").same_as(&["false"])],
+    Fate::Differs,
+    "off unless given; without it, `--hostname` defaults to the advertised address",
+    &[flag("hostname_lookup")],
 );
 const IP_DISCOVERY: Group = Group(Fate::Works, "its output is used as `--ip`", &[IP_DISCOVERY_COMMAND]);
 const LOGGING_LEVEL: Group = Group(

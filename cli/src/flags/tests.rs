@@ -153,19 +153,9 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
             "MESOS_AUTHORIZERS=org_example: only the built-in authorizer",
         ),
         (
-            "master --firewall-rules /etc/rules",
+            "master --master-detector /lib/x",
             &[],
-            "--firewall-rules: endpoints cannot be disabled",
-        ),
-        (
-            "master",
-            &[("MESOS_FIREWALL_RULES", "{}")],
-            "MESOS_FIREWALL_RULES: endpoints cannot be disabled",
-        ),
-        (
-            "master --require_agent_domain",
-            &[],
-            "--require_agent_domain: fault domains are not supported",
+            "--master-detector: modules cannot be loaded",
         ),
         (
             "agent --authorizer=org_example",
@@ -200,8 +190,8 @@ fn what_would_close_a_door_and_cannot_stops_the_start() {
 
 #[test]
 fn settings_without_a_meaning_are_taken_and_said() {
-    let arguments = "master --zk=zk://u:secret@h/mesos --quorum 2 --log_dir=/log --no-hostname_lookup --port=1";
-    let variables = BTreeMap::from([("MESOS_WEIGHTS".to_owned(), "a=1".to_owned())]);
+    let arguments = "master --zk=zk://u:secret@h/mesos --quorum 2 --log_dir=/log --no-memory_profiling --port=1";
+    let variables = BTreeMap::from([("MESOS_WEBUI_DIR".to_owned(), "/ui".to_owned())]);
     let arguments = arguments.split_whitespace().map(OsString::from).collect();
     let settings = super::understand(&built(), arguments, &variables).unwrap();
     assert_eq!(settings.arguments, ["master", "--port=1"]);
@@ -209,12 +199,12 @@ fn settings_without_a_meaning_are_taken_and_said() {
     for expected in [
         "--zk, --quorum: masters find each other by --initial_cluster",
         "--log_dir: logs go",
-        "MESOS_WEIGHTS: weights",
+        "MESOS_WEBUI_DIR: the web UI",
     ] {
         assert!(notes.contains(expected), "{notes}");
     }
     assert!(
-        !notes.contains("secret") && !notes.contains("hostname_lookup"),
+        !notes.contains("secret") && !notes.contains("memory_profiling"),
         "{notes}"
     );
 }

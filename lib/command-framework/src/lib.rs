@@ -16,7 +16,7 @@ use client::{CallOutcome, MasterList, Notice, Notices, Scheduler, SchedulerConfi
 use master_core::resources::Resources;
 use proto::v1::framework_info::capability::Type as Capability;
 use proto::v1::scheduler::Event;
-use proto::v1::{AgentId, Filters, FrameworkInfo, Offer, TaskId, TaskState, TaskStatus, framework_info};
+use proto::v1::{AgentId, DomainInfo, Filters, FrameworkInfo, Offer, TaskId, TaskState, TaskStatus, framework_info};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
@@ -141,10 +141,37 @@ fn user_name() -> String {
 impl Framework {
     /// Starts to subscribe under `name`. Agents with GPUs are offered only with `uses_gpus`.
     pub fn start(masters: MasterList, name: &str, role: &str, uses_gpus: bool) -> Result<Self, SchedulerConfigError> {
+        Self::start_with(masters, name, role, uses_gpus.then_some(Capability::GpuResources))
+    }
+
+    /// Like [`Framework::start`], with the capabilities that `task` needs. Only a task that names its region or zone
+    /// may run in a remote region.
+    pub fn start_for(
+        masters: MasterList,
+        name: &str,
+        role: &str,
+        task: &TaskSpec,
+    ) -> Result<Self, SchedulerConfigError> {
+        let is_placed = task
+            .attributes
+            .iter()
+            .any(|(name, _)| DomainInfo::ATTRIBUTES.contains(&name.as_str()));
+        let needed = [
+            (task.resources.scalar("gpus") > 0).then_some(Capability::GpuResources),
+            is_placed.then_some(Capability::RegionAware),
+        ];
+        Self::start_with(masters, name, role, needed.into_iter().flatten())
+    }
+
+    fn start_with(
+        masters: MasterList,
+        name: &str,
+        role: &str,
+        capabilities: impl IntoIterator<Item = Capability>,
+    ) -> Result<Self, SchedulerConfigError> {
         let mut info = durable_framework(name, role, FAILOVER_TIMEOUT_SECONDS);
         info.user = user_name();
-        info.capabilities
-            .extend(uses_gpus.then(|| capability(Capability::GpuResources)));
+        info.capabilities.extend(capabilities.into_iter().map(capability));
         let seams = masters.seams();
         let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, info), seams)?;
         Ok(Framework {

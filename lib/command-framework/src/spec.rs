@@ -27,7 +27,7 @@ pub struct TaskSpec {
     pub resources: Resources,
     /// How many free ports it needs besides `resources`.
     pub ports: usize,
-    /// Names and values, all of which its agent must have.
+    /// Names and values, all of which its agent must have. `hostname`, `@region` and `@zone` count as attributes.
     pub attributes: Vec<(String, String)>,
     /// The image of its container, as Docker names it; without one it sees the files of its host.
     pub image: Option<String>,
@@ -55,7 +55,9 @@ impl TaskSpec {
     pub(super) fn accepts_agent(&self, offer: &Offer) -> bool {
         self.attributes.iter().all(|(name, value)| {
             let mut named = offer.attributes.iter().filter(|attribute| attribute.name == *name);
-            named.any(|attribute| has_value(attribute, value)) || (name == "hostname" && offer.hostname == *value)
+            named.any(|attribute| has_value(attribute, value))
+                || (name == "hostname" && offer.hostname == *value)
+                || offer.domain.as_ref().and_then(|domain| domain.attribute(name)) == Some(value)
         })
     }
 

@@ -34,6 +34,10 @@ fn details(AgentPage { base: view, extra }: &AgentPage) -> Vec<String> {
         ("state", format!("{}. {}", agent.state, view.explanation)),
         ("since", agent.since.map(date).unwrap_or_default()),
         ("address", agent.address.clone().unwrap_or_default()),
+        (
+            "region/zone",
+            extra.location.as_ref().map(ToString::to_string).unwrap_or_default(),
+        ),
         ("mesos version", agent.version.clone().unwrap_or_default()),
         ("attributes", attributes.join("; ")),
         ("maintenance", maintenance.unwrap_or_default()),

@@ -11,9 +11,15 @@ pub(super) fn lines(agents: &GetAgents) -> Vec<String> {
     if agents.agents.is_empty() && agents.recovered_agents.is_empty() {
         return vec!["no agent is registered".to_owned()];
     }
-    let head = ["agent", "host", "state", "cpus", "mem", "mesos version"]
+    let mut head = ["agent", "host", "state", "cpus", "mem", "mesos version"]
         .map(str::to_owned)
         .to_vec();
+    let mut infos = agents
+        .agents
+        .iter()
+        .map(|it| &it.agent_info)
+        .chain(&agents.recovered_agents);
+    head.extend(infos.any(|it| it.domain.is_some()).then(|| "region/zone".to_owned()));
     let back = agents.agents.iter().map(|agent| {
         let amount = |name| {
             let (used, total) = (sum(&agent.allocated_resources, name), sum(&agent.total_resources, name));
@@ -36,6 +42,7 @@ pub(super) fn lines(agents: &GetAgents) -> Vec<String> {
 
 fn row(info: &AgentInfo, state: &str, cpus: String, mem: String, version: &str) -> Vec<String> {
     let id = info.id.as_ref().map(|id| id.value.clone()).unwrap_or_default();
+    let location = info.domain.as_ref().and_then(|domain| domain.location());
     vec![
         id,
         info.hostname.clone(),
@@ -43,6 +50,7 @@ fn row(info: &AgentInfo, state: &str, cpus: String, mem: String, version: &str) 
         cpus,
         mem,
         version.to_owned(),
+        location.map_or_else(String::new, |(region, zone)| format!("{region}/{zone}")),
     ]
 }
 

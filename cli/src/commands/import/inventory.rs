@@ -26,6 +26,12 @@ pub(super) struct Difference {
     to: Option<String>,
 }
 
+impl Difference {
+    pub(super) fn new(what: &'static str, name: String, from: Option<String>, to: Option<String>) -> Self {
+        Difference { what, name, from, to }
+    }
+}
+
 impl Inventory {
     pub(super) fn of(state: &Response) -> Self {
         let mut all = BTreeMap::new();
@@ -57,6 +63,7 @@ impl Inventory {
                 )
             }));
         }
+        all.extend(super::local_region(state).map(|region| (("region", "local".to_owned()), region.to_owned())));
         if let Some(agents) = &state.get_agents {
             all.extend(agents.agents.iter().map(|agent| {
                 let id = agent.agent_info.id.as_ref().map(|id| id.value.clone());

@@ -2,7 +2,10 @@
 //! two of these differ: a master, a file, the new cluster. `docs/operating/migrating-from-mesos.md` is the whole procedure.
 
 mod inventory;
+mod offers;
+mod readiness;
 
+use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -12,15 +15,17 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use client::{Encoding, MasterList, Operator};
 use master_server::InitialState;
+use proto::v1::FrameworkInfo;
 use proto::v1::master::{Call, Response, call};
 
 use self::inventory::{Difference, Inventory};
 use crate::credential::CredentialFlag;
-use crate::output::{Form, say, say_json};
+use crate::output::{Form, complain, say, say_json};
 
 /// Flags of `import`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("target").args(["to", "compare"]).required(true))]
+#[command(group = clap::ArgGroup::new("target").args(["to", "compare"]))]
+#[command(group = clap::ArgGroup::new("action").args(["to", "compare", "dry_run"]).required(true).multiple(true))]
 pub(crate) struct Args {
     /// Masters of the source cluster, such as http://old:5050, or a file written earlier with --to
     #[arg(long = "from", value_name = "MASTERS|FILE")]
@@ -33,11 +38,14 @@ pub(crate) struct Args {
     #[arg(long = "to", value_name = "FILE")]
     to: Option<PathBuf>,
 
-    /// Show how the --to file differs from the source instead of writing it; exit with 1 if it differs
+    /// Report what works, differs and blocks if the source's masters and agents are replaced; exit with 1 unless the
+    /// masters are ready. With --to: show how that file differs from the source instead of writing it; exit with 1 if it
+    /// differs
     #[arg(long = "dry_run", conflicts_with = "compare")]
     dry_run: bool,
 
-    /// Show how the cluster of these masters differs from the source and write nothing; exit with 1 if it differs
+    /// Show how the cluster of these masters differs from the source, also in what each framework can be offered, and
+    /// write nothing; exit with 1 if it differs
     #[arg(long = "compare", value_name = "MASTERS")]
     compare: Option<MasterList>,
 
@@ -56,11 +64,14 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    if args.to.is_none() && args.compare.is_none() {
+        return report_readiness(args).await;
+    }
     let state = read(args).await?;
     // Whatever is shown or written is what a master would accept.
     let initial = InitialState::of(&state).map_err(|why| anyhow::anyhow!("{}: {why}", args.from))?;
     let other = match (&args.compare, &args.to) {
-        (Some(masters), _) => ask(&operator(args, masters.clone()).await?).await?,
+        (Some(masters), _) => ask_with_offer_rules(&operator(args, masters.clone()).await?).await?,
         (None, Some(file)) if args.dry_run => read_file(file)?.unwrap_or_default(),
         (None, Some(file)) => {
             write(file, &state)?;
@@ -69,13 +80,26 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
         (None, None) => bail!("either --to or --compare is required"),
     };
-    let differences = Inventory::of(&state).differences(&Inventory::of(&other));
+    let mut differences = Inventory::of(&state).differences(&Inventory::of(&other));
+    if args.compare.is_some() {
+        differences.extend(offers::differences(&state, &other)?);
+    }
     show(&differences, args.output)?;
-    Ok(if differences.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(ExitCode::from(u8::from(!differences.is_empty())))
+}
+
+async fn report_readiness(args: &Args) -> anyhow::Result<ExitCode> {
+    if Path::new(&args.from).is_file() {
+        bail!("--dry_run without --to needs the running masters in --from, not a file");
+    }
+    let masters = args.credential.checked(args.from.parse()?).await?;
+    let report = readiness::assess(&masters).await;
+    let report = report.with_context(|| format!("cannot read {}", args.from))?;
+    match args.output {
+        Form::Json => say_json(&report)?,
+        Form::Table => report.lines().iter().for_each(|line| say(line)),
+    }
+    Ok(ExitCode::from(u8::from(!report.is_ready())))
 }
 
 fn show(differences: &[Difference], form: Form) -> anyhow::Result<()> {
@@ -92,7 +116,7 @@ async fn read(args: &Args) -> anyhow::Result<Response> {
         return Ok(state);
     }
     let operator = operator(args, args.from.parse()?).await?;
-    let mut state = ask(&operator)
+    let mut state = ask_with_offer_rules(&operator)
         .await
         .with_context(|| format!("cannot read {}", args.from))?;
     let Some(agents) = &mut state.get_agents else {
@@ -117,15 +141,48 @@ async fn operator(args: &Args, masters: MasterList) -> anyhow::Result<Operator> 
     Ok(Operator::new(&masters, Encoding::Json, masters.seams()))
 }
 
+async fn ask_for(operator: &Operator, kind: call::Type) -> anyhow::Result<Response> {
+    let call = Call {
+        r#type: Some(kind.into()),
+        ..Call::default()
+    };
+    operator.call(call).await.with_context(|| kind.as_str_name())
+}
+
+/// Adds what `--compare` needs to know of offers. The import itself works without it, and so with narrower ACLs.
+async fn ask_with_offer_rules(operator: &Operator) -> anyhow::Result<Response> {
+    let mut state = ask(operator).await?;
+    let optional = async |kind| {
+        ask_for(operator, kind).await.unwrap_or_else(|error| {
+            complain(&format!(
+                "warning: the comparison of offers will be incomplete: {error:#}"
+            ));
+            Response::default()
+        })
+    };
+    state.get_flags = optional(call::Type::GetFlags).await.get_flags;
+    state.get_frameworks = optional(call::Type::GetFrameworks).await.get_frameworks;
+    offers::strip(&mut state);
+    Ok(state)
+}
+
+fn flags_of(state: &Response) -> BTreeMap<String, String> {
+    let flags = state.get_flags.iter().flat_map(|answer| &answer.flags);
+    flags.map(|flag| (flag.name.clone(), flag.value().to_owned())).collect()
+}
+
+fn local_region(state: &Response) -> Option<&str> {
+    let master = state.get_master.as_ref()?.master_info.as_ref()?;
+    Some(master.domain.as_ref()?.location()?.0)
+}
+
+fn framework_name(info: &FrameworkInfo) -> String {
+    format!("{} ({})", info.name, info.id.as_ref().map_or("", |id| &id.value))
+}
+
 /// Everything that is taken over, and who said it.
 async fn ask(operator: &Operator) -> anyhow::Result<Response> {
-    let ask = async |kind: call::Type| {
-        let call = Call {
-            r#type: Some(kind.into()),
-            ..Call::default()
-        };
-        operator.call(call).await.with_context(|| kind.as_str_name())
-    };
+    let ask = |kind| ask_for(operator, kind);
     Ok(Response {
         get_master: ask(call::Type::GetMaster).await?.get_master,
         get_quota: ask(call::Type::GetQuota).await?.get_quota,

@@ -82,7 +82,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let masters = args.credential.checked(args.master.clone()).await?;
     let credential = masters.credential().cloned();
     let seams = masters.seams();
-    let mut framework = Framework::start(masters, &args.name, &args.role, task.resources.scalar("gpus") > 0)?;
+    let mut framework = Framework::start_for(masters, &args.name, &args.role, &task)?;
     for number in 1..=args.instances {
         let id = if args.instances == 1 {
             args.name.clone()

@@ -39,7 +39,7 @@ pub(super) struct TaskFlags {
     #[arg(short = 'e', long = "env", value_name = "NAME[=VALUE]", value_parser = variable)]
     environment: Vec<(String, String)>,
 
-    /// Use only agents with all of these attributes, such as rack:r1;zone:a or hostname:node7
+    /// Use only agents with all of these attributes, such as rack:r1;os:linux, hostname:node7 or @region:east;@zone:a
     #[arg(long = "attributes", value_name = "ATTRIBUTES", value_delimiter = ';', value_parser = attribute)]
     attributes: Vec<(String, String)>,
 

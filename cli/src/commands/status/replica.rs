@@ -34,6 +34,9 @@ pub(super) struct RaftStatus {
     began_with: Option<BeganWith>,
     health: Option<health::Report>,
     members: Vec<Member>,
+    region: Option<String>,
+    zone: Option<String>,
+    local_region: Option<String>,
 }
 
 /// Programs that know nothing of cluster versions leave this out; they support version 0.
@@ -104,6 +107,14 @@ pub(super) struct Replica {
     pub(super) warnings: Vec<String>,
     /// Its sync time, round trips and certificates; `None` when it does not respond, and for releases up to 0.2.0.
     pub(super) health: Option<health::Report>,
+    /// From its `--domain`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) region: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) zone: Option<String>,
+    /// The region whose agents are offered to every framework.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) local_region: Option<String>,
     #[serde(skip)]
     pub(super) disk_full: bool,
     #[serde(skip)]
@@ -163,6 +174,9 @@ impl Replica {
             notices: status.notices,
             warnings: status.warnings,
             health: status.health,
+            region: status.region,
+            zone: status.zone,
+            local_region: status.local_region,
             disk_full: status.disk_full,
             voters: status.voters,
             learners: status.learners,

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
 use super::{began_with, members, upgrade, warnings};
-use crate::output::table;
+use crate::output::{shown, table};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -237,10 +237,12 @@ impl Report {
             lines.extend(fleet_lines(fleet));
             lines.push(version_line(&self.replicas, &fleet.version));
         }
+        let local_region = leader(&self.replicas).and_then(|leader| leader.local_region.as_deref());
+        lines.extend(local_region.map(|region| format!("region    {} is local", shown(region))));
         lines.extend(upgrade::line(&self.replicas, self.leader.as_deref()));
         lines.extend(began_with::line(&self.replicas, self.leader.as_deref()));
         lines.push(String::new());
-        let head = [
+        let mut head = [
             "master",
             "node",
             "role",
@@ -253,6 +255,12 @@ impl Report {
         ]
         .map(str::to_owned)
         .to_vec();
+        head.extend(
+            self.replicas
+                .iter()
+                .any(|it| it.region.is_some())
+                .then(|| "region/zone".to_owned()),
+        );
         let rows = self
             .replicas
             .iter()
@@ -328,6 +336,8 @@ fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {
         replica.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         (health.and_then(|health| health.sync_micros)).map_or_else(|| "-".to_owned(), duration),
         health.and_then(round_trips).unwrap_or_else(|| "-".to_owned()),
+        (replica.region.as_ref().zip(replica.zone.as_ref()))
+            .map_or_else(String::new, |(region, zone)| format!("{region}/{zone}")),
     ]
 }
 

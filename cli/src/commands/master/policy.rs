@@ -1,0 +1,139 @@
+//! The flags that decide who is offered what, and how much is remembered.
+
+use std::path::PathBuf;
+
+use clap::ArgAction;
+use master_core::allocator::MinAllocatable;
+use master_core::registry::HistoryLimits;
+use master_server::Policy;
+use proto::v1::WeightInfo;
+
+use crate::duration::MesosDuration;
+use crate::host_flags::HostFlags;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Offers")]
+pub(super) struct OfferFlags {
+    /// Region whose agents are offered to every framework; takes effect once all voters have it [default: follows from
+    /// the masters' --domain]
+    #[arg(long = "local_region", env = "MESOS_LOCAL_REGION", value_name = "REGION")]
+    local_region: Option<String>,
+
+    /// Ignore the registration of agents without --domain; their tasks keep running
+    #[arg(long = "require_agent_domain", env = "MESOS_REQUIRE_AGENT_DOMAIN", value_name = "BOOL",
+          default_value_t = false, action = ArgAction::Set)]
+    require_agent_domain: bool,
+
+    /// File with the host names of the agents that may be offered, one per line; read every 5 seconds [default: all]
+    #[arg(long = "whitelist", env = "MESOS_WHITELIST", value_name = "FILE")]
+    whitelist: Option<String>,
+
+    /// Weights of roles, such as web=3,batch=1; ignored once the cluster has stored weights
+    #[arg(long = "weights", env = "MESOS_WEIGHTS", value_name = "ROLE=WEIGHT,…", value_parser = weights)]
+    weights: Option<Weights>,
+
+    /// The least that an offer holds. | separates alternatives, and ; the amounts that one requires; empty for no minimum
+    #[arg(long = "min_allocatable_resources", env = "MESOS_MIN_ALLOCATABLE_RESOURCES", value_name = "AMOUNTS",
+          default_value_t = MinAllocatable::mesos_default())]
+    min_allocatable_resources: MinAllocatable,
+
+    /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES
+    #[arg(long = "filter_gpu_resources", env = "MESOS_FILTER_GPU_RESOURCES", value_name = "BOOL",
+          default_value_t = true, action = ArgAction::Set)]
+    filter_gpu_resources: bool,
+
+    /// Comma-separated resources that do not count for fair sharing, such as gpus
+    #[arg(
+        long = "fair_sharing_excluded_resource_names",
+        env = "MESOS_FAIR_SHARING_EXCLUDED_RESOURCE_NAMES",
+        value_name = "NAMES",
+        value_delimiter = ','
+    )]
+    fair_sharing_excluded_resource_names: Vec<String>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "History (a size takes effect once all voters have it)")]
+pub(super) struct HistoryFlags {
+    /// Maximum number of completed frameworks to keep
+    #[arg(long = "max_completed_frameworks", env = "MESOS_MAX_COMPLETED_FRAMEWORKS", value_name = "N",
+          default_value_t = HistoryLimits::default().completed_frameworks)]
+    max_completed_frameworks: usize,
+
+    /// Maximum number of completed tasks to keep per framework
+    #[arg(long = "max_completed_tasks_per_framework", env = "MESOS_MAX_COMPLETED_TASKS_PER_FRAMEWORK",
+          value_name = "N", default_value_t = HistoryLimits::default().completed_tasks)]
+    max_completed_tasks_per_framework: usize,
+
+    /// Maximum number of unreachable tasks to keep per framework
+    #[arg(long = "max_unreachable_tasks_per_framework", env = "MESOS_MAX_UNREACHABLE_TASKS_PER_FRAMEWORK",
+          value_name = "N", default_value_t = HistoryLimits::default().unreachable_tasks)]
+    max_unreachable_tasks_per_framework: usize,
+
+    /// Maximum number of unreachable agents to keep, and of gone ones
+    #[arg(long = "registry_max_agent_count", env = "MESOS_REGISTRY_MAX_AGENT_COUNT", value_name = "N",
+          default_value_t = HistoryLimits::default().agents)]
+    registry_max_agent_count: usize,
+
+    /// Time after which an unreachable or gone agent is forgotten [default: never]
+    #[arg(
+        long = "registry_max_agent_age",
+        env = "MESOS_REGISTRY_MAX_AGENT_AGE",
+        value_name = "DURATION"
+    )]
+    registry_max_agent_age: Option<MesosDuration>,
+
+    /// How often --registry_max_agent_age is applied
+    #[arg(
+        long = "registry_gc_interval",
+        env = "MESOS_REGISTRY_GC_INTERVAL",
+        value_name = "DURATION",
+        default_value = "15mins"
+    )]
+    registry_gc_interval: MesosDuration,
+
+    /// Publish the metrics under master/frameworks/
+    #[arg(long = "publish_per_framework_metrics", env = "MESOS_PUBLISH_PER_FRAMEWORK_METRICS", value_name = "BOOL",
+          default_value_t = true, action = ArgAction::Set)]
+    publish_per_framework_metrics: bool,
+}
+
+pub(super) fn policy(host: HostFlags, offers: OfferFlags, history: &HistoryFlags) -> Policy {
+    let mut policy = Policy::default();
+    policy.domain = host.domain;
+    policy.firewall = host.firewall.unwrap_or_default();
+    policy.local_region = offers.local_region;
+    policy.require_agent_domain = offers.require_agent_domain;
+    let whitelist = offers.whitelist.as_deref().filter(|it| *it != "*");
+    policy.whitelist = whitelist.map(|it| PathBuf::from(it.strip_prefix("file://").unwrap_or(it)));
+    policy.weights = offers.weights.map(|it| it.0).unwrap_or_default();
+    policy.min_allocatable = offers.min_allocatable_resources;
+    policy.filter_gpu_resources = offers.filter_gpu_resources;
+    let excluded = offers.fair_sharing_excluded_resource_names.iter().map(|it| it.trim());
+    policy.fair_sharing_excluded = excluded.filter(|it| !it.is_empty()).map(str::to_owned).collect();
+    policy.limits.completed_frameworks = history.max_completed_frameworks;
+    policy.limits.completed_tasks = history.max_completed_tasks_per_framework;
+    policy.limits.unreachable_tasks = history.max_unreachable_tasks_per_framework;
+    policy.limits.agents = history.registry_max_agent_count;
+    policy.registry_max_agent_age = history.registry_max_agent_age.as_ref().map(|it| it.0);
+    policy.registry_gc_interval = history.registry_gc_interval.0;
+    policy.publish_per_framework_metrics = history.publish_per_framework_metrics;
+    policy
+}
+
+#[derive(Clone, Debug)]
+struct Weights(Vec<WeightInfo>);
+
+fn weights(text: &str) -> Result<Weights, String> {
+    let weight = |item: &str| {
+        let weight = item.rsplit_once('=').and_then(|(role, weight)| {
+            Some(WeightInfo {
+                weight: weight.trim().parse().ok()?,
+                role: Some(role.trim().to_owned()),
+            })
+        });
+        weight.ok_or_else(|| format!("'{item}' is not ROLE=WEIGHT, such as web=3"))
+    };
+    let items = text.split(',').filter(|item| !item.trim().is_empty());
+    items.map(weight).collect::<Result<_, _>>().map(Weights)
+}
