@@ -22,6 +22,7 @@ pub mod processes;
 pub mod relay;
 pub mod releases;
 pub mod replay;
+pub mod scripted_agent;
 pub mod subscriber;
 pub mod terminal;
 pub mod testbed;

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Field};
 use serde_json::{Map, Number, Value};
 
@@ -45,6 +46,38 @@ pub fn to_json(message: &MessageDescriptor, bytes: &[u8]) -> Result<Value> {
     Ok(object(
         &decoded.with_context(|| format!("not a {}", message.full_name()))?,
     ))
+}
+
+/// The reverse of [`to_json`], for the field types that agents send.
+pub fn from_json(message: MessageDescriptor, json: &Value) -> Result<Vec<u8>> {
+    Ok(dynamic(message, json)?.encode_to_vec())
+}
+
+fn dynamic(descriptor: MessageDescriptor, json: &Value) -> Result<DynamicMessage> {
+    let mut message = DynamicMessage::new(descriptor.clone());
+    for (name, value) in json.as_object().context("not an object")? {
+        let field = descriptor
+            .get_field_by_name(name)
+            .with_context(|| format!("no field {name}"))?;
+        message.set_field(&field, field_value(&field.kind(), value)?);
+    }
+    Ok(message)
+}
+
+fn field_value(kind: &Kind, json: &Value) -> Result<Field> {
+    Ok(match (kind, json) {
+        (_, Value::Array(items)) => Field::List(items.iter().map(|it| field_value(kind, it)).collect::<Result<_>>()?),
+        (Kind::Message(descriptor), _) => Field::Message(dynamic(descriptor.clone(), json)?),
+        (Kind::Enum(names), Value::String(name)) => {
+            Field::EnumNumber(names.get_value_by_name(name).context("no such value")?.number())
+        }
+        (Kind::Bytes, Value::String(text)) => Field::Bytes(BASE64.decode(text)?.into()),
+        (Kind::String, Value::String(text)) => Field::String(text.clone()),
+        (Kind::Bool, Value::Bool(flag)) => Field::Bool(*flag),
+        (Kind::Double, Value::Number(number)) => Field::F64(number.as_f64().context("not a number")?),
+        (Kind::Int32, Value::Number(number)) => Field::I32(number.as_i64().context("not an integer")?.try_into()?),
+        _ => bail!("{json} is no {kind:?}"),
+    })
 }
 
 fn object(message: &DynamicMessage) -> Value {

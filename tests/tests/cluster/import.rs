@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod readiness;
+
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -31,18 +33,8 @@ const TASK: &str = "long-2-caf6f859";
 fn a_fleet_comes_over_with_its_ids_and_reservations_and_no_task_is_called_lost() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("state.json");
-    let credential = folder.path().join("credential");
-    std::fs::write(&credential, r#"{"principal":"ops","secret":"secret"}"#)?;
     let old = OldMaster::start()?;
-    let import = |arguments: &[&str]| -> Result<Output> {
-        let from = format!("--from=http://{}", old.address);
-        let credential = format!("--credential={}", credential.display());
-        let arguments = [&["import", &from, &credential], arguments].concat();
-        Command::new(binary()?)
-            .args(arguments)
-            .output()
-            .context("cannot start mesoraft")
-    };
+    let import = |arguments: &[&str]| old.import(arguments);
     let to = format!("--to={}", file.display());
 
     // A dry run writes nothing and says that everything is new; then nothing is.
@@ -172,7 +164,21 @@ struct OldMaster {
 }
 
 impl OldMaster {
+    fn import(&self, arguments: &[&str]) -> Result<Output> {
+        let credential = tempfile::NamedTempFile::new()?;
+        std::fs::write(&credential, r#"{"principal":"ops","secret":"secret"}"#)?;
+        let mut command = Command::new(binary()?);
+        command.args(["import", &format!("--from=http://{}", self.address)]);
+        command.arg("--credential").arg(credential.path());
+        command.args(arguments).output().context("cannot start mesoraft")
+    }
+
     fn start() -> Result<Self> {
+        Self::start_with(|_, _| {})
+    }
+
+    /// `change` may edit each answer, by the name of its call.
+    fn start_with(change: impl Fn(&str, &mut Value)) -> Result<Self> {
         let story = capture::read(&["05"], &BTreeSet::new())?;
         let answer = |wanted: &str| -> Result<Value> {
             let mut answers = story.happenings.iter().filter_map(|happening| match &happening.what {
@@ -194,9 +200,13 @@ impl OldMaster {
         let framework_id =
             id(&frameworks, "/get_frameworks/frameworks/0/framework_info/id/value").context("no framework")?;
         let web = json!({"role": "web", "limits": {"cpus": {"value": 3.0}}});
-        let answers = vec![
+        let mut answers = vec![
             ("GET_AGENTS", agents),
             ("GET_MASTER", answer("GET_MASTER")?),
+            ("GET_FLAGS", answer("GET_FLAGS")?),
+            ("GET_FRAMEWORKS", frameworks),
+            ("GET_TASKS", answer("GET_TASKS")?),
+            ("GET_EXECUTORS", answer("GET_EXECUTORS")?),
             (
                 "GET_MAINTENANCE_SCHEDULE",
                 json!({"type": "GET_MAINTENANCE_SCHEDULE", "get_maintenance_schedule": {"schedule": planned()}}),
@@ -215,21 +225,30 @@ impl OldMaster {
                 json!({"type": "GET_WEIGHTS", "get_weights": {"weight_infos": [{"role": "web", "weight": 2.0}]}}),
             ),
         ];
-        let listener = TcpListener::bind(("127.0.0.1", 0))?;
-        let address = listener.local_addr()?.to_string();
-        let own_address = address.clone();
-        std::thread::spawn(move || {
-            for connection in listener.incoming().flatten() {
-                // A client that has closed has what it wanted.
-                serve(connection, &own_address, &answers).ok();
-            }
-        });
+        for (call, answer) in &mut answers {
+            change(call, &mut answer[call.to_lowercase()]);
+        }
+        let address = listen(answers)?;
         Ok(Self {
             address,
             agent_id,
             framework_id,
         })
     }
+}
+
+/// Returns the address.
+fn listen(answers: Vec<(&'static str, Value)>) -> Result<String> {
+    let listener = TcpListener::bind(("127.0.0.1", 0))?;
+    let address = listener.local_addr()?.to_string();
+    let own_address = address.clone();
+    std::thread::spawn(move || {
+        for connection in listener.incoming().flatten() {
+            // A client that has closed has what it wanted.
+            serve(connection, &own_address, &answers).ok();
+        }
+    });
+    Ok(address)
 }
 
 /// One request per connection.

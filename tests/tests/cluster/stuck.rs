@@ -5,111 +5,23 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::http;
-use cluster_tests::replay::party::Party;
-use cluster_tests::replay::schema;
+use cluster_tests::scripted_agent::{ScriptedAgent, scalar};
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::wait_until;
-use prost_reflect::prost::Message;
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value as Field};
 use serde_json::{Value, json};
-
-fn scalar(name: &str, value: f64) -> Value {
-    json!({"name": name, "type": "SCALAR", "scalar": {"value": value}})
-}
 
 fn metric(port: u16, name: &str) -> Result<Value> {
     Ok(http::get(port, "/metrics/snapshot", PATIENCE)?.json()?[name].take())
 }
 
-fn message(descriptor: MessageDescriptor, json: &Value) -> Result<DynamicMessage> {
-    let mut message = DynamicMessage::new(descriptor.clone());
-    for (name, value) in json.as_object().context("not an object")? {
-        let field = descriptor.get_field_by_name(name).context("no such field")?;
-        message.set_field(&field, field_value(&field.kind(), value)?);
-    }
-    Ok(message)
-}
-
-fn field_value(kind: &Kind, json: &Value) -> Result<Field> {
-    Ok(match (kind, json) {
-        (_, Value::Array(items)) => Field::List(items.iter().map(|it| field_value(kind, it)).collect::<Result<_>>()?),
-        (Kind::Message(descriptor), _) => Field::Message(message(descriptor.clone(), json)?),
-        (Kind::Enum(names), Value::String(name)) => {
-            Field::EnumNumber(names.get_value_by_name(name).context("no such value")?.number())
-        }
-        (Kind::Bytes, Value::String(text)) => Field::Bytes(text.clone().into()),
-        (Kind::String, Value::String(text)) => Field::String(text.clone()),
-        (Kind::Bool, Value::Bool(flag)) => Field::Bool(*flag),
-        (Kind::Double, Value::Number(number)) => Field::F64(number.as_f64().context("not a number")?),
-        _ => bail!("{json} is no {kind:?}"),
-    })
-}
-
-/// Responds to pings and reregisters, and ignores everything else.
-struct IgnoringAgent {
-    party: Party,
-    master_port: u16,
-    description: Value,
-}
-
-impl IgnoringAgent {
-    fn register(master_port: u16) -> Result<Self> {
-        let capabilities = [
-            "MULTI_ROLE",
-            "RESERVATION_REFINEMENT",
-            "RESOURCE_PROVIDER",
-            "AGENT_OPERATION_FEEDBACK",
-        ];
-        let description = json!({
-            "slave": {"hostname": "deaf-host", "resources": [scalar("cpus", 2.0), scalar("mem", 512.0)]},
-            "version": "1.11.0",
-            "agent_capabilities": capabilities.map(|name| json!({"type": name})),
-            "resource_version_uuid": {"value": "0123456789abcdef"},
-            "deduplicates_launches": true,
-        });
-        let mut agent = IgnoringAgent {
-            party: Party::start()?,
-            master_port,
-            description,
-        };
-        agent.send("RegisterSlaveMessage")?;
-        agent.description["slave"]["id"] = agent.next("SlaveRegisteredMessage")?["slave_id"].take();
-        Ok(agent)
-    }
-
-    fn send(&self, name: &str) -> Result<()> {
-        let name = format!("mesos.internal.{name}");
-        let body = message(schema::message(&name)?, &self.description)?.encode_to_vec();
-        let from = format!("slave(1)@127.0.0.1:{}", self.party.port);
-        let (path, headers) = (format!("/master/{name}"), [("Libprocess-From", from.as_str())]);
-        let response = http::request(self.master_port, "POST", &path, &headers, &body, PATIENCE)?;
-        ensure!(response.status == 202, "{name}: {}", response.status);
-        Ok(())
-    }
-
-    /// Skips to the next message with this name.
-    fn next(&self, name: &str) -> Result<Value> {
-        let deadline = std::time::Instant::now() + PATIENCE;
-        loop {
-            let timeout = deadline.saturating_duration_since(std::time::Instant::now());
-            let told = self.party.told().recv_timeout(timeout);
-            let told = told.with_context(|| format!("the agent got no {name}"))?;
-            if told.name.ends_with(name) {
-                return schema::to_json(&schema::message(&told.name)?, &told.bytes);
-            }
+/// Reregisters, and ignores everything else.
+fn report_when_asked(agent: &ScriptedAgent) -> Result<()> {
+    for _ in 0..10 {
+        if agent.next("PingSlaveMessage")?["connected"] != true {
+            return agent.reregister().map(drop);
         }
     }
-
-    /// Returns the response.
-    fn report_when_asked(&self) -> Result<Value> {
-        for _ in 0..10 {
-            if self.next("PingSlaveMessage")?["connected"] != true {
-                self.send("ReregisterSlaveMessage")?;
-                return self.next("SlaveReregisteredMessage");
-            }
-        }
-        bail!("the agent was not asked to reregister")
-    }
+    bail!("the agent was not asked to reregister")
 }
 
 fn expect_shown(port: u16, agent_id: &str) -> Result<()> {
@@ -140,7 +52,9 @@ fn expect_shown(port: u16, agent_id: &str) -> Result<()> {
 fn a_launch_and_an_operation_that_an_agent_ignores_are_shown_and_end() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(0).start()?;
     let port = cluster.leader_port()?;
-    let agent = IgnoringAgent::register(port)?;
+    let mut agent = ScriptedAgent::new(port, "deaf-host")?;
+    agent.description["deduplicates_launches"] = json!(true);
+    agent.register()?;
     let mut info = framework_info("waiting");
     info["roles"] = json!(["web"]);
     let framework = Subscriber::open(port, &info)?;
@@ -160,13 +74,13 @@ fn a_launch_and_an_operation_that_an_agent_ignores_are_shown_and_end() -> Result
 
     // The two may become overdue on either side of a check, and then take different numbers of reports.
     wait_until("both are stuck", PATIENCE, || {
-        agent.report_when_asked()?;
+        report_when_asked(&agent)?;
         Ok(metric(port, "master/stuck_requests")? == 2.0)
     })?;
     agent.next("RunTaskMessage")?;
     expect_shown(port, offer["agent_id"]["value"].as_str().context("no id")?)?;
     while metric(port, "master/requests_abandoned")? != 2.0 {
-        agent.report_when_asked()?;
+        report_when_asked(&agent)?;
     }
 
     let (_, status) = framework.wait_for_update("the-task", position)?;

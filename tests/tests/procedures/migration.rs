@@ -24,8 +24,7 @@ fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
         site.start_agents(&edit(&agent, MASTER_LIST, OLD)?)?;
         site.run("mesoraft weights set web=2 --master=OLD:5050")?;
         let prepare = section(PAGE, "Prepare")?;
-        site.expect(&prepare.inline("curl")?, r#""checkpoint":false"#)?;
-        site.expect_failure(&prepare.block(0)?, "web-7")?;
+        site.expect_failure(&prepare.block(0)?, "a framework does not checkpoint")?;
 
         let detection = migrate(site)?;
         MASTERS.into_iter().try_for_each(|host| site.stop(host))?;
@@ -81,7 +80,7 @@ fn migrate(site: &mut Site) -> Result<String> {
 
     site.restart_frameworks(&new);
     site.expect_tasks(&AGENTS, Kept::Checkpointed)?;
-    // As "Prepare" warns, restarting the agents has ended the tasks of the framework without checkpointing.
+    // As the dry run warns, restarting the agents has ended the tasks of the framework without checkpointing.
     let ended = site.run(&page.block(4)?)?;
     let are_expected = ended.lines().all(|task| task.starts_with("defaults."));
     ensure!(are_expected && ended.lines().count() == AGENTS.len(), "{ended}");
