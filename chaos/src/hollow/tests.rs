@@ -181,6 +181,7 @@ fn an_agent_that_does_not_know_launches_again_writes_down_what_it_must_not_get()
         executor_id: "e".into(),
         ..ExecutorInfo::default()
     });
+    first.task.command = None;
     first.launch_executor = Some(true);
     let mut second = first.clone();
     second.task.task_id = "u".into();

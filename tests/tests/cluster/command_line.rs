@@ -150,9 +150,9 @@ fn what_cannot_be_heeded_is_said_by_name_and_exit_code() -> Result<()> {
     for (arguments, variable, code, expected) in [
         (
             &["master", "--work_dir=/never/made"][..],
-            ("MESOS_FIREWALL_RULES", "{}"),
+            ("MESOS_AUTHORIZERS", "org_example"),
             2,
-            "MESOS_FIREWALL_RULES: endpoints cannot be disabled",
+            "MESOS_AUTHORIZERS=org_example: only the built-in authorizer",
         ),
         (
             &["agent", "--port=many"],

@@ -134,7 +134,7 @@ async fn the_messages_of_older_drivers_do_what_calls_do() {
     });
     assert_eq!(
         agent.next::<StatusUpdateAcknowledgementMessage>().await.uuid,
-        vec![9; 16]
+        vec![0x49; 16]
     );
 
     let unknown = TaskStatus {
