@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use planted::{Bug, is_planted};
@@ -23,9 +23,15 @@ use crate::{Applied, LogPosition};
 /// Pause between two tries to write a snapshot to a full disk.
 const SPACE_POLL: Duration = Duration::from_secs(1);
 
+/// The most work that is applied on the thread of heartbeats and probes, in bytes of commands: about two milliseconds.
+const INLINE_WORK_MAX: usize = 256 << 10;
+/// What a command costs besides its bytes.
+const COMMAND_WORK: usize = 1 << 10;
+
 /// Replicated state.
 ///
-/// All calls come in log order, one at a time, from one task that also is Raft's apply path: none may block.
+/// All calls come in log order, one at a time, from one task that also is Raft's apply path: none may block. A small
+/// command that takes long belongs into [`seams::block_in_place`].
 pub trait StateMachine: Send + Sync + 'static {
     /// What the proposer of a command gets back. Stays on the replica that proposed it.
     type Outcome: Send + 'static;
@@ -102,28 +108,13 @@ impl Machine {
             }
         }
     }
-}
 
-type Answer = (Reply, Applied<Outcome>);
-
-impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Builder;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok((self.applied, self.membership.clone()))
-    }
-
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
-    where
-        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
-    {
+    fn apply_all(&mut self, entries: Vec<EntryResponder<TypeConfig>>) {
         let mut answers = Vec::new();
         let mut responders = Vec::new();
         let mut upto = None;
         self.planted.applied_before = self.applied;
-        while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
+        for (entry, responder) in entries {
             self.applied = Some(entry.log_id);
             upto = Some(position(&entry.log_id));
             if is_planted(Bug::ApplyTwice)
@@ -153,6 +144,32 @@ impl RaftStateMachine<TypeConfig> for Machine {
         }
         for responder in responders {
             responder.send(());
+        }
+    }
+}
+
+type Answer = (Reply, Applied<Outcome>);
+
+impl RaftStateMachine<TypeConfig> for Machine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
+    {
+        let entries: Vec<_> = entries.try_collect().await?;
+        let work = |(entry, _): &EntryResponder<TypeConfig>| match &entry.payload {
+            EntryPayload::Normal(group) => group.bytes() + COMMAND_WORK * group.commands().len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        match entries.iter().map(work).sum::<usize>() > INLINE_WORK_MAX {
+            true => seams::block_in_place(|| self.apply_all(entries)),
+            false => self.apply_all(entries),
         }
         Ok(())
     }
@@ -193,7 +210,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let upto = meta.last_log_id.as_ref().map(position).unwrap_or_default();
-        self.machine.install(upto, view);
+        // Freeing the former state takes long.
+        seams::block_in_place(|| self.machine.install(upto, view));
         self.versions.reach(self.machine.version());
         tracing::info!(log_index = upto.index, term = upto.term, "installed a snapshot");
         Ok(())

@@ -41,8 +41,8 @@ use crate::removal;
 use crate::shutdown::StopSignals;
 use crate::size;
 
-/// Threads of the replicated log: one for the core and what it applies, one for the network.
-const LOG_THREADS: usize = 2;
+/// Raft, its network and apply share one thread, because a switch between threads costs more than most steps of a write.
+const LOG_THREADS: usize = 1;
 
 /// Threads of the detection sessions.
 const DETECTION_THREADS: usize = 2;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 /// Where blocking work runs.
 ///
 /// Threads finish in an order that nobody decides, so a simulation, which must repeat itself, has to do without them.
@@ -27,11 +29,30 @@ impl Blocking {
     }
 }
 
+/// Runs long `work` that cannot leave its task. Another thread takes over the runtime's other tasks meanwhile, except on a
+/// single-threaded runtime such as a simulation's.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::thread;
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_of_a_single_worker_run_during_long_work() {
+        let work = tokio::spawn(async {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(()) });
+            block_in_place(|| receiver.recv_timeout(std::time::Duration::from_secs(60)))
+        });
+        assert_eq!(work.await.unwrap(), Ok(()));
+    }
 
     #[tokio::test]
     async fn work_runs_on_the_asking_thread_only_when_it_is_inline() {

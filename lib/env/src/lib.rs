@@ -19,7 +19,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use blocking::Blocking;
+pub use blocking::{Blocking, block_in_place};
 pub use peek::{Peek, PeekAndUpdate, Peeked};
 pub use real::{OsEntropy, SystemClock, TokioNetwork};
 

@@ -175,7 +175,7 @@ impl ReplicatedRegistry {
 
     fn apply_extended_command(&mut self, index: u64, id: ProposalId, command: &ExtendedCommand) {
         self.store.iter().for_each(Store::count_other_command);
-        let mut applied = apply_extended(&mut self.registry, id, command);
+        let mut applied = seams::block_in_place(|| apply_extended(&mut self.registry, id, command));
         self.keep_events(index, std::mem::take(&mut applied.events));
         if self.feeding {
             self.batch.push(AppliedCommand { id, applied });
@@ -183,7 +183,13 @@ impl ReplicatedRegistry {
     }
 
     fn apply_store_batch(&mut self, position: Position, batch: &zookeeper_tree::Batch) {
-        if let Some(effects) = self.registry.apply_zookeeper(position, batch)
+        use zookeeper_tree::Command::{Close, Expire, Sweep};
+        // A session may have 100,000 ephemeral nodes.
+        let is_unbounded = batch
+            .commands
+            .iter()
+            .any(|it| matches!(it, Close(_) | Expire(_) | Sweep(_)));
+        if let Some(effects) = run(is_unbounded, || self.registry.apply_zookeeper(position, batch))
             && self.store.is_some()
         {
             self.store_batches.push(AppliedBatch {
@@ -255,6 +261,32 @@ pub(crate) fn apply_extended(registry: &mut Registry, id: ProposalId, command: &
     stale_term(registry, id).map_or_else(|| registry.apply_extended(command), Applied::from)
 }
 
+/// Whether a small command can take long, as the removal of a framework with all its tasks does. The log itself looks at sizes.
+fn is_unbounded(kind: &CommandKind) -> bool {
+    use CommandKind as Kind;
+    !matches!(
+        kind,
+        Kind::AnnounceLeader(_)
+            | Kind::AdmitAgent(_)
+            | Kind::ReregisterAgent(_)
+            | Kind::UpdateAgent(_)
+            | Kind::LaunchTasks(_)
+            | Kind::UpdateTaskStatus(_)
+            | Kind::AcknowledgeStatus(_)
+            | Kind::KillTask(_)
+            | Kind::RemoveExecutor(_)
+            | Kind::UpdateWeights(_)
+    )
+}
+
+/// Apply shares its thread with heartbeats and probes, which must not wait for long work.
+fn run<T>(may_take_long: bool, work: impl FnOnce() -> T) -> T {
+    match may_take_long {
+        true => seams::block_in_place(work),
+        false => work(),
+    }
+}
+
 /// An entry that this version cannot read. Going on without it would let the replicas drift apart.
 fn stop_on_unreadable(position: LogPosition, problem: &str) -> ! {
     tracing::error!(
@@ -319,7 +351,9 @@ impl StateMachine for ReplicatedRegistry {
         {
             return;
         }
-        let mut applied = apply(&mut self.registry, position_of_entry, id, &command);
+        let mut applied = run(is_unbounded(&command.kind), || {
+            apply(&mut self.registry, position_of_entry, id, &command)
+        });
         if let (Some(store), Outcome::StateImported) = (&self.store, &applied.outcome) {
             store.install(position.term, self.registry.zookeeper().clone());
         }
