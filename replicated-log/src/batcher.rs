@@ -1,22 +1,29 @@
-//! Turns proposals into entries: everything that arrives while one entry is on its way goes into the next.
+//! Turns proposals into entries: everything that has arrived when [`pacing`] lets an entry leave goes into it.
 //!
-//! One entry is under way at a time, so proposals keep their order, a lone one goes at once, and the groups grow with
-//! the load. Queue and groups are bounded in count and bytes; who finds the queue full is told so and nothing happened.
-//! [`Pause`] holds the next entry back while leadership is handed over, so that none is under way then.
+//! An entry follows another only once that is in the log, so proposals keep their order even if one has to be offered again.
+//! Queue and groups are bounded in count and bytes; who finds the queue full is told so and nothing happened.
+//! [`Pause`] holds the next entry back while leadership is handed over, so that none is in flight then.
+
+mod pacing;
 
 use std::collections::VecDeque;
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use seams::Peek;
-use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
-use tokio::time::Instant;
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use self::pacing::{Delays, Flight, Pacing};
 use crate::NodeId;
 use crate::counters::Event;
 use crate::error::{ProposeError, QueueFull};
@@ -28,10 +35,6 @@ use crate::waiting::{Reply, Waiting};
 
 /// Commands of one entry at most: some milliseconds of apply.
 const GROUP_COMMANDS_MAX: usize = 1024;
-/// Bytes of one entry, unless a single command has more: one entry must not hold up heartbeats.
-const GROUP_BYTES_MAX: usize = 1 << 20;
-/// The same on a link so slow that full entries would not be committed before their proposers time out.
-const GROUP_BYTES_MIN: usize = 16 << 10;
 /// Bytes of one command at most; what a peer accepts in one message is a multiple of this.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// Proposals waiting for the entry before theirs: half a second of work under full load.
@@ -45,19 +48,19 @@ const LEASE_PATIENCE: Duration = Duration::from_secs(1);
 /// For how long the new leader may take to commit what this replica had under way when it stopped leading.
 const STEPPED_DOWN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// For how long a hand-over waits for the entry under way. Without a quorum it would wait in vain, and a hand-over then
+/// For how long a hand-over waits for the entries in flight. Without a quorum it would wait in vain, and a hand-over then
 /// is what may help.
 const PAUSE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Holds the batcher between two entries. Clones are the same pause.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pause(Arc<Mutex<()>>);
+pub(crate) struct Pause(Arc<RwLock<()>>);
 
 impl Pause {
-    /// Waits until the entry under way is applied; none is begun until the guard is dropped. `None` when the entry
-    /// takes longer than a hand-over may wait.
-    pub(crate) async fn between_entries(&self, step_time: Duration) -> Option<OwnedMutexGuard<()>> {
-        let waiting = Arc::clone(&self.0).lock_owned();
+    /// Waits until the entries in flight are applied; none is begun until the guard is dropped. `None` when they
+    /// take longer than a hand-over may wait.
+    pub(crate) async fn between_entries(&self, step_time: Duration) -> Option<OwnedRwLockWriteGuard<()>> {
+        let waiting = Arc::clone(&self.0).write_owned();
         tokio::time::timeout(PAUSE_PATIENCE + 2 * step_time, waiting).await.ok()
     }
 }
@@ -123,14 +126,16 @@ pub(crate) struct Batcher {
     bytes: Arc<AtomicUsize>,
     taken: VecDeque<Proposal>,
     waiting: Arc<Waiting>,
-    next_group: u64,
-    /// The current limit of a group.
-    group_bytes: usize,
-    committer: Committer,
+    /// The numbers of the groups in flight.
+    in_flight: Range<u64>,
+    pacing: Pacing,
+    committer: Arc<Committer>,
     pause: Pause,
 }
 
-/// Sees one group through.
+type Commit = (Flight, Result<(), ProposeError>);
+
+/// Sees groups through.
 struct Committer {
     raft: Raft,
     status: watch::Receiver<Status>,
@@ -159,14 +164,14 @@ pub(crate) fn batcher(
         bytes,
         taken: VecDeque::new(),
         waiting,
-        next_group: 0,
-        group_bytes: GROUP_BYTES_MAX,
-        committer: Committer {
+        in_flight: 0..0,
+        pacing: Pacing::new(timeout),
+        committer: Arc::new(Committer {
             raft,
             status,
             timeout,
             peers,
-        },
+        }),
         pause,
     };
     (proposer, batcher)
@@ -175,26 +180,35 @@ pub(crate) fn batcher(
 impl Batcher {
     /// Works until `stop`, then fails what is queued.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        while let Some(Some(())) = stop.run_until_cancelled(self.receive()).await {
-            let Some(_under_way) = stop.run_until_cancelled(Arc::clone(&self.pause.0).lock_owned()).await else {
-                break;
+        let (mut commits, mut stopped_now) = (FuturesOrdered::new(), pin!(stop.cancelled()));
+        loop {
+            let (queued, committer, pause) = (self.queued(), &self.committer, &self.pause);
+            let has_proposal = !self.taken.is_empty();
+            let due = has_proposal
+                .then(|| self.pacing.due(queued, || committer.delays()))
+                .flatten();
+            let previous = self
+                .in_flight
+                .clone()
+                .next_back()
+                .map(|group| (self.waiting.origin(), group));
+            let turn = async {
+                committer.wait_for_turn(due?, previous).await;
+                Some(Arc::clone(&pause.0).read_owned().await)
             };
-            let (commands, replies) = self.next_group();
-            let group = self.next_group;
-            self.next_group += 1;
-            self.waiting.insert(group, replies);
-            let command_group = CommandGroup::new(self.waiting.origin(), group, commands);
-            let (began, bytes) = (Instant::now(), command_group.bytes());
-            let failed = match stop.run_until_cancelled(self.committer.commit(command_group)).await {
-                Some(Ok(())) => None,
-                Some(Err(error)) => Some(error),
-                None => Some(ProposeError::Unknown),
-            };
-            self.group_bytes = next_limit(self.group_bytes, bytes, began.elapsed(), self.committer.timeout);
-            // After a success apply has answered them all and none is left.
-            for reply in self.waiting.take(group) {
-                reply(Err(failed.clone().unwrap_or(ProposeError::Unknown)));
+            tokio::select! {
+                biased;
+                () = &mut stopped_now => break,
+                Some((flight, result)) = commits.next() => self.finish(flight, result),
+                Some(guard) = turn => commits.push_back(self.send(guard)),
+                proposal = self.queue.recv(), if !has_proposal || queued < self.pacing.awaited() => match proposal {
+                    Some(proposal) => self.taken.push_back(proposal),
+                    None => break,
+                },
             }
+        }
+        for reply in self.in_flight.clone().flat_map(|group| self.waiting.take(group)) {
+            reply(Err(ProposeError::Unknown));
         }
         self.queue.close();
         let error = stopped(&self.committer.status.peek());
@@ -203,13 +217,38 @@ impl Batcher {
         }
     }
 
-    /// Waits until there is a proposal. `None` when there will never be one again.
-    async fn receive(&mut self) -> Option<()> {
-        if self.taken.is_empty() {
-            let proposal = self.queue.recv().await?;
-            self.taken.push_back(proposal);
+    fn queued(&self) -> usize {
+        self.taken.len() + self.queue.len()
+    }
+
+    fn send(&mut self, unpaused: OwnedRwLockReadGuard<()>) -> impl Future<Output = Commit> + use<> {
+        let queued = self.queued();
+        let (commands, replies) = self.next_group();
+        let group = CommandGroup::new(self.waiting.origin(), self.in_flight.end, commands);
+        self.waiting.insert(group.group, replies);
+        self.in_flight.end += 1;
+        let flight = self.pacing.send(queued, group.commands().len(), group.bytes());
+        let committer = Arc::clone(&self.committer);
+        async move {
+            let result = committer.commit(group).await;
+            drop(unpaused);
+            (flight, result)
         }
-        Some(())
+    }
+
+    /// Of the oldest group in flight.
+    fn finish(&mut self, flight: Flight, result: Result<(), ProposeError>) {
+        let error = result.err().unwrap_or(ProposeError::Unknown);
+        // After a success apply has answered them all and none is left.
+        for reply in self
+            .in_flight
+            .next()
+            .into_iter()
+            .flat_map(|group| self.waiting.take(group))
+        {
+            reply(Err(error.clone()));
+        }
+        self.pacing.finish(flight, self.queued(), || self.committer.delays());
     }
 
     /// Takes as many queued proposals as fit into one entry, at least one.
@@ -221,7 +260,7 @@ impl Batcher {
             let Some(proposal) = self.taken.pop_front().or_else(|| self.queue.try_recv().ok()) else {
                 break;
             };
-            if !commands.is_empty() && bytes + proposal.command.len() > self.group_bytes {
+            if !commands.is_empty() && bytes + proposal.command.len() > self.pacing.byte_limit() {
                 self.taken.push_front(proposal);
                 break;
             }
@@ -234,18 +273,24 @@ impl Batcher {
     }
 }
 
-/// The limit of the next group, after one of `bytes` took `time`. A proposer waits for the group ahead and for its own, and both
-/// have to fit into its timeout.
-fn next_limit(limit: usize, bytes: usize, time: Duration, timeout: Duration) -> usize {
-    let next = if time > timeout / 4 {
-        bytes.min(limit) / 2
-    } else {
-        limit * 2
-    };
-    next.clamp(GROUP_BYTES_MIN, GROUP_BYTES_MAX)
-}
-
 impl Committer {
+    fn delays(&self) -> Delays {
+        let (round_trip, sync) = self.peers.links().quorum_delays(&self.status.peek());
+        let sync = sync.max(self.peers.store().disk_speed().typical.unwrap_or_default());
+        Delays { round_trip, sync }
+    }
+
+    /// Waits until `due`, and until the `previous` group in flight, by origin and number, is in the log.
+    async fn wait_for_turn(&self, due: Instant, previous: Option<(u64, u64)>) {
+        // A timer that is already due would still wait for the next tick.
+        if due > Instant::now() {
+            sleep_until(due).await;
+        }
+        while previous.is_some_and(|(origin, group)| !self.peers.store().ends_with(origin, group)) {
+            sleep(LEASE_RETRY).await;
+        }
+    }
+
     /// Offers the group until it is applied or its fate is decided.
     async fn commit(&self, group: CommandGroup) -> Result<(), ProposeError> {
         let start = Instant::now();
@@ -285,7 +330,7 @@ impl Committer {
         let written = tokio::select! {
             biased;
             written = self.raft.client_write(group.clone()) => written,
-            () = tokio::time::sleep(self.timeout) => return Err(ProposeError::Unknown),
+            () = sleep(self.timeout) => return Err(ProposeError::Unknown),
             () = self.stepped_down() => return Err(ProposeError::Unknown),
         };
         match written {
@@ -317,28 +362,6 @@ impl Committer {
         if status.wait_for(|status| !status.is_leader()).await.is_err() {
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(STEPPED_DOWN_PATIENCE + 4 * self.peers.step_time()).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn groups_shrink_until_a_slow_link_commits_them_in_time_and_grow_back() {
-        let timeout = Duration::from_secs(10);
-        let limit_at = |mut limit: usize, bytes_per_second: f64| {
-            let mut longest = Duration::ZERO;
-            for round in 0..20 {
-                let time = Duration::from_secs_f64(limit as f64 / bytes_per_second);
-                longest = if round < 10 { time } else { longest.max(time) };
-                limit = next_limit(limit, limit, time, timeout);
-            }
-            assert!(2 * longest <= timeout, "{longest:?}");
-            limit
-        };
-        let slow = limit_at(GROUP_BYTES_MAX, 40e3);
-        assert_eq!(limit_at(slow, 100e6), GROUP_BYTES_MAX);
+        sleep(STEPPED_DOWN_PATIENCE + 4 * self.peers.step_time()).await;
     }
 }

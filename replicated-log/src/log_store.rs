@@ -209,6 +209,16 @@ impl LogStore {
         self.0.writer.sync_times().speed()
     }
 
+    /// Whether the last commands in the log are this group.
+    pub(crate) fn ends_with(&self, origin: u64, group: u64) -> bool {
+        let state = self.state();
+        let last = state.entries.iter().rev().find_map(|entry| match &entry.payload {
+            openraft::EntryPayload::Normal(last) => Some((last.origin, last.group)),
+            _ => None,
+        });
+        last == Some((origin, group))
+    }
+
     /// Whether [`LogStore::disk_speed`] needs a new sample.
     pub(crate) fn needs_sample(&self) -> bool {
         self.0.writer.sync_times().needs_sample()

@@ -13,7 +13,7 @@ use crate::error::ConfigError;
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 /// Entries merged into one append to the log store.
 const APPEND_ENTRIES_MAX: u64 = 4096;
-/// Requests waiting for the core. The batcher has one under way, so this is for peers and reads.
+/// Requests waiting for the core. The batcher has few in flight, so this is for peers and reads.
 const API_CHANNEL: u64 = 4096;
 /// Entries purged in one go; whole records go anyway.
 const PURGE_BATCH: u64 = 5000;

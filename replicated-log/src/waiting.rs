@@ -14,7 +14,7 @@ use crate::type_config::CommandGroup;
 /// Called exactly once with the fate of one command.
 pub(crate) type Reply = Box<dyn FnOnce(Result<Applied<Outcome>, ProposeError>) + Send>;
 
-/// All waiting proposers of this run. The batcher has one group under way at a time, which bounds it.
+/// All waiting proposers of this run. The batcher limits what is in flight, which bounds it.
 pub(crate) struct Waiting {
     origin: u64,
     groups: Mutex<BTreeMap<u64, Vec<Reply>>>,

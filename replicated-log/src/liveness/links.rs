@@ -189,6 +189,24 @@ impl Links {
         round_trip + sync
     }
 
+    /// The round trip to the follower that completes the fastest quorum, and its typical sync. Zero without one.
+    pub(crate) fn quorum_delays(&self, status: &Status) -> (Duration, Duration) {
+        let links = self.links();
+        let up = links
+            .iter()
+            .filter(|(member, link)| status.voters.contains_key(member) && !self.is_down(link));
+        let delays = up.filter_map(|(_, link)| {
+            let sync = link.report.as_ref().and_then(|report| report.disk.typical);
+            Some((link.round_trips.median()?, sync.unwrap_or_default()))
+        });
+        let mut delays = Vec::from_iter(delays.chain([Default::default()]));
+        delays.sort_unstable_by_key(|(round_trip, sync)| *round_trip + *sync);
+        delays
+            .get(majority(status.voters.len()) - 1)
+            .copied()
+            .unwrap_or_default()
+    }
+
     /// The shortest round trip to a member, plus the shortest typical sync of one. What was never measured counts as zero.
     pub(crate) fn shortest_step_time(&self) -> Duration {
         let links = self.links();
