@@ -114,6 +114,12 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.0.peers.versions().reached()
     }
 
+    /// Lets this replica pack small entries into files, which is much faster, once [`ReplicatedLog::version`] has reached
+    /// `since`. Releases up to 0.3.0 cannot open its directory from then on. Call it within a tokio runtime.
+    pub fn pack_records_since(&self, since: u32) {
+        self.0.raise_format(since, crate::log_store::Format::Packed);
+    }
+
     /// Sends every other voter a message that exists since this version, as a later program might; returns why one has not
     /// understood it. For tests.
     #[cfg(debug_assertions)]

@@ -32,6 +32,7 @@ use seams::Peek;
 use tokio::time::Instant;
 
 pub(crate) use self::identity::{ClusterId, ClusterRecord, NodeRecord};
+pub(crate) use self::keys::Format;
 pub(crate) use self::layout::OpenError;
 pub use self::memory::MemoryStore;
 pub(crate) use self::memory::Mount;
@@ -57,8 +58,8 @@ pub(crate) enum Change {
     Purge(LogId),
     /// Which cluster this replica belongs to.
     Cluster(ClusterRecord),
-    /// From now on the newest format is written, which earlier releases refuse.
-    RaiseFormat,
+    /// From now on at least this format is written, which earlier releases reject.
+    RaiseFormat(Format),
 }
 
 /// Where changes become durable.
@@ -71,7 +72,12 @@ pub(crate) trait Disk: Send + 'static {
     /// written any more.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Whether there is room for some more writes. Called before each write.
+    /// Like [`Disk::write`], if the changes fit into space that is already allocated. Returns whether they did.
+    fn write_in_place(&mut self, _changes: &[Change]) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Whether there is room for some more writes. Called before each [`Disk::write`].
     fn has_space(&mut self) -> io::Result<bool> {
         Ok(true)
     }
@@ -205,10 +211,6 @@ impl LogStore {
         entry.map(|entry| entry.log_id).or(state.purged) == Some(log_id)
     }
 
-    pub(crate) fn disk_speed(&self) -> DiskSpeed {
-        self.0.writer.sync_times().speed()
-    }
-
     /// Whether the last commands in the log are this group.
     pub(crate) fn ends_with(&self, origin: u64, group: u64) -> bool {
         let state = self.state();
@@ -217,6 +219,10 @@ impl LogStore {
             _ => None,
         });
         last == Some((origin, group))
+    }
+
+    pub(crate) fn disk_speed(&self) -> DiskSpeed {
+        self.0.writer.sync_times().speed()
     }
 
     /// Whether [`LogStore::disk_speed`] needs a new sample.
@@ -254,8 +260,8 @@ impl LogStore {
     }
 
     /// See [`Change::RaiseFormat`].
-    pub(crate) async fn raise_format(&self) -> io::Result<()> {
-        self.write_durably(Change::RaiseFormat).await
+    pub(crate) async fn raise_format(&self, format: Format) -> io::Result<()> {
+        self.write_durably(Change::RaiseFormat(format)).await
     }
 
     /// Whether this replica has never voted nor stored an entry.

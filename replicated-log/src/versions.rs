@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::NodeId;
 use crate::config::Config;
 use crate::error::MembershipError;
-use crate::log_store::LogStore;
+use crate::log_store::{Format, LogStore};
 use crate::network::Peers;
 use crate::network::proto::IdentifyReply;
 use crate::notices::Matter;
@@ -182,11 +182,11 @@ pub(crate) async fn admit(peers: &Peers, node_id: NodeId, address: &str) -> Resu
     }
 }
 
-/// Lets the store write its newest format once the version is reached from which no member goes back to a program without it.
-pub(crate) async fn raise_format(versions: Versions, since: u32, store: LogStore) {
+/// Lets the store write this format once the version is reached from which no member goes back to a program without it.
+pub(crate) async fn raise_format(versions: Versions, since: u32, format: Format, store: LogStore) {
     let mut reached = versions.0.reached.subscribe();
     let is_reached = reached.wait_for(|reached| *reached >= since).await.is_ok();
-    if is_reached && let Err(error) = store.raise_format().await {
+    if is_reached && let Err(error) = store.raise_format(format).await {
         tracing::warn!(%error, "the log keeps its format until the next start");
     }
 }

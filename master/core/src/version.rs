@@ -31,6 +31,7 @@ pub const FEATURES: &[Feature] = &[
     ZOOKEEPER_QUOTAS,
     CLUSTER_SETTINGS,
     RESOURCE_PROVIDERS,
+    PACKED_RECORDS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -91,6 +92,12 @@ pub const CLUSTER_SETTINGS: Feature = Feature {
 pub const RESOURCE_PROVIDERS: Feature = Feature {
     since: 10,
     name: "an operation on a resource provider",
+};
+
+/// Each member also packs small entries of its log into files, a format that no earlier program reads.
+pub const PACKED_RECORDS: Feature = Feature {
+    since: 11,
+    name: "packed log records",
 };
 
 /// The version up to which this program can do everything.

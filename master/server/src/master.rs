@@ -490,10 +490,12 @@ async fn start_log(
         None => seams.unencrypted(),
     };
     let starting = async move {
-        match is_learner {
-            true => ReplicatedLog::start_as_learner(log, seams, machine).await,
-            false => ReplicatedLog::start(log, seams, machine).await,
-        }
+        let log = match is_learner {
+            true => ReplicatedLog::start_as_learner(log, seams, machine).await?,
+            false => ReplicatedLog::start(log, seams, machine).await?,
+        };
+        log.pack_records_since(master_core::version::PACKED_RECORDS.since);
+        Ok(log)
     };
     match &config.log_runtime {
         None => starting.await,

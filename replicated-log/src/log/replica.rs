@@ -16,7 +16,7 @@ use crate::erased::AnyMachine;
 use crate::error::StartError;
 use crate::liveness::election::Elector;
 use crate::liveness::{handover, heartbeats, probes, takeover};
-use crate::log_store::LogStore;
+use crate::log_store::{Format, LogStore};
 use crate::network::{Peers, server};
 use crate::options::raft_options;
 use crate::read_index::{ReadIndex, read_index};
@@ -199,12 +199,18 @@ impl Replica {
             counters,
         ));
         self.keep(versions::ask_members(self.peers.clone(), self.status.clone()));
-        if let (Some(since), Some(_)) = (self.config.large_files_since, &self.config.data_dir) {
-            let versions = self.peers.versions().clone();
-            self.keep(versions::raise_format(versions, since, self.store.clone()));
+        if let Some(since) = self.config.large_files_since {
+            self.raise_format(since, Format::LargeAside);
         }
         let (config, raft, store) = (self.config.clone(), self.raft.clone(), self.store.clone());
         self.keep(compaction::run(config, raft, store, self.status.clone()));
+    }
+
+    pub(super) fn raise_format(&self, since: u32, format: Format) {
+        if self.config.data_dir.is_some() {
+            let versions = self.peers.versions().clone();
+            self.keep(versions::raise_format(versions, since, format, self.store.clone()));
+        }
     }
 
     fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {

@@ -28,19 +28,21 @@ pub(super) const WRITES: &str = "writes";
 /// Version of keys and records in this store. A store of any other is refused.
 ///
 /// The byte has no checksum, so the numbers differ in more than one bit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Format {
     /// A large entry lies in several values. Every store begins with it, since every release reads it.
     LargeInParts = 2,
     /// A large entry may also be one value, which the trees set aside.
     LargeAside = 4,
+    /// Such a value may hold many entries, and the journal also takes votes.
+    Packed = 7,
 }
 
 impl Format {
-    pub(super) const NEWEST: Format = Format::LargeAside;
+    pub(super) const NEWEST: Format = Format::Packed;
 
     pub(super) fn parse(stored: u8) -> Option<Format> {
-        let known = [Format::LargeInParts, Format::LargeAside];
+        let known = [Format::LargeInParts, Format::LargeAside, Format::Packed];
         known.into_iter().find(|format| *format as u8 == stored)
     }
 }

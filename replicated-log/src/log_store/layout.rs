@@ -3,7 +3,7 @@
 //! `keys` names trees and keys, `codec` the records. One value holds all entries that were flushed together, but at most
 //! [`VALUE_BYTES_MAX`]: a key per entry is bound by the CPU at some ten thousand entries per second, and what sled writes
 //! in one piece must stay small (`sled/trees.rs` says why). An entry that is larger by itself lies in several values, or from
-//! [`Format::LargeAside`] on in one that the trees set aside.
+//! [`Format::LargeAside`] on in one that the trees set aside. From [`Format::Packed`] on, small entries share such a value too.
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
@@ -29,6 +29,9 @@ pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
 
 /// Bytes of one of 8f52d2f.
 const FORMER_VALUE_BYTES_MAX: usize = 96 << 10;
+
+/// Bytes of a record of several entries that is set aside. A truncation reads and writes one again.
+const PACKED_BYTES_MAX: usize = 1 << 20;
 
 /// Entries of one record at most, so that purge and truncation work on small pieces.
 const RECORD_ENTRIES_MAX: usize = 4096;
@@ -108,7 +111,7 @@ impl<T: Trees> Layout<T> {
                 Change::TruncateFrom(from) => self.truncate(*from)?,
                 Change::Purge(upto) => self.purge(*upto)?,
                 Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
-                Change::RaiseFormat => self.raise_format()?,
+                Change::RaiseFormat(format) => self.raise_format(*format)?,
             }
         }
         values += self.append(&appended)?;
@@ -122,11 +125,11 @@ impl<T: Trees> Layout<T> {
         self.trees.set_meta(vec![(key, bytes)])
     }
 
-    fn raise_format(&mut self) -> io::Result<()> {
-        if self.format == Format::NEWEST {
+    fn raise_format(&mut self, format: Format) -> io::Result<()> {
+        if self.format >= format {
             return Ok(());
         }
-        self.format = Format::NEWEST;
+        self.format = format;
         self.trees.set_meta(vec![(keys::FORMAT, vec![self.format as u8])])
     }
 
@@ -139,10 +142,10 @@ impl<T: Trees> Layout<T> {
     fn put_records(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
         let mut values = Vec::new();
         while !entries.is_empty() {
-            let count = self.add_record(&entries[..record_length(entries)], &mut values)?;
+            let count = self.add_record(&entries[..record_length(entries, self.record_bytes_max())], &mut values)?;
             entries = &entries[count..];
         }
-        if self.format == Format::LargeAside {
+        if self.format >= Format::LargeAside {
             self.trees.set_aside(&mut values)?;
         }
         let count = values.len();
@@ -156,7 +159,7 @@ impl<T: Trees> Layout<T> {
     /// value and at least one; says how many.
     fn add_record(&mut self, mut entries: &[Entry], values: &mut Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
         let mut bytes = encode_record(entries).map_err(codec_error)?;
-        while bytes.len() > value_bytes_max() && entries.len() > 1 {
+        while bytes.len() > self.record_bytes_max() && entries.len() > 1 {
             entries = &entries[..entries.len() / 2];
             bytes = encode_record(entries).map_err(codec_error)?;
         }
@@ -166,13 +169,21 @@ impl<T: Trees> Layout<T> {
         let (first_index, last_index) = (first.log_id.index, last.log_id.index);
         let part_bytes = match self.format {
             Format::LargeInParts => value_bytes_max(),
-            Format::LargeAside => bytes.len(),
+            Format::LargeAside | Format::Packed => bytes.len(),
         };
         let split = split_record(&bytes, part_bytes);
         let parts = u16::try_from(split.len()).expect("checked by split_record");
         values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
         self.records.insert(first_index, Record { last_index, parts });
         Ok(entries.len())
+    }
+
+    /// Unless a record has a single entry.
+    fn record_bytes_max(&self) -> usize {
+        match self.format {
+            Format::LargeInParts | Format::LargeAside => value_bytes_max(),
+            Format::Packed => PACKED_BYTES_MAX,
+        }
     }
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
@@ -248,11 +259,11 @@ fn value_bytes_max() -> usize {
 }
 
 /// How many of the entries may fit into one value; at least one.
-fn record_length(entries: &[Entry]) -> usize {
+fn record_length(entries: &[Entry], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take(RECORD_ENTRIES_MAX).take_while(|entry| {
         bytes += payload_bytes(entry) + ENTRY_OVERHEAD_BYTES;
-        bytes <= value_bytes_max()
+        bytes <= bytes_max
     });
     fitting.count().max(1)
 }

@@ -8,8 +8,8 @@
 //! | beside `db` | made durable |
 //! | --- | --- |
 //! | `conf`, `snap.*`, `blobs`, all names | at the end of each start, before anything is acknowledged; sled writes them at no other time |
-//! | `journal` | with each small append, in place of `db` (`journal`) |
-//! | `large.*` | with each large entry, before `db` gets its place (`large`) |
+//! | `journal` | with each small append or vote, in place of `db` (`journal`) |
+//! | `large.*` | with each large record, before `db` gets its place (`large`) |
 //! | `reached` | once a second while there are writes (`mark`) |
 
 #[cfg(test)]
@@ -53,12 +53,15 @@ pub(crate) struct SledDisk {
 
 impl Disk for SledDisk {
     fn write(&mut self, changes: &[Change]) -> io::Result<()> {
-        let format = self.layout.format;
-        if self.journal.append(self.writes() + 1, changes, format)? {
+        if self.write_in_place(changes)? {
             return Ok(());
         }
         catch_up(&mut self.layout, self.journal.hand_over())?;
         self.layout.write(changes)
+    }
+
+    fn write_in_place(&mut self, changes: &[Change]) -> io::Result<bool> {
+        self.journal.append(self.writes() + 1, changes, self.layout.format)
     }
 
     async fn sync(&mut self) -> io::Result<()> {

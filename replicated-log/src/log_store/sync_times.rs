@@ -33,7 +33,12 @@ impl DiskSpeed {
 
     /// Also true while the disk is full.
     pub(crate) fn is_stalled(self) -> bool {
-        self.pending > STALL + 3 * self.typical.unwrap_or_default()
+        self.is_late_by(STALL)
+    }
+
+    /// Whether the write in flight has taken this much longer than three typical ones.
+    pub(crate) fn is_late_by(self, time: Duration) -> bool {
+        self.pending > time + 3 * self.typical.unwrap_or_default()
     }
 }
 

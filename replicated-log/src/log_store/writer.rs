@@ -9,6 +9,7 @@ use std::time::Duration;
 use planted::{Bug, is_planted};
 use seams::Peek;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 #[cfg(test)]
 use super::delayed::Delay;
@@ -23,6 +24,9 @@ const QUEUE_MAX: usize = 4096;
 
 /// Pause between two looks at a full disk.
 const SPACE_POLL: Duration = Duration::from_millis(200);
+
+/// How often free space is checked while no write needs any.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How the disk is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +116,7 @@ impl Writer {
             queue,
             health: health.clone(),
             sync_times: sync_times.clone(),
+            space_checked: None,
         };
         let writer = Writer {
             jobs: Mutex::new(Some(jobs)),
@@ -202,6 +207,7 @@ struct WriterLoop<D> {
     queue: mpsc::Receiver<Queued>,
     health: watch::Sender<StorageHealth>,
     sync_times: SyncTimes,
+    space_checked: Option<Instant>,
 }
 
 impl<D: Disk> WriterLoop<D> {
@@ -264,8 +270,12 @@ impl<D: Disk> WriterLoop<D> {
     }
 
     async fn write_durably(&mut self, changes: &[Change]) -> io::Result<()> {
-        self.wait_for_space().await?;
-        self.disk.write(changes)?;
+        let was_checked = self.space_checked.is_some_and(|at| at.elapsed() < SPACE_INTERVAL);
+        if !(was_checked && self.disk.write_in_place(changes)?) {
+            self.wait_for_space().await?;
+            self.space_checked = Some(Instant::now());
+            self.disk.write(changes)?;
+        }
         self.disk.sync().await
     }
 

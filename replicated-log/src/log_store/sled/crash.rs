@@ -280,7 +280,7 @@ fn a_store_of_a_newer_version_is_refused() {
     }
     assert!(matches!(
         refusal(&directory, &node()),
-        OpenError::Format { found: 9, expected: 4 }
+        OpenError::Format { found: 9, expected: 7 }
     ));
 }
 

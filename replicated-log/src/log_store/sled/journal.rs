@@ -4,8 +4,10 @@
 //! appends in bulk: when the journal is full, before any other change, when the store is closed, and at a start after a crash.
 //!
 //! ```text
-//! records × (length u32 | value of meta: number of the write, committed id, record of the log) | 0 u32
+//! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote]) | 0 u32
 //! ```
+//! Only [`Format::Packed`] has votes here. Its backlog takes sled two syncs, for which an election should not wait.
+//!
 //! Records count as long as their numbers follow that of sled's last write. The file is begun anew only when sled has made them durable.
 
 use std::fs::{self, File, OpenOptions};
@@ -20,17 +22,24 @@ use super::super::codec::{decode_record, decode_value, encode_record, encode_val
 use super::super::keys::Format;
 use super::super::layout::{OpenError, VALUE_BYTES_MAX};
 use super::files::damaged;
-use crate::type_config::{Entry, LogId, payload_bytes};
+use crate::type_config::{Entry, LogId, Vote, payload_bytes};
 
 pub(super) const JOURNAL_FILE: &str = "journal";
 /// Large enough that emptying it is a small part of what appends of some ten kB cost.
 const JOURNAL_BYTES: usize = 512 << 10;
-/// About what sled takes with one sync, so that no append waits long for the journal to be emptied.
+/// About what sled takes with one sync, so that no append waits long for the journal to be emptied. Packed entries do not count.
 const SLED_BYTES_MAX: usize = 48 << 10;
 /// Follows the last record, so that nothing is looked for in what is left of older ones, which users have filled.
 const END: [u8; 4] = [0; 4];
 
 type Record = (u64, Option<LogId>, Bytes);
+
+fn decode(stored: &[u8]) -> Option<(Record, Option<Vote>)> {
+    match decode_value(stored) {
+        Ok((record, vote)) => Some((record, Some(vote))),
+        Err(_) => Some((decode_value(stored).ok()?, None)),
+    }
+}
 
 /// What the journal has and sled has not.
 #[derive(Default)]
@@ -38,6 +47,7 @@ pub(super) struct Backlog {
     pub(super) writes: u64,
     pub(super) entries: Vec<Entry>,
     pub(super) committed: Option<LogId>,
+    pub(super) vote: Option<Vote>,
 }
 
 impl Backlog {
@@ -51,25 +61,31 @@ impl Backlog {
         let (mut backlog, mut rest) = (Backlog::default(), &bytes[..]);
         while let Some((length, behind)) = rest.split_first_chunk()
             && let Some((record, behind)) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)
-            && let Ok((number, committed, entries)) = decode_value::<Record>(record)
+            && let Some(((number, committed, entries), vote)) = decode(record)
             && number == after + backlog.writes + 1
         {
             let entries = decode_record(entries).map_err(|error| damaged(JOURNAL_FILE, &error.to_string()))?;
-            backlog.add(entries, committed);
+            backlog.add(entries, committed, vote);
             rest = behind;
         }
         Ok(backlog)
     }
 
-    fn add(&mut self, entries: Vec<Entry>, committed: Option<LogId>) {
+    fn add(&mut self, entries: Vec<Entry>, committed: Option<LogId>, vote: Option<Vote>) {
         self.writes += 1;
         self.entries.extend(entries);
         self.committed = committed.or(self.committed);
+        self.vote = vote.or(self.vote);
     }
 
     pub(super) fn into_changes(self) -> Vec<Change> {
         let committed = self.committed.map(|id| Change::Committed(Some(id)));
-        [Change::Append(self.entries)].into_iter().chain(committed).collect()
+        let changes = [
+            self.vote.map(Change::Vote),
+            Some(Change::Append(self.entries)),
+            committed,
+        ];
+        changes.into_iter().flatten().collect()
     }
 }
 
@@ -105,18 +121,23 @@ impl Journal {
         self.backlog.writes
     }
 
-    /// Writes the changes, if they are appends that fit. Says whether it has.
+    /// Writes the changes, if they are appends or votes that fit. Says whether it has.
     pub(super) fn append(&mut self, number: u64, changes: &[Change], format: Format) -> io::Result<bool> {
-        let (mut entries, mut committed) = (Vec::new(), None);
+        let (mut entries, mut committed, mut vote) = (Vec::new(), None, None);
         for change in changes {
             match change {
                 Change::Append(more) => entries.extend_from_slice(more),
                 Change::Committed(Some(id)) => committed = Some(*id),
+                Change::Vote(new) if format == Format::Packed => vote = Some(*new),
                 _ => return Ok(false),
             }
         }
         let sizes = || entries.iter().map(payload_bytes);
-        let is_aside = |bytes: &usize| format == Format::LargeAside && *bytes > VALUE_BYTES_MAX;
+        let is_aside = |bytes: &usize| match format {
+            Format::LargeInParts => false,
+            Format::LargeAside => *bytes > VALUE_BYTES_MAX,
+            Format::Packed => true,
+        };
         let (payload, aside) = (sizes().sum::<usize>(), sizes().filter(is_aside).sum::<usize>());
         let is_small = payload <= JOURNAL_BYTES / 4 && payload - aside <= SLED_BYTES_MAX / 4;
         let Some(offset) = self.offset.filter(|_| is_small) else {
@@ -127,16 +148,17 @@ impl Journal {
             committed,
             encode_record(&entries).map_err(io::Error::other)?.into(),
         );
-        let record = encode_value(&record).map_err(io::Error::other)?;
+        let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote)));
+        let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
         let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
-        if offset + bytes.len() > JOURNAL_BYTES || sled_bytes > SLED_BYTES_MAX {
+        if offset + bytes.len() > JOURNAL_BYTES || (format != Format::Packed && sled_bytes > SLED_BYTES_MAX) {
             return Ok(false);
         }
         self.file.write_all_at(&bytes, offset as u64)?;
         self.offset = Some(offset + bytes.len() - END.len());
         self.sled_bytes = sled_bytes;
-        self.backlog.add(entries, committed);
+        self.backlog.add(entries, committed, vote);
         Ok(true)
     }
 

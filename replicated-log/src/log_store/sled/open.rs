@@ -71,6 +71,7 @@ fn load(trees: SledTrees, mut backlog: Backlog) -> Result<(Layout<SledTrees>, Re
     backlog.entries.retain(|entry| Some(entry.log_id.index) > last);
     recovered.entries.extend_from_slice(&backlog.entries);
     recovered.committed = backlog.committed.or(recovered.committed);
+    recovered.vote = backlog.vote.or(recovered.vote);
     catch_up(&mut layout, backlog)?;
     layout.trees.sync_and_tidy()?;
     Ok((layout, recovered))

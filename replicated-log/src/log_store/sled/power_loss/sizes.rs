@@ -9,7 +9,7 @@ use volatile_fs::Served;
 use super::super::SledDisk;
 use super::on_a_volatile_file_system::{replica_directory, served};
 use super::*;
-use crate::log_store::{Change, Disk, OpenError};
+use crate::log_store::{Change, Disk, Format, OpenError};
 
 const SIZES: [usize; 7] = [100, 1 << 10, 10 << 10, 30 << 10, 100 << 10, 300 << 10, 1 << 20];
 /// Bytes of a burst, unless a single entry has more.
@@ -63,7 +63,7 @@ struct Mix {
     calm: u32,
     writes: usize,
     /// The write that raises the format, if any.
-    raising: Option<u64>,
+    raising: Option<(u64, Format)>,
 }
 
 const ALL_SIZES: Mix = Mix {
@@ -75,7 +75,7 @@ const ALL_SIZES: Mix = Mix {
 };
 const ALL_SIZES_ASIDE: Mix = Mix {
     writes: 16,
-    raising: Some(2),
+    raising: Some((2, Format::LargeAside)),
     ..ALL_SIZES
 };
 /// Fills the journal several times.
@@ -89,8 +89,14 @@ const SMALL: Mix = Mix {
 /// The same with entries that go from the journal into files.
 const MEDIUM: Mix = Mix {
     sizes: &[100, 2000, 5000, 30_000, 60_000],
-    raising: Some(10),
+    raising: Some((10, Format::LargeAside)),
     ..SMALL
+};
+/// The same with records of many entries, and with votes in the journal.
+const PACKED: Mix = Mix {
+    calm: 4,
+    raising: Some((10, Format::Packed)),
+    ..MEDIUM
 };
 
 /// What a log holds.
@@ -123,9 +129,8 @@ impl Log {
         };
         let next = self.next();
         self.writes += 1;
-        if mix.raising == Some(self.writes) {
-            changes.push(Change::RaiseFormat);
-        }
+        let raising = mix.raising.filter(|(write, _)| *write == self.writes);
+        changes.extend(raising.map(|(_, format)| Change::RaiseFormat(format)));
         let written = |index| {
             let commands = vec![Bytes::from(vec![index as u8; bytes])];
             Entry {
@@ -203,7 +208,9 @@ fn live_through(seed: u64, mix: &Mix, volatile: &mut Served, disk: &mut SledDisk
 #[test]
 #[ignore = "needs root and FUSE"]
 fn whatever_part_of_a_write_of_any_size_arrives_nothing_acknowledged_is_lost() {
-    for (seed, mix) in (0..3).flat_map(|seed| [ALL_SIZES, SMALL, ALL_SIZES_ASIDE, MEDIUM].map(|mix| (seed, mix))) {
+    for (seed, mix) in
+        (0..3).flat_map(|seed| [ALL_SIZES, SMALL, ALL_SIZES_ASIDE, MEDIUM, PACKED].map(|mix| (seed, mix)))
+    {
         let mount = tempfile::tempdir().unwrap();
         let mut volatile = served(mount.path()).unwrap();
         println!("seed {seed}");
@@ -223,7 +230,7 @@ fn a_disk_that_fails_or_fills_up_within_a_large_write_keeps_what_was_acknowledge
         let mut volatile = served(mount.path()).unwrap();
         let (mut disk, _) = open(&replica_directory(mount.path()), &node()).unwrap();
         if is_raised {
-            disk.write(&[Change::RaiseFormat]).unwrap();
+            disk.write(&[Change::RaiseFormat(Format::NEWEST)]).unwrap();
         }
         let acknowledged: Vec<Entry> = (0..5).map(|index| sized(index, 100_000)).collect();
         disk.write(&[Change::Append(acknowledged.clone())]).unwrap();
