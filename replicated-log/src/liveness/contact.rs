@@ -3,8 +3,8 @@
 //! A follower probes its leader every heartbeat interval. Only a reply in which the leader says that it can commit counts as a sign
 //! of life: it proves the link in both directions, and a leader that is cut off from its quorum or has resigned gives none.
 //!
-//! The timeout is what the timers say plus four round trips, or twice the longest gap between two replies in the last minute or two
-//! if that is more. So jitter, retransmissions and a busy leader raise it by themselves, as in an accrual failure detector
+//! The timeout is what the timers say plus time for a lost packet, or twice the longest gap between two replies in the last minute or
+//! two if that is more. So jitter, retransmissions and a busy leader raise it by themselves, as in an accrual failure detector
 //! (Hayashibara et al. 2004). Time in which this process did not run is no silence of the leader (Dadgar et al. 2018, Lifeguard).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,6 +23,8 @@ const SILENCE_ELECTIONS: u32 = 5;
 const GAP_MEMORY: Duration = Duration::from_secs(60);
 /// A longer gap was an outage, and says nothing about the next one. Round trips are added.
 const GAP_MAX: Duration = Duration::from_secs(1);
+/// TCP repeats a lost packet after at most this time plus one round trip, and the poll before an election takes that round trip.
+const RETRANSMISSION_MAX: Duration = Duration::from_millis(200);
 /// Time for one election on a fast network and fast disks. Three steps are added.
 const ELECTION_TIME: Duration = Duration::from_millis(50);
 
@@ -187,8 +189,9 @@ impl LeaderContact {
         let follows = |vote: Vote| vote.committed && vote.leader_id.voted_for != conditions.node_id;
         let (configured, election) = (election_max + election_min, election_time(conditions.step_time));
         let (timeout, margin) = if conditions.vote.is_some_and(follows) && conditions.vote != state.dead {
-            let timeout = (configured + 4 * conditions.round_trip).max(state.gap_allowance());
-            (timeout, election_min + conditions.round_trip)
+            let retransmission = (4 * conditions.round_trip).min(RETRANSMISSION_MAX);
+            let timeout = (configured + retransmission).max(state.gap_allowance());
+            (timeout, election_min + retransmission / 4)
         } else {
             let timeout = if state.dead.is_some() {
                 election
@@ -257,8 +260,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_timeout_is_that_of_the_timers_plus_four_round_trips() {
-        for (round_trip, timeout) in [(0, 150), (300, 1350)] {
+    async fn the_timeout_is_that_of_the_timers_plus_time_for_a_retransmission() {
+        for (round_trip, timeout) in [(0, 150), (30, 270), (300, 350)] {
             let (contact, conditions) = follower(millis(round_trip));
             assert_eq!(contact.assess(conditions).timeout, millis(timeout));
         }

@@ -184,21 +184,31 @@ impl Elector {
         self.report().wants_election
     }
 
-    /// Asks the other voters, except one that is known to be gone.
+    /// Asks the other voters, except one that is known to be gone. The suspected leader is waited for only if no majority has
+    /// replied without it.
     pub(super) async fn poll(&self, except: Option<NodeId>) -> Vec<Answer> {
         let (began, own_vote) = (Instant::now(), self.peers.store().vote());
         let voters = self.status.peek().voters.clone();
         let others = voters
             .iter()
             .filter(|(voter, _)| **voter != self.peers.node_id() && Some(**voter) != except);
-        let mut questions: FuturesUnordered<_> = others
-            .map(|(voter, address)| self.peers.identify_member(*voter, address, REPLY_TIMEOUT))
-            .collect();
+        let suspect = own_vote
+            .filter(|vote| vote.committed)
+            .map(|vote| vote.leader_id.voted_for);
+        let mut awaited = others.clone().filter(|(voter, _)| Some(**voter) != suspect).count();
+        let mut questions = FuturesUnordered::new();
+        for (&voter, address) in others {
+            questions.push(async move { (voter, self.peers.identify_member(voter, address, REPLY_TIMEOUT).await) });
+        }
         let (mut answers, mut deadline) = (Vec::new(), began + REPLY_TIMEOUT);
-        while let Ok(Some(reply)) = timeout_at(deadline, questions.next()).await {
+        while let Ok(Some((voter, reply))) = timeout_at(deadline, questions.next()).await {
+            awaited -= usize::from(Some(voter) != suspect);
             // The probes report a voter that does not answer.
             answers.extend(reply.ok().map(|reply| Answer::of(reply, own_vote)));
             if answers.len() + 1 >= majority(voters.len()) {
+                if awaited == 0 {
+                    break;
+                }
                 deadline = deadline.min(Instant::now() + began.elapsed() + STRAGGLER_TIME);
             }
         }

@@ -25,8 +25,12 @@ use crate::status::Status;
 
 /// How often the leader compares itself with the others.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often it does so while it is slow.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long it has to be slow without a break, unless the election timers are longer.
 const PERSISTENCE: Duration = Duration::from_secs(3);
+/// A write that is late by so many election timeouts hangs, and the leader does not wait for [`PERSISTENCE`].
+const HANG_TIMEOUTS: u32 = 4;
 /// How many times slower than the best other member it has to be.
 const FACTOR: u32 = 3;
 /// Time for the handover to begin. openraft's core is blocked once a disk that hangs has filled its queue.
@@ -161,11 +165,12 @@ impl Voters {
 pub(crate) async fn run(context: Context) {
     let Context { peers, store, .. } = &context;
     let timers = peers.contact().timers();
-    let persistence = PERSISTENCE.max(timers.election_max + timers.election_min);
+    let election_timeout = timers.election_max + timers.election_min;
+    let persistence = PERSISTENCE.max(election_timeout);
     let mut status = context.status.clone();
     let mut slow_since: Option<(u64, Instant)> = None;
     while status.wait_for(Status::is_leader).await.is_ok() {
-        sleep(CHECK_INTERVAL).await;
+        sleep(slow_since.map_or(CHECK_INTERVAL, |_| RECHECK_INTERVAL)).await;
         let now = status.peek().clone();
         let verdict = Voters::survey(peers, &now).judge(now.node_id, timers.heartbeat * 2 / 3);
         // A snapshot may fill the uplink, and the next leader would have to send it again.
@@ -175,7 +180,8 @@ pub(crate) async fn run(context: Context) {
             continue;
         };
         slow_since = slow_since.filter(|(term, _)| *term == now.term);
-        if slow_since.get_or_insert((now.term, Instant::now())).1.elapsed() < persistence {
+        let hangs = verdict.is_disk && store.disk_speed().is_late_by(HANG_TIMEOUTS * election_timeout);
+        if slow_since.get_or_insert((now.term, Instant::now())).1.elapsed() < persistence && !hangs {
             // The verdict must not rest on old samples of an idle disk.
             store.sample_disk().await;
             continue;
