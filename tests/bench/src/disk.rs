@@ -11,21 +11,12 @@ use anyhow::{Context, Result};
 use crate::load::Figures;
 
 /// Bytes per write: a page, the least that reaches a disk.
-pub const BLOCK_BYTES: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 /// Blocks of the file that is overwritten in turn (16 MiB).
 const BLOCKS: u64 = 4096;
 
-/// How the file lies on the disk before it is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
-    /// Filled with zeros and synced beforehand: a write changes data only.
-    Preallocated,
-    /// Empty: each write makes it longer, which a sync has to record too.
-    Growing,
-}
-
-/// One writer: writes a block, calls `fdatasync`, again and again.
-pub fn sync_rate(folder: &Path, layout: Layout, measured: Duration) -> Result<Figures> {
+/// One writer: overwrites a block, calls `fdatasync`, again and again.
+pub fn sync_rate(folder: &Path, measured: Duration) -> Result<Figures> {
     let path = folder.join("sync-rate");
     let mut file = OpenOptions::new()
         .create(true)
@@ -34,10 +25,8 @@ pub fn sync_rate(folder: &Path, layout: Layout, measured: Duration) -> Result<Fi
         .read(true)
         .open(&path)
         .with_context(|| format!("cannot create {}", path.display()))?;
-    if layout == Layout::Preallocated {
-        fill(&mut file)?;
-    }
-    let figures = write_blocks(&file, layout, measured);
+    fill(&mut file)?;
+    let figures = write_blocks(&file, measured);
     std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     figures
 }
@@ -51,16 +40,13 @@ fn fill(file: &mut File) -> Result<()> {
     Ok(())
 }
 
-fn write_blocks(file: &File, layout: Layout, measured: Duration) -> Result<Figures> {
+fn write_blocks(file: &File, measured: Duration) -> Result<Figures> {
     let block = [0xa5_u8; BLOCK_BYTES];
     let mut figures = Figures::default();
     let begin = Instant::now();
     let mut number = 0_u64;
     while begin.elapsed() < measured {
-        let place = match layout {
-            Layout::Preallocated => number % BLOCKS,
-            Layout::Growing => number,
-        };
+        let place = number % BLOCKS;
         let sent = Instant::now();
         file.write_all_at(&block, place * BLOCK_BYTES as u64)
             .context("cannot write a block")?;

@@ -44,7 +44,12 @@ pub struct FilledCluster {
 impl FilledCluster {
     /// Starts three masters, the fleet and the frameworks, and waits until every task runs.
     pub fn start(agents: usize, tasks: u64, frameworks: usize) -> Result<FilledCluster> {
-        Self::start_with(Cluster::builder(), (agents, AGENTS_PER_PORT), tasks, frameworks)
+        Self::start_with(
+            Cluster::builder().own_timers(),
+            (agents, AGENTS_PER_PORT),
+            tasks,
+            frameworks,
+        )
     }
 
     /// Waits until every framework has declined every agent, which keeps the processors busy for a while after the last launch.

@@ -14,15 +14,16 @@ pub mod failover;
 pub mod filling;
 pub mod fleet;
 pub mod load;
-pub mod log_replica;
 pub mod machine;
 pub mod masters;
 pub mod picture;
 pub mod prefilled;
+pub mod repeater;
 pub mod secured;
 pub mod spread;
 pub mod table;
 pub mod watchers;
+pub mod weights;
 
 /// That of the product, so that the fleet beside the masters costs no more than they do.
 #[global_allocator]

@@ -17,13 +17,10 @@ use crate::masters::metric;
 /// Longest wait for spare connections, which a process opens one after the other.
 const SPARES_MAX: Duration = Duration::from_secs(300);
 
-/// A cluster with or without TLS on every port.
+/// A cluster with default timers, and with or without TLS on every port.
 pub fn cluster(has_tls: bool) -> Builder {
-    if has_tls {
-        Cluster::builder().tls()
-    } else {
-        Cluster::builder()
-    }
+    let builder = Cluster::builder().own_timers();
+    if has_tls { builder.tls() } else { builder }
 }
 
 /// The masters of a cluster, with the network that its agents have.

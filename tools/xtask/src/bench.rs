@@ -70,7 +70,7 @@ const BENCHES: &[Bench] = &[
         name: "writes",
         package: "bench",
         program: "bench-writes",
-        what: "durable writes of 256 bytes, 30 kB and 1 MiB beside the disk's own rate and beside etcd",
+        what: "durable writes of 256 bytes, 30 kB and 1 MiB through the masters' APIs, beside etcd",
         needs: packages::ETCD,
         prepare: || Ok(()),
         without: Some("--without_etcd"),

@@ -50,7 +50,7 @@ fn main() -> Result<()> {
     // The master takes two connections for three files. At its bound it would close those that ask nothing, as agents do.
     let connections = files_of_agents / FILES_PER_AGENT * 2;
     let agents = allowed("agents", arguments.agents, connections - connections / 10, files)?;
-    let mut cluster = Cluster::builder().detection().start()?;
+    let mut cluster = Cluster::builder().own_timers().detection().start()?;
     let leader = masters::settle(&mut cluster)?;
     // The master whose clients are measured is never killed.
     let watched = (leader + 1) % 3;

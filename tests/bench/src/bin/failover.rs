@@ -163,7 +163,6 @@ impl Run {
         let mut cluster = arguments
             .deployment
             .apply(secured::cluster(arguments.tls))
-            .own_timers()
             .agents(1)
             .start()?;
         arguments.deployment.apply_to_clients(&cluster)?;

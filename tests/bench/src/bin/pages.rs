@@ -173,7 +173,7 @@ async fn keep_open(addresses: Vec<String>, number: usize, updates: Arc<AtomicU64
 /// Launches per second, updates of pages per second, and milliseconds from the leader's death until the first and the last agent is back.
 fn trial(arguments: &Arguments, open: u64) -> Result<[f64; 4]> {
     let (agents, tasks) = (arguments.agents / 10, arguments.tasks / 10);
-    let (mut cluster, runtime) = (Cluster::builder().start()?, Runtime::new()?);
+    let (mut cluster, runtime) = (Cluster::builder().own_timers().start()?, Runtime::new()?);
     let fleet = start_agents(&runtime, &cluster, agents, agents)?;
     let (updates, mut readers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
     let addresses: Vec<_> = cluster.addresses().split(',').map(str::to_owned).collect();

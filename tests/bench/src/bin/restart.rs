@@ -54,8 +54,7 @@ fn main() -> Result<()> {
     let builder = Builder::filled(&arguments.size)?;
     let mut clusters = Vec::new();
     for count in &arguments.masters {
-        // With patient timers: on a busy machine the followers are not to elect another leader in the middle.
-        let cluster = Cluster::builder().masters(*count).lay_out()?;
+        let cluster = Cluster::builder().own_timers().masters(*count).lay_out()?;
         let tail = tail(&builder.registry, arguments.tail);
         runtime.block_on(prefilled::fill(&cluster, &builder.registry, tail))?;
         clusters.push(cluster);
@@ -88,7 +87,7 @@ fn main() -> Result<()> {
         let slowest = if cluster.masters.len() == 1 {
             alone(&arguments, &mut cluster, &mut restarts)?
         } else {
-            among_others(&arguments, &mut cluster, &mut restarts)?
+            among_others(&arguments, &mut cluster, &mut restarts, &mut goals)?
         };
         let what = match cluster.masters.len() {
             1 => "one master, from its start until it leads".to_owned(),
@@ -150,7 +149,7 @@ fn alone(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table) -> Res
 }
 
 /// A follower of a running cluster: from its start until it has applied what was committed then.
-fn among_others(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table) -> Result<f64> {
+fn among_others(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table, goals: &mut Table) -> Result<f64> {
     let count = cluster.masters.len();
     let (size, limit) = read_everything(&cluster.master_folder(0))?;
     let begin = Instant::now();
@@ -172,6 +171,11 @@ fn among_others(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table)
         cluster,
         0,
     )?);
+    goals.row([
+        format!("restart ≤ 2 s: {count} masters at once, until one leads"),
+        format!("{} ms", show(millis(leads))),
+        verdict(millis(leads), millis(RESTART_GOAL)).to_owned(),
+    ]);
     let mut slowest: f64 = 0.0;
     for trial in 1..=arguments.trials.max(1) {
         let leader = masters::settle(cluster)?;

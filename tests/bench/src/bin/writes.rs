@@ -1,341 +1,246 @@
-//! `bench-writes`: durable writes of 256 bytes, 30 kB and 1 MiB on three replicas, beside the raw rate of the disk and beside
-//! etcd, all in the same run and interleaved, because the disk of one minute is not the disk of the next.
+//! `bench-writes`: durable writes to three masters with default settings, through their operator API and their ZooKeeper
+//! store, beside etcd and the raw disk. The rounds are interleaved, because the disk of one minute is not that of the next.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bench::cost::Meter;
-use bench::disk::{BLOCK_BYTES, Layout, sync_rate};
+use bench::disk::sync_rate;
 use bench::etcd::Etcd;
-use bench::load::{Figures, Length, closed_loop, connected};
-use bench::log_replica::{self, LogCluster};
-use bench::machine;
+use bench::load::{Client, Figures, Length, closed_loop, connected};
+use bench::repeater::Repeater;
 use bench::spread::{median, show};
-use bench::table::{Table, verdict, verdict_on_time};
-use clap::{Parser, Subcommand};
+use bench::table::{Table, verdict};
+use bench::weights::WeightClient;
+use bench::{machine, masters};
+use clap::{Parser, ValueEnum};
+use cluster_tests::cluster::Cluster;
+use cluster_tests::http;
+use cluster_tests::zookeeper::wire::mode::PERSISTENT;
+use cluster_tests::zookeeper::{self, Request, Session};
+use tokio::runtime::Runtime;
 
 /// Bytes of a small value: about a command of a master.
-const VALUE_BYTES: usize = 256;
+const SMALL_BYTES: usize = 256;
 /// Not counted at the beginning of each load.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// For how long the raw disk is measured, per layout and round.
-const DISK_MEASURED: Duration = Duration::from_secs(1);
 /// Numbers of concurrent clients that write large values.
 const CLIENTS_OF_LARGE: [usize; 2] = [1, 16];
-/// The goal for a lone write, in units of one `fdatasync`.
-const LONE_WRITE_SYNCS: f64 = 3.0;
+/// The goals: the rate as a multiple of etcd's, and the CPU time of a lone write over three masters.
+const RATE_GOAL: f64 = 2.0;
+const LONE_MICROS_GOAL: f64 = 400.0;
 
-/// Durable writes on three replicas, beside the disk's own rate and a three-member etcd
+/// Durable writes to three masters, beside a three-member etcd and the disk's own rate
 #[derive(Debug, Parser)]
-#[command(name = "bench-writes")]
+#[command(name = "bench-writes", rename_all = "snake_case")]
 struct Arguments {
-    #[command(subcommand)]
-    role: Option<Role>,
     /// Rounds; each measures everything once
-    #[arg(long = "trials", default_value_t = 3)]
+    #[arg(long, default_value_t = 3)]
     trials: usize,
     /// Seconds per system, number of clients and round
-    #[arg(long = "seconds", default_value_t = 3.0)]
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Numbers of concurrent clients that write 256 bytes each
-    #[arg(long = "clients", value_delimiter = ',', default_values_t = [1, 16, 256, 1000])]
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 256, 1000])]
     clients: Vec<usize>,
     /// Bytes of the large values, which fewer clients write
-    #[arg(long = "large", num_args = 0.., value_delimiter = ',', default_values_t = [30_000, 1 << 20])]
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_values_t = [30_000, 1 << 20])]
     large: Vec<usize>,
+    /// What is measured
+    #[arg(long, value_delimiter = ',', default_value = "api,store,etcd")]
+    only: Vec<System>,
     /// Leave etcd out
-    #[arg(long = "without_etcd")]
+    #[arg(long)]
     without_etcd: bool,
-    /// TLS on every connection, mutual between replicas; leaves out etcd, which would run without
-    #[arg(long = "tls")]
-    tls: bool,
 }
 
-#[derive(Debug, Subcommand)]
-enum Role {
-    /// One replica; started by this program itself
-    #[command(hide = true)]
-    Replica(log_replica::Arguments),
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+enum System {
+    /// UPDATE_WEIGHTS in JSON, which has no large form
+    Api,
+    /// setData
+    Store,
+    /// Put over gRPC
+    Etcd,
 }
 
-/// What one series of measurements asks of a system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Load {
-    clients: usize,
     bytes: usize,
+    clients: usize,
 }
 
-impl Arguments {
-    fn loads(&self) -> Vec<Load> {
-        let small = self.clients.iter().map(|clients| Load {
-            clients: *clients,
-            bytes: VALUE_BYTES,
-        });
-        let large = self.large.iter();
-        let large = large.flat_map(|bytes| CLIENTS_OF_LARGE.map(|clients| Load { clients, bytes: *bytes }));
-        small.chain(large).collect()
+struct Round {
+    figures: Figures,
+    /// CPU time of the three servers for one write.
+    micros: f64,
+    /// Written by the leading master meanwhile.
+    snapshots: f64,
+}
+
+struct Servers {
+    runtime: Runtime,
+    cluster: Cluster,
+    etcd: Option<Etcd>,
+    length: Length,
+}
+
+impl Servers {
+    fn run(&mut self, system: System, Load { bytes, clients }: Load) -> Result<Round> {
+        let leader = masters::settle(&mut self.cluster)?;
+        let (port, meter) = (self.cluster.port(leader), || Meter::of(&self.cluster.masters));
+        let snapshots = || masters::metric(port, "raft/snapshots_built");
+        let before = snapshots()?;
+        let (figures, micros) = self.runtime.block_on(async {
+            if let Some(etcd) = self.etcd.as_ref().filter(|_| system == System::Etcd) {
+                return self.load(etcd.clients(clients, bytes).await?, || etcd.meter()).await;
+            }
+            if system == System::Api {
+                let writers = (0..clients).map(|_| WeightClient::new(http::address(port)));
+                return self.load(writers.collect(), meter).await;
+            }
+            let mut writers = Vec::new();
+            for number in 0..clients {
+                let request = Request::SetData(format!("/{number}"), Some(vec![b'a'; bytes]), -1);
+                writers.push(Repeater::open(self.cluster.zk_port(leader), &request, 1).await?);
+            }
+            self.load(writers, meter).await
+        })?;
+        ensure!(figures.failed == 0, "{system:?}: {:?}", figures.first_failure);
+        Ok(Round {
+            figures,
+            micros,
+            snapshots: snapshots()? - before,
+        })
+    }
+
+    async fn load<C: Client>(&self, clients: Vec<C>, meter: impl Fn() -> Result<Meter>) -> Result<(Figures, f64)> {
+        let clients = connected(clients).await?;
+        let meter = meter()?;
+        let figures = closed_loop(clients, self.length).await;
+        let writes = figures.per_second * (self.length.warm_up + self.length.measured).as_secs_f64();
+        Ok((figures, meter.spent()?.as_secs_f64() * 1e6 / writes.max(1.0)))
     }
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
+fn main() -> Result<()> {
     let mut arguments = Arguments::parse();
-    arguments.without_etcd |= arguments.tls;
-    if let Some(Role::Replica(replica)) = arguments.role {
-        tracing_subscriber::fmt()
-            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-            .with_ansi(false)
-            .init();
-        return log_replica::run(replica).await;
-    }
-    let folder = tempfile::Builder::new().prefix("mesoraft-bench-").tempdir()?;
-    let measured = Bench::measure(&arguments, folder.path()).await?;
-    measured.print(&arguments);
-    Ok(())
-}
+    arguments
+        .only
+        .retain(|system| *system != System::Etcd || !arguments.without_etcd);
+    let small = arguments.clients.iter().map(|&clients| Load {
+        bytes: SMALL_BYTES,
+        clients,
+    });
+    let large = (arguments.large.iter()).flat_map(|&bytes| CLIENTS_OF_LARGE.map(|clients| Load { bytes, clients }));
+    let loads: Vec<Load> = small.chain(large).collect();
 
-/// The figures of one system and number of clients, over all rounds.
-#[derive(Default)]
-struct Series {
-    rates: Vec<f64>,
-    p50s: Vec<f64>,
-    p99s: Vec<f64>,
-    /// Processor time of the three replicas, in microseconds a write.
-    costs: Vec<f64>,
-    failed: u64,
-    first_failure: Option<String>,
-}
-
-impl Series {
-    fn add(&mut self, figures: &Figures) {
-        self.add_parts(
-            figures.per_second,
-            figures.times.percentile(50.0),
-            figures.times.percentile(99.0),
-            figures.failed,
-            figures.first_failure.clone(),
-        );
-    }
-
-    fn add_parts(&mut self, rate: f64, p50: f64, p99: f64, failed: u64, first_failure: Option<String>) {
-        self.rates.push(rate);
-        self.p50s.push(p50);
-        self.p99s.push(p99);
-        self.failed += failed;
-        self.first_failure = self.first_failure.take().or(first_failure);
-    }
-
-    /// Of the round that was added last, whose warm-up the meter has counted too.
-    fn add_cost(&mut self, meter: &Meter, length: Length) -> Result<()> {
-        let writes = self.rates.last().unwrap_or(&0.0) * (length.warm_up + length.measured).as_secs_f64();
-        self.costs.push(meter.spent()?.as_secs_f64() * 1e6 / writes.max(1.0));
-        Ok(())
-    }
-
-    fn cells(&self) -> [String; 5] {
-        let (low, high) = self.rates.iter().fold((f64::MAX, 0.0_f64), |(low, high), rate| {
-            (low.min(*rate), high.max(*rate))
-        });
-        [
-            format!("{:.0}", median(&self.rates)),
-            format!("{low:.0}–{high:.0}"),
-            format!("{} / {}", show(median(&self.p50s)), show(median(&self.p99s))),
-            if self.costs.is_empty() {
-                String::new()
-            } else {
-                show(median(&self.costs))
-            },
-            self.failed.to_string(),
-        ]
-    }
-}
-
-/// All series of a run.
-struct Bench {
-    preallocated: Series,
-    growing: Series,
-    /// Per load: the log by HTTP, the log inside its leader, etcd.
-    systems: Vec<(Load, [Series; 3])>,
-    load_averages: Vec<String>,
-}
-
-impl Bench {
-    async fn measure(arguments: &Arguments, folder: &Path) -> Result<Bench> {
-        let mut log = match arguments.tls {
-            true => LogCluster::start_with_tls(folder).await?,
-            false => LogCluster::start(folder).await?,
-        };
-        let mut etcd = match arguments.without_etcd {
-            true => None,
-            false => Some(Etcd::start(folder).await?),
-        };
-        let length = Length {
+    let (folder, runtime) = (tempfile::tempdir()?, Runtime::new()?);
+    let etcd = arguments
+        .only
+        .contains(&System::Etcd)
+        .then(|| runtime.block_on(Etcd::start(folder.path())));
+    let mut servers = Servers {
+        etcd: etcd.transpose()?,
+        cluster: zookeeper::store().own_timers().start()?,
+        runtime,
+        length: Length {
             warm_up: WARM_UP,
             measured: Duration::from_secs_f64(arguments.seconds),
-        };
-        let mut bench = Bench {
-            preallocated: Series::default(),
-            growing: Series::default(),
-            systems: arguments
-                .loads()
-                .into_iter()
-                .map(|load| (load, Default::default()))
-                .collect(),
-            load_averages: Vec::new(),
-        };
-        let before = log.status().await?;
-        for _ in 0..arguments.trials {
-            bench.load_averages.push(machine::load_average());
-            bench.measure_disk(folder).await?;
-            for (Load { clients, bytes }, [by_http, inside, by_etcd]) in &mut bench.systems {
-                log.find_leader().await?;
-                let writers = connected(log.clients(*clients, *bytes)).await?;
-                let meter = log.meter()?;
-                by_http.add(&closed_loop(writers, length).await);
-                by_http.add_cost(&meter, length)?;
-                let meter = log.meter()?;
-                let figures = log.load_inside(*clients, *bytes, length).await?;
-                inside.add_parts(
-                    figures.per_second,
-                    figures.p50,
-                    figures.p99,
-                    figures.failed,
-                    figures.first_failure,
-                );
-                inside.add_cost(&meter, length)?;
-                if let Some(etcd) = &etcd {
-                    let writers = connected(etcd.clients(*clients, *bytes).await?).await?;
-                    let meter = etcd.meter()?;
-                    by_etcd.add(&closed_loop(writers, length).await);
-                    by_etcd.add_cost(&meter, length)?;
-                }
+        },
+    };
+    let mut session = Session::open(servers.cluster.zk_port(0))?;
+    for number in 0..loads.iter().map(|load| load.clients).max().unwrap_or(0) {
+        session.create(&format!("/{number}"), b"", PERSISTENT)?;
+    }
+    let first_term = masters::term(&mut servers.cluster)?;
+    let (mut rounds, mut syncs) = (Rounds::new(), Vec::new());
+    for _ in 0..arguments.trials {
+        syncs.push(sync_rate(folder.path(), WARM_UP)?.times.percentile(50.0));
+        for load in &loads {
+            for system in arguments
+                .only
+                .iter()
+                .filter(|it| **it != System::Api || load.bytes == SMALL_BYTES)
+            {
+                let round = servers.run(*system, *load)?;
+                rounds.entry((*load, *system)).or_default().push(round);
             }
         }
-        log.find_leader().await?;
-        let after = log.status().await?;
-        println!("leader of the log before: {before}, after: {after}");
-        ensure!(log.running() == 3, "a replica died during the run");
-        if let Some(etcd) = &mut etcd {
-            ensure!(etcd.running() == 3, "a member of etcd died during the run");
-        }
-        Ok(bench)
     }
-
-    async fn measure_disk(&mut self, folder: &Path) -> Result<()> {
-        for (layout, series) in [
-            (Layout::Preallocated, &mut self.preallocated),
-            (Layout::Growing, &mut self.growing),
-        ] {
-            let folder = folder.to_path_buf();
-            let figures = tokio::task::spawn_blocking(move || sync_rate(&folder, layout, DISK_MEASURED)).await??;
-            series.add(&figures);
-        }
-        Ok(())
-    }
-
-    fn print(&self, arguments: &Arguments) {
-        machine::print_facts();
-        println!(
-            "load average at the start of each round: {}",
-            self.load_averages.join(" | ")
-        );
-        let mut table = Table::new(&[
-            "bytes",
-            "clients",
-            "system",
-            "writes/s",
-            "lowest–highest round",
-            "p50 / p99 ms",
-            "processor µs a write",
-            "failed",
-            "beside etcd",
-        ]);
-        for (name, series) in [
-            ("disk, overwritten + fdatasync", &self.preallocated),
-            ("disk, appended + fdatasync", &self.growing),
-        ] {
-            let mut cells = vec![BLOCK_BYTES.to_string(), "1".to_owned(), name.to_owned()];
-            cells.extend(series.cells());
-            table.row(cells);
-        }
-        for (load, systems) in &self.systems {
-            print_rows(&mut table, *load, systems);
-        }
-        let title = format!(
-            "durable writes, three replicas on this machine, median of {} rounds of {} s",
-            arguments.trials, arguments.seconds
-        );
-        table.print(&title);
-        self.print_goals(arguments);
-    }
-
-    /// The series of so many clients that write small values.
-    fn of_small(&self, clients: usize) -> Option<&[Series; 3]> {
-        let bytes = VALUE_BYTES;
-        let found = self.systems.iter().find(|(load, _)| *load == Load { clients, bytes });
-        found.map(|(_, series)| series)
-    }
-
-    fn print_goals(&self, arguments: &Arguments) {
-        let mut goals = Table::new(&["goal", "figure", "limit", "verdict"]);
-        let sync = median(&self.preallocated.p50s);
-        let appended = median(&self.growing.p50s);
-        if let Some(alone) = self.of_small(1) {
-            for (name, index) in [("over HTTP", 0), ("inside the leader", 1)] {
-                let figure = median(&alone[index].p50s);
-                let limit = LONE_WRITE_SYNCS * sync;
-                goals.row([
-                    format!("one write, idle cluster, p50, {name}: ≤ 3 × fdatasync of an overwritten block"),
-                    format!("{} ms = {:.1} ×", show(figure), figure / sync),
-                    format!("{} ms", show(limit)),
-                    verdict_on_time(figure, limit).to_owned(),
-                ]);
-                let limit = LONE_WRITE_SYNCS * appended;
-                goals.row([
-                    format!("the same beside fdatasync of an appended block, {name}"),
-                    format!("{} ms = {:.1} ×", show(figure), figure / appended),
-                    format!("{} ms", show(limit)),
-                    verdict_on_time(figure, limit).to_owned(),
-                ]);
-            }
-        }
-        for (clients, factor) in [(1, 1.5), (1000, 1.0)] {
-            let Some(series) = self.of_small(clients).filter(|_| !arguments.without_etcd) else {
-                continue;
-            };
-            let ours = median(&series[0].rates);
-            let rival = median(&series[2].rates) * factor;
-            goals.row([
-                format!("clients: {clients}; at least {factor} × etcd's writes/s"),
-                format!("{ours:.0}/s"),
-                format!("{rival:.0}/s"),
-                verdict(rival, ours).to_owned(),
-            ]);
-        }
-        goals.print("goals");
-    }
+    machine::print_facts();
+    let elections = masters::term(&mut servers.cluster)? - first_term;
+    println!(
+        "one fdatasync: {} ms; elections of the masters: {elections}",
+        show(median(&syncs))
+    );
+    print(&rounds, &arguments);
+    ensure!(
+        servers.etcd.as_mut().is_none_or(|etcd| etcd.running() == 3),
+        "a member of etcd died"
+    );
+    servers.cluster.passed()
 }
 
-fn print_rows(table: &mut Table, load: Load, systems: &[Series; 3]) {
-    let names = [
-        "replicated log, one HTTP request per write",
-        "replicated log, inside the leader",
-        "etcd, one gRPC call per write",
+type Rounds = BTreeMap<(Load, System), Vec<Round>>;
+
+fn print(all: &Rounds, arguments: &Arguments) {
+    let head = [
+        "bytes",
+        "clients",
+        "system",
+        "writes/s",
+        "p50 / p99 ms",
+        "CPU µs a write",
+        "snapshots",
+        "beside etcd",
     ];
-    let rival = median(&systems[2].rates);
-    for (name, series) in names.iter().zip(systems) {
-        if series.rates.is_empty() {
-            continue;
+    let (mut table, mut goals) = (Table::new(&head), Table::new(&["goal", "figure", "verdict"]));
+    let middle = |rounds: &[Round], figure: fn(&Round) -> f64| median(&Vec::from_iter(rounds.iter().map(figure)));
+    let rate = |rounds: &[Round]| middle(rounds, |it| it.figures.per_second);
+    let p99 = |rounds: &[Round]| middle(rounds, |it| it.figures.times.percentile(99.0));
+    for ((load, system), rounds) in all {
+        let etcd = all.get(&(*load, System::Etcd)).filter(|_| *system != System::Etcd);
+        let (ratio, micros) = (
+            etcd.map(|etcd| rate(rounds) / rate(etcd)),
+            middle(rounds, |it| it.micros),
+        );
+        let snapshots: f64 = rounds.iter().map(|it| it.snapshots).sum();
+        table.row([
+            load.bytes.to_string(),
+            load.clients.to_string(),
+            format!("{system:?}"),
+            format!("{:.0}", rate(rounds)),
+            format!(
+                "{} / {}",
+                show(middle(rounds, |it| it.figures.times.percentile(50.0))),
+                show(p99(rounds))
+            ),
+            show(micros),
+            snapshots.to_string(),
+            ratio.map_or_else(String::new, |ratio| format!("{ratio:.2} ×")),
+        ]);
+        let name = format!("{system:?}, {} bytes, {} clients", load.bytes, load.clients);
+        if let Some(ratio) = ratio.filter(|_| load.bytes == SMALL_BYTES) {
+            goals.row([
+                &format!("{name}: ≥ {RATE_GOAL} × etcd"),
+                &format!("{ratio:.2} ×"),
+                verdict(RATE_GOAL, ratio),
+            ]);
         }
-        let mut cells = vec![load.bytes.to_string(), load.clients.to_string(), (*name).to_owned()];
-        cells.extend(series.cells());
-        if rival > 0.0 {
-            cells.push(format!("{:.2} ×", median(&series.rates) / rival));
+        if let Some(etcd) = etcd.filter(|_| snapshots > 0.0) {
+            let goal = format!("{name}: p99 during snapshots ≤ etcd's {} ms", show(p99(etcd)));
+            goals.row([&goal, &show(p99(rounds)), verdict(p99(rounds), p99(etcd))]);
         }
-        table.row(cells);
-        if let Some(failure) = &series.first_failure {
-            println!("first failure of {name} with {load:?}: {failure}");
+        if (load.bytes, load.clients) == (SMALL_BYTES, 1) && *system != System::Etcd {
+            let goal = format!("{name}: CPU time ≤ {LONE_MICROS_GOAL} µs");
+            goals.row([&goal, &show(micros), verdict(micros, LONE_MICROS_GOAL)]);
         }
     }
+    let (trials, seconds) = (arguments.trials, arguments.seconds);
+    table.print(&format!(
+        "durable writes at the leader, median of {trials} rounds of {seconds} s"
+    ));
+    goals.print("goals");
 }

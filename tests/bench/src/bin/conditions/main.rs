@@ -27,7 +27,7 @@ const HAND_OVER_GOAL: Duration = Duration::from_secs(10);
 #[command(name = "bench-conditions")]
 struct Arguments {
     /// What is measured
-    #[arg(long = "parts", value_delimiter = ',', value_enum, default_values_t = [Part::Failover, Part::Limping, Part::Steady])]
+    #[arg(long = "parts", value_delimiter = ',', value_enum, default_values_t = [Part::Writes, Part::Failover, Part::Limping, Part::Steady])]
     parts: Vec<Part>,
     /// Only these conditions
     #[arg(long = "only", value_delimiter = ',', value_parser = condition_names())]
@@ -48,7 +48,9 @@ struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Writes, and the time from a killed or silent leader to the next one
+    /// The time of a write, idle and with 16 clients; one cluster at a time
+    Writes,
+    /// The time from a killed or silent leader to the next write
     Failover,
     /// Time until a limping leader is replaced
     Limping,
@@ -72,6 +74,7 @@ fn main() -> Result<()> {
     };
     for part in &arguments.parts {
         match part {
+            Part::Writes => run.writes(),
             Part::Failover => run.failover(),
             Part::Limping => run.limping(),
             Part::Steady => run.steady(),
@@ -90,28 +93,37 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn writes(&mut self) {
+        let conditions = self.steady_conditions();
+        let results = self.measure(&conditions, 1, measure::writes);
+        let mut table = Table::new(&["condition", "idle", "etcd", "16 clients", "etcd", "goal"]);
+        for ((name, condition), [ours, etcd]) in conditions.iter().zip(&results) {
+            let goal = condition.write_goal().as_secs_f64() * 1000.0;
+            let medians = [0, 1].map(|load| [ours, etcd].map(|it| cell(it, |it| median(&it[load]))));
+            table.row([vec![condition.what.to_owned()], medians.concat(), vec![show(goal)]].concat());
+            for (load, times) in ["idle", "16 clients"].iter().zip(ours.iter().flatten()) {
+                let judged = verdict(times.percentile(50.0), goal);
+                self.goals.row([
+                    &format!("{name}: median write, {load}"),
+                    &median(times),
+                    &show(goal),
+                    judged,
+                ]);
+            }
+        }
+        table.print("milliseconds: the median write");
+    }
+
     fn failover(&mut self) {
         let (conditions, trials) = (self.steady_conditions(), self.arguments.trials.into());
         let results = self.measure(&conditions, self.arguments.at_once.into(), |kind, condition| {
             measure::failovers(kind, condition, trials)
         });
-        let mut table = Table::new(&[
-            "condition",
-            "write",
-            "etcd",
-            "kill -9",
-            "goal",
-            "etcd",
-            "silent",
-            "goal",
-            "etcd",
-        ]);
+        let mut table = Table::new(&["condition", "kill -9", "goal", "etcd", "silent", "goal", "etcd"]);
         for ((name, condition), [ours, etcd]) in conditions.iter().zip(&results) {
             let (kill_goal, silence_goal) = (condition.kill_goal(), condition.silence_goal());
             table.row([
                 condition.what.to_owned(),
-                cell(ours, |it| median(&it.writes)),
-                cell(etcd, |it| median(&it.writes)),
                 cell(ours, |it| times(&it.killed)),
                 kill_goal.as_millis().to_string(),
                 cell(etcd, |it| times(&it.killed)),
@@ -124,7 +136,7 @@ impl Run<'_> {
             let silent = ours.map(|it| &it.silent);
             self.judge(name, "silent leader to the next write", silent, silence_goal);
         }
-        table.print("milliseconds: a write (p50); from the fault of the leader to the next write (p50 / max)");
+        table.print("milliseconds: from the fault of the leader to the next write (p50 / max)");
     }
 
     fn limping(&mut self) {

@@ -84,6 +84,14 @@ impl Steady {
         }
     }
 
+    /// For the median write.
+    pub(crate) fn write_goal(&self) -> Duration {
+        match self.shape {
+            Shape::OneMember => ONE_SITE.write_goal(),
+            _ => (self.round_trip + self.sync_time).mul_f64(1.1) + Duration::from_micros(500),
+        }
+    }
+
     /// From `kill -9` of the leader to the next write.
     pub(crate) fn kill_goal(&self) -> Duration {
         millis(30) + 5 * self.round_trip + 5 * self.sync_time

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bench::load::{Length, closed_loop};
 use bench::spread::Spread;
 use cluster_tests::processes::signal;
 use cluster_tests::wait::wait_for;
@@ -29,6 +30,13 @@ const RETRY: (Duration, u32) = (Duration::from_millis(2), 50);
 /// Elections do not count as needless at first: a slow member may have won the first one.
 const WARM_UP: Duration = Duration::from_secs(15);
 
+/// By then a slow leader has transferred its leadership.
+const LEADER_SETTLED: Duration = Duration::from_secs(5);
+const BUSY: Length = Length {
+    warm_up: Duration::from_millis(1500),
+    measured: Duration::from_secs(3),
+};
+
 /// The times of several trials.
 #[derive(Default)]
 pub(crate) struct Trials {
@@ -46,9 +54,26 @@ impl Trials {
     }
 }
 
+/// The times of writes: by one client that pauses between them, and by sixteen that do not.
+pub(crate) fn writes(kind: Kind, condition: &Steady) -> Result<[Spread; 2]> {
+    let system = System::start(kind, condition.members, condition)?;
+    // A slow member may have won the first election.
+    let began = Instant::now();
+    while began.elapsed() < LEADER_SETTLED {
+        calm(&system, &mut Spread::default())?;
+    }
+    let mut idle = Spread::default();
+    let leader = calm(&system, &mut idle)?;
+    let busy = system
+        .runtime
+        .block_on(closed_loop(vec![system.writers[leader].clone(); 16], BUSY));
+    ensure!(busy.failed == 0, "{:?}", busy.first_failure);
+    system.finish()?;
+    Ok([idle, busy.times])
+}
+
 #[derive(Default)]
 pub(crate) struct Failovers {
-    pub(crate) writes: Spread,
     pub(crate) killed: Trials,
     pub(crate) silent: Trials,
 }
@@ -58,7 +83,7 @@ pub(crate) fn failovers(kind: Kind, condition: &Steady, trials: usize) -> Result
     let mut system = System::start(kind, condition.members, condition)?;
     let mut figures = Failovers::default();
     for fault in [Signal::SIGKILL, Signal::SIGSTOP].repeat(trials) {
-        let leader = calm(&system, &mut figures.writes)?;
+        let leader = calm(&system, &mut Spread::default())?;
         let load = system.runtime.spawn(load(system.writers[leader].clone()));
         // Faults are to hit any phase of a write and of a heartbeat.
         sleep(LOAD_INTERVAL.mul_f64(1.0 + rand::random::<f64>()));

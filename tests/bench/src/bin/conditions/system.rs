@@ -1,19 +1,17 @@
 //! A cluster of mesoraft or of etcd on a testbed, with default settings, behind one interface: the same code measures both.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bench::etcd::{self, EtcdClient};
 use bench::load::Client;
+use bench::weights::WeightClient;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
 use cluster_tests::node::Node;
 use cluster_tests::testbed::{Conditions, Host, Testbed};
-use libprocess::{HttpClient, Request};
-use seams::Seams;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::TempDir;
 use test_ports::free_port;
 use tokio::runtime::Runtime;
@@ -26,8 +24,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of a value in etcd: about that of the command that changes a weight.
 const VALUE_BYTES: usize = 64;
-/// Largest answer to a write.
-const ANSWER_BYTES_MAX: usize = 1 << 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -169,36 +165,31 @@ fn lay_out_etcd(count: usize) -> Result<(Processes, Vec<u16>)> {
 /// Makes durable writes at one member, on connections that stay open.
 #[derive(Clone)]
 pub(crate) enum Writer {
-    Mesoraft(HttpClient, SocketAddr),
+    Mesoraft(WeightClient),
     Etcd(EtcdClient),
 }
 
 impl Writer {
     fn new(kind: Kind, address: SocketAddr) -> Result<Writer> {
         Ok(match kind {
-            Kind::Mesoraft => Writer::Mesoraft(HttpClient::new(Seams::real()), address),
+            Kind::Mesoraft => Writer::Mesoraft(WeightClient::new(address)),
             Kind::Etcd => Writer::Etcd(EtcdClient::of_member(address, VALUE_BYTES)?),
         })
     }
 
-    pub(crate) async fn write(self) -> Result<()> {
+    pub(crate) async fn write(mut self) -> Result<()> {
+        self.call().await
+    }
+}
+
+impl Client for Writer {
+    async fn call(&mut self) -> Result<()> {
         let write = async {
             match self {
-                Writer::Mesoraft(http, address) => change_weight(&http, address).await,
-                Writer::Etcd(mut client) => client.call().await,
+                Writer::Mesoraft(client) => client.call().await,
+                Writer::Etcd(client) => client.call().await,
             }
         };
         tokio::time::timeout(WRITE_TIMEOUT, write).await?
     }
-}
-
-async fn change_weight(http: &HttpClient, master: SocketAddr) -> Result<()> {
-    static WEIGHT: AtomicU64 = AtomicU64::new(1);
-    let weights = json!([{"role": "bench", "weight": WEIGHT.fetch_add(1, Ordering::Relaxed)}]);
-    let call = json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": weights}});
-    let request = Request::post("/api/v1", "application/json", call.to_string());
-    let response = http.request(&master.to_string(), request).await?;
-    let text = response.body.collect(ANSWER_BYTES_MAX).await?;
-    ensure!(response.status == 200, "{}: {text:?}", response.status);
-    Ok(())
 }

@@ -155,7 +155,7 @@ fn main() -> Result<()> {
 
 fn on_hollow_agents(arguments: &Arguments) -> Result<()> {
     let runtime = Runtime::new()?;
-    let mut stage = Stage::set(Cluster::builder())?;
+    let mut stage = Stage::set(Cluster::builder().own_timers())?;
     let fleet = start_agents(&runtime, &stage.cluster, arguments.agents, 10)?;
     masters::settle(&mut stage.cluster)?;
     let watch = Watch::start(&stage.control_plane);

@@ -17,8 +17,8 @@ use master_core::resources::Resources;
 use seams::Seams;
 use tokio::runtime::Runtime;
 
-use crate::client::Repeater;
 use crate::measure::VALUE;
+use bench::repeater::Repeater;
 
 const AGENTS: usize = 1000;
 const SESSIONS: usize = 6;

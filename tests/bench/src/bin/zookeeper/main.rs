@@ -1,7 +1,6 @@
 //! `bench-zookeeper`: the store of three masters beside three ZooKeeper 3.9 servers. Both have their default settings,
 //! sync to the same disk and are driven by the same client, one after the other.
 
-mod client;
 mod flood;
 mod measure;
 

@@ -12,7 +12,7 @@ use cluster_tests::processes::resident_bytes;
 use cluster_tests::zookeeper::wire::mode::PERSISTENT;
 use cluster_tests::zookeeper::{Request, Servers, Session};
 
-use crate::client::Repeater;
+use bench::repeater::Repeater;
 
 pub(crate) const VALUE: [u8; 256] = [b'v'; 256];
 pub(crate) const NODE_BYTES: usize = 100;

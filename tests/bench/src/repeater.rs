@@ -1,14 +1,15 @@
-//! The client that loads both systems.
+//! The client that loads ZooKeeper and the masters' store.
 
 use anyhow::{Result, ensure};
-use bench::load::Client;
 use cluster_tests::zookeeper::Request;
 use cluster_tests::zookeeper::wire::Handshake;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+use crate::load::Client;
+
 /// A session that repeats one request, encoded in advance so that the client takes little CPU from the servers.
-pub(crate) struct Repeater {
+pub struct Repeater {
     stream: BufReader<TcpStream>,
     frames: Vec<u8>,
     pipelined: usize,
@@ -17,7 +18,7 @@ pub(crate) struct Repeater {
 
 impl Repeater {
     /// Each call sends the request `pipelined` times, then reads the replies.
-    pub(crate) async fn open(port: u16, request: &Request, pipelined: usize) -> Result<Self> {
+    pub async fn open(port: u16, request: &Request, pipelined: usize) -> Result<Self> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         stream.write_all(&Handshake::new(40_000).frame(0)).await?;
