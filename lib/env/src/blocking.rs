@@ -47,7 +47,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_of_a_single_worker_run_during_long_work() {
         let work = tokio::spawn(async {
-            let (sender, receiver) = std::sync::mpsc::channel();
+            let (sender, receiver) = std::sync::mpsc::sync_channel(1);
             tokio::spawn(async move { sender.send(()) });
             block_in_place(|| receiver.recv_timeout(std::time::Duration::from_secs(60)))
         });
