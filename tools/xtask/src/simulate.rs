@@ -20,7 +20,6 @@ const CHEAP_BUGS: &[&str] = &[
     "snapshot-not-synced",
     "truncate-too-much",
     "purge-too-much",
-    "apply-twice",
     "snapshot-claims-less",
     "snapshot-skips-task",
     "skip-term-check",
@@ -55,6 +54,7 @@ const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.
 const BUGS_OF_FAULTS: &[(&str, &str)] = &[
     ("acknowledge-before-sync", "--faults=disk-lost"),
+    ("apply-twice", "--faults=kill,snapshot"),
     ("stale-read", "--faults=pause,partition"),
     ("forget-vote", "--faults=disk-lost,kill,transfer,stop"),
     ("cut-damaged-log", "--faults=corrupt,kill,snapshot"),
