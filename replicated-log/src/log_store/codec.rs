@@ -13,13 +13,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec::{CodecError, decode_entry, encode_entry};
-use crate::type_config::Entry;
+use crate::type_config::{Entry, payload_bytes};
 
 /// Version of the records below.
 const RECORD_VERSION: u8 = 2;
 
 /// Bytes in front of each part of a record.
 pub(super) const PART_HEADER_BYTES: usize = 3;
+
+/// Bytes of each entry that are not its commands, generously.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Why a stored value is not what was written.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,18 +43,24 @@ pub(super) enum RecordError {
     Value(String),
 }
 
+/// About what an entry takes in a record.
+pub(super) fn entry_bytes(entry: &Entry) -> usize {
+    payload_bytes(entry) + ENTRY_OVERHEAD_BYTES
+}
+
 /// A record of the entries, with the version and the number of entries in front.
 pub(super) fn encode_record(entries: &[Entry]) -> Result<Vec<u8>, CodecError> {
-    let mut record = Vec::new();
+    // Growing a large record would fault in its memory several times. The added eighth is for the lengths of commands.
+    let mut record = Vec::with_capacity(entries.iter().map(entry_bytes).sum::<usize>() * 9 / 8);
     record.put_u8(RECORD_VERSION);
     record.put_u32_le(u32::try_from(entries.len()).expect("a record has at most some thousand entries"));
-    let mut entry_bytes = Vec::new();
     for entry in entries {
-        entry_bytes.clear();
-        encode_entry(entry, &mut entry_bytes)?;
-        record.put_u32_le(u32::try_from(entry_bytes.len()).expect("an entry has at most some MiB"));
-        record.put_u32_le(crc32fast::hash(&entry_bytes));
-        record.put_slice(&entry_bytes);
+        let start = record.len();
+        record.put_u64(0);
+        encode_entry(entry, &mut record)?;
+        let (mut header, body) = record[start..].split_at_mut(8);
+        header.put_u32_le(u32::try_from(body.len()).expect("an entry has at most some MiB"));
+        header.put_u32_le(crc32fast::hash(body));
     }
     Ok(record)
 }
@@ -88,18 +97,17 @@ pub(super) fn decode_record(mut record: Bytes) -> Result<Vec<Entry>, RecordError
 }
 
 /// Splits a record into values of at most `bytes_max` bytes of it; one, unless the record has a huge entry.
-pub(super) fn split_record(record: &[u8], bytes_max: usize) -> Vec<Vec<u8>> {
-    let chunks = record.chunks(bytes_max);
-    let parts = u16::try_from(chunks.len()).expect("a record has at most some MiB, a part some KiB");
-    chunks
-        .map(|chunk| {
-            let mut value = Vec::with_capacity(chunk.len() + PART_HEADER_BYTES);
-            value.put_u8(RECORD_VERSION);
-            value.put_u16_le(parts);
-            value.put_slice(chunk);
-            value
-        })
-        .collect()
+pub(super) fn split_record(record: Vec<u8>, bytes_max: usize) -> Vec<Vec<u8>> {
+    let mut values = match record.len() <= bytes_max {
+        true => vec![record],
+        false => record.chunks(bytes_max).map(Vec::from).collect(),
+    };
+    let parts = u16::try_from(values.len()).expect("a record has at most some MiB, a part some KiB");
+    let [low, high] = parts.to_le_bytes();
+    for value in &mut values {
+        value.splice(..0, [RECORD_VERSION, low, high]);
+    }
+    values
 }
 
 /// The number of parts and the bytes of one part.
@@ -156,7 +164,7 @@ mod tests {
     #[test]
     fn a_record_survives_being_split_and_joined() {
         let record = encode_record(&entries()).unwrap();
-        let parts = split_record(&record, 64);
+        let parts = split_record(record.clone(), 64);
         assert!(parts.len() > 5);
         let mut joined = Vec::new();
         for part in &parts {

@@ -18,11 +18,11 @@ use planted::{Bug, is_planted};
 
 pub(crate) use self::loading::OpenError;
 pub(super) use self::loading::{check_identity, load, stored_identity, writes};
-use super::codec::{RecordError, encode_record, encode_value, split_record};
+use super::codec::{RecordError, encode_record, encode_value, entry_bytes, split_record};
 use super::keys::{Format, LogKey};
 use super::{Change, keys};
 use crate::codec::CodecError;
-use crate::type_config::{Entry, LogId, payload_bytes};
+use crate::type_config::{Entry, LogId};
 
 /// Bytes of one stored value without its header.
 pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
@@ -39,9 +39,6 @@ const RECORD_ENTRIES_MAX: usize = 4096;
 /// Values of purged records removed with one write, or twice as many as it appends; a record goes as a whole. A purge covers tens of
 /// thousands, and removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
 const VALUES_REMOVED_PER_WRITE: usize = 4;
-
-/// Bytes of each entry that are not its commands.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Two ordered maps of bytes to bytes. Changes are seen at once by the process that makes them, and survive it in their
 /// order, each as a whole or not at all.
@@ -171,7 +168,7 @@ impl<T: Trees> Layout<T> {
             Format::LargeInParts => value_bytes_max(),
             Format::LargeAside | Format::Packed => bytes.len(),
         };
-        let split = split_record(&bytes, part_bytes);
+        let split = split_record(bytes, part_bytes);
         let parts = u16::try_from(split.len()).expect("checked by split_record");
         values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
         self.records.insert(first_index, Record { last_index, parts });
@@ -262,7 +259,7 @@ fn value_bytes_max() -> usize {
 fn record_length(entries: &[Entry], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take(RECORD_ENTRIES_MAX).take_while(|entry| {
-        bytes += payload_bytes(entry) + ENTRY_OVERHEAD_BYTES;
+        bytes += entry_bytes(entry);
         bytes <= bytes_max
     });
     fitting.count().max(1)

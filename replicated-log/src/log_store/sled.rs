@@ -56,7 +56,13 @@ impl Disk for SledDisk {
         if self.write_in_place(changes)? {
             return Ok(());
         }
-        catch_up(&mut self.layout, self.journal.hand_over())?;
+        let mut backlog = self.journal.hand_over();
+        // Entries share a record and its sync with the backlog. A vote does not: after a crash, the journal's might replace it.
+        if let Some(write) = Backlog::of(changes, self.layout.format).filter(|write| write.vote.is_none()) {
+            backlog.extend(write);
+            return catch_up(&mut self.layout, backlog);
+        }
+        catch_up(&mut self.layout, backlog)?;
         self.layout.write(changes)
     }
 

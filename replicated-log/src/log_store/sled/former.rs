@@ -155,7 +155,7 @@ mod tests {
         disk.write(&beside).unwrap();
         for index in 3..40 {
             let record = encode_record(&[entry(index)]).unwrap();
-            for (part, value) in (0..).zip(split_record(&record, 96 << 10)) {
+            for (part, value) in (0..).zip(split_record(record, 96 << 10)) {
                 let tree = &disk.layout.trees.log;
                 tree.insert(keys::log_key(index, part), value).unwrap();
             }

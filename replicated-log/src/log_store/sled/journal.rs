@@ -65,17 +65,39 @@ impl Backlog {
             && number == after + backlog.writes + 1
         {
             let entries = decode_record(entries).map_err(|error| damaged(JOURNAL_FILE, &error.to_string()))?;
-            backlog.add(entries, committed, vote);
+            backlog.extend(Backlog {
+                writes: 1,
+                entries,
+                committed,
+                vote,
+            });
             rest = behind;
         }
         Ok(backlog)
     }
 
-    fn add(&mut self, entries: Vec<Entry>, committed: Option<LogId>, vote: Option<Vote>) {
-        self.writes += 1;
-        self.entries.extend(entries);
-        self.committed = committed.or(self.committed);
-        self.vote = vote.or(self.vote);
+    /// One write, if the journal can express its changes.
+    pub(super) fn of(changes: &[Change], format: Format) -> Option<Self> {
+        let mut write = Backlog {
+            writes: 1,
+            ..Backlog::default()
+        };
+        for change in changes {
+            match change {
+                Change::Append(entries) => write.entries.extend_from_slice(entries),
+                Change::Committed(Some(id)) => write.committed = Some(*id),
+                Change::Vote(vote) if format == Format::Packed => write.vote = Some(*vote),
+                _ => return None,
+            }
+        }
+        Some(write)
+    }
+
+    pub(super) fn extend(&mut self, later: Backlog) {
+        self.writes += later.writes;
+        self.entries.extend(later.entries);
+        self.committed = later.committed.or(self.committed);
+        self.vote = later.vote.or(self.vote);
     }
 
     pub(super) fn into_changes(self) -> Vec<Change> {
@@ -123,16 +145,10 @@ impl Journal {
 
     /// Writes the changes, if they are appends or votes that fit. Says whether it has.
     pub(super) fn append(&mut self, number: u64, changes: &[Change], format: Format) -> io::Result<bool> {
-        let (mut entries, mut committed, mut vote) = (Vec::new(), None, None);
-        for change in changes {
-            match change {
-                Change::Append(more) => entries.extend_from_slice(more),
-                Change::Committed(Some(id)) => committed = Some(*id),
-                Change::Vote(new) if format == Format::Packed => vote = Some(*new),
-                _ => return Ok(false),
-            }
-        }
-        let sizes = || entries.iter().map(payload_bytes);
+        let Some(write) = Backlog::of(changes, format) else {
+            return Ok(false);
+        };
+        let sizes = || write.entries.iter().map(payload_bytes);
         let is_aside = |bytes: &usize| match format {
             Format::LargeInParts => false,
             Format::LargeAside => *bytes > VALUE_BYTES_MAX,
@@ -145,10 +161,12 @@ impl Journal {
         };
         let record: Record = (
             number,
-            committed,
-            encode_record(&entries).map_err(io::Error::other)?.into(),
+            write.committed,
+            encode_record(&write.entries).map_err(io::Error::other)?.into(),
         );
-        let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote)));
+        let record = write
+            .vote
+            .map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote)));
         let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
         let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
@@ -158,7 +176,7 @@ impl Journal {
         self.file.write_all_at(&bytes, offset as u64)?;
         self.offset = Some(offset + bytes.len() - END.len());
         self.sled_bytes = sled_bytes;
-        self.backlog.add(entries, committed, vote);
+        self.backlog.extend(write);
         Ok(true)
     }
 
