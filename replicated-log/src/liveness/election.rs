@@ -5,11 +5,13 @@
 //! asked. Followers that poll at the same time get the same answers and nominate the same one, which campaigns once.
 //!
 //! Voting ahead saves a sync, because the voter's disk writes while the candidate's does. It promises no more than not to vote for
-//! another one in that term: the candidate's request is judged like any other when it comes.
+//! another one in that term: the candidate's request is judged like any other when it comes. A follower that nominates itself
+//! announces that, so that the others vote ahead too.
 
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use openraft::raft::VoteRequest;
 use seams::Peek;
@@ -243,7 +245,7 @@ impl Elector {
         );
         self.back_off();
         if nominee.node_id == node_id {
-            self.campaign(after, is_dead).await;
+            tokio::join!(self.campaign(after, is_dead), self.announce_campaign(after));
         } else {
             tokio::join!(
                 self.nominate(nominee.node_id, after, is_dead),
@@ -272,6 +274,23 @@ impl Elector {
         if let Err(fatal) = self.raft.trigger().elect(false).await {
             tracing::warn!(node_id = self.peers.node_id(), %fatal, "cannot start an election");
         }
+    }
+
+    /// Without this, voters whose timers are a little later would start their syncs only after this replica's.
+    async fn announce_campaign(&self, after: Vote) {
+        let node_id = self.peers.node_id();
+        let Some(vote) = vote_ahead(node_id, after, Some(after)) else {
+            return;
+        };
+        let mut voters = self.status.peek().voters.clone();
+        voters.retain(|voter, _| ![node_id, after.leader_id.voted_for].contains(voter));
+        let timeout = election_time(self.peers.step_time());
+        let announce = |voter| async move {
+            if let Err(error) = self.peers.announce_campaign(voter, vote, timeout).await {
+                tracing::debug!(node_id, voter, %error, "cannot announce a campaign");
+            }
+        };
+        join_all(voters.into_keys().map(announce)).await;
     }
 
     async fn nominate(&self, nominee: NodeId, after: Vote, is_dead: bool) {

@@ -320,6 +320,26 @@ impl Peers {
         reply.await.map(drop)
     }
 
+    /// Lets a voter store `vote` ahead of the campaign. Its reply does not count, because this replica's own vote is not durable yet.
+    pub(crate) async fn announce_campaign(
+        &self,
+        voter: NodeId,
+        vote: Vote,
+        timeout: Duration,
+    ) -> Result<(), PeerError> {
+        let address = self.address_of(voter).unwrap_or_default();
+        let request = proto::VoteRequest {
+            vote: Some(wire::vote(&vote)),
+            last_log_id: self.store().last_log_id().as_ref().map(wire::log_id),
+            leadership_transfer: true,
+        };
+        let reply = bounded(&address, timeout, async {
+            let request = self.sign(request, voter)?;
+            self.client(&address, Lane::Control)?.vote(request).await
+        });
+        reply.await.map(drop)
+    }
+
     /// Makes a new replica remember its cluster.
     pub(crate) async fn adopt(
         &self,
