@@ -21,4 +21,5 @@ mod quorum;
 mod relays;
 mod secrets;
 mod singularity;
+mod write_cost;
 mod zookeeper_clients;

@@ -94,6 +94,13 @@ pub(crate) const JQ: &[Need] = &[Need {
     present: || has("jq"),
 }];
 
+/// Counts the system calls of a write.
+pub(crate) const STRACE: &[Need] = &[Need {
+    what: "strace",
+    packages: &["strace"],
+    present: || shell::quietly(Command::new("strace").arg("-V")),
+}];
+
 /// What the program is built against, and the command with which tests look at its TLS.
 pub(crate) const OPENSSL: &[Need] = &[
     Need {

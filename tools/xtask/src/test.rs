@@ -33,8 +33,8 @@ const MARATHON: &str = "relays::marathon";
 const LONGEST: &str = "kubernetes_nodes";
 /// The program whose tests wait for slow links and disks, and so run several at a time. Their masters keep two cores busy, so it runs alone.
 const MOSTLY_WAITING: &str = "availability";
-/// Three control planes need both cores, so this program runs alone too.
-const CONTROL_PLANES: &str = "kubernetes_clusters";
+/// These run alone too: three control planes need both cores, and other programs would add to the wake-ups that a write is charged with.
+const EXCLUSIVE: [&str; 2] = ["kubernetes_clusters", "write_cost"];
 /// The other test programs that keep a machine busy, the longest first. Beside two of them, masters with their own election timers hardly
 /// keep a leader, so they come when all others have begun.
 const HEAVY: [&str; 4] = [
@@ -214,6 +214,7 @@ fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
     packages::ensure(packages::JQ)?;
+    packages::ensure(packages::STRACE)?;
     packages::ensure(packages::BROWSER)?;
     Ok(vec![
         ("MESORAFT_PYTHON", clients.python),
@@ -293,14 +294,18 @@ fn all_programs() -> Result<Vec<Program>> {
 }
 
 fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tally) -> Result<bool> {
-    let (last, programs): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(CONTROL_PLANES));
+    let is_exclusive = |program: &Program| EXCLUSIVE.iter().any(|name| program.is_named(name));
+    let (exclusive, programs): (Vec<_>, Vec<_>) = programs.into_iter().partition(is_exclusive);
     let (alone, mut others): (Vec<_>, Vec<_>) = programs.into_iter().partition(|it| it.is_named(MOSTLY_WAITING));
     // The longest begins first, so that nobody waits for it at the end; then the light ones, then the heavy ones.
     others.sort_by_key(|program| {
         let heavy = HEAVY.iter().position(|name| program.is_named(name));
         (!program.is_named(LONGEST), heavy)
     });
-    let passed = programs::run(others, &conditions, tally)? & programs::run(last, &conditions, tally)?;
+    let mut passed = programs::run(others, &conditions, tally)?;
+    for program in exclusive {
+        passed &= programs::run(vec![program], &conditions, tally)?;
+    }
     Ok(programs::run(
         alone,
         &Conditions {
