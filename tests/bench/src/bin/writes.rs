@@ -206,7 +206,7 @@ fn print(all: &Rounds, arguments: &Arguments) {
             etcd.map(|etcd| rate(rounds) / rate(etcd)),
             middle(rounds, |it| it.micros),
         );
-        let snapshots: f64 = rounds.iter().map(|it| it.snapshots).sum();
+        let snapshots = (*system != System::Etcd).then(|| rounds.iter().map(|it| it.snapshots).sum::<f64>());
         table.row([
             load.bytes.to_string(),
             load.clients.to_string(),
@@ -218,7 +218,7 @@ fn print(all: &Rounds, arguments: &Arguments) {
                 show(p99(rounds))
             ),
             show(micros),
-            snapshots.to_string(),
+            snapshots.map_or_else(String::new, |count| count.to_string()),
             ratio.map_or_else(String::new, |ratio| format!("{ratio:.2} ×")),
         ]);
         let name = format!("{system:?}, {} bytes, {} clients", load.bytes, load.clients);
@@ -229,7 +229,7 @@ fn print(all: &Rounds, arguments: &Arguments) {
                 verdict(RATE_GOAL, ratio),
             ]);
         }
-        if let Some(etcd) = etcd.filter(|_| snapshots > 0.0) {
+        if let Some(etcd) = etcd.filter(|_| snapshots > Some(0.0)) {
             let goal = format!("{name}: p99 during snapshots ≤ etcd's {} ms", show(p99(etcd)));
             goals.row([&goal, &show(p99(rounds)), verdict(p99(rounds), p99(etcd))]);
         }
