@@ -102,7 +102,7 @@ fn a_fault_that_stays_impossible_does_not_end_the_others() -> Result<()> {
         "--agents=1",
         "--workloads=registers",
         // Only a member that the run has added can be removed.
-        "--faults=clock-skew,remove-member",
+        "--faults=snapshot,remove-member",
         "--faults_per_minute=200",
         &format!("--work_dir={}", folder.path().display()),
     ];
