@@ -17,6 +17,7 @@
 mod arena;
 mod cluster;
 mod config;
+mod deck;
 mod dice;
 mod disks;
 mod faults;

@@ -1,12 +1,8 @@
 //! Draws faults from a seed, begins them, ends them, and writes both down.
 //!
-//! Kinds come from a shuffled deck, so that every one comes up before any comes up much more often than its weight says.
-//! A fault that is not possible at the moment goes back to the end of the deck. A deck whose remaining faults stay impossible is
-//! replaced: otherwise one such kind would end all faults.
-//!
 //! Most faults are over before the liveness check's time to adapt. So once every kind has had its turn, one lasts now and then.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::arena::Arena;
+use super::deck::Deck;
 use super::dice::Dice;
 use super::faults::{self, Begun, FaultError, Lane};
 use crate::fault::FaultKind;
@@ -33,8 +30,6 @@ const UNDISTURBED: Duration = Duration::from_secs(22);
 const LASTING_EVERY: Duration = Duration::from_secs(90);
 /// Pause when no fault was possible.
 const IDLE: Duration = Duration::from_millis(50);
-/// Turns in which every remaining fault was impossible, after which the deck is replaced.
-const STALLS_MAX: u32 = 4;
 
 /// What came of all faults.
 #[derive(Clone, Debug, Default)]
@@ -55,9 +50,7 @@ pub(crate) struct Tally {
 pub(crate) struct Nemesis {
     arena: Arc<Arena>,
     dice: Dice,
-    deck: VecDeque<FaultKind>,
-    /// Turns since the last fault in which every one in the deck was impossible.
-    stalls: u32,
+    deck: Deck,
     kinds: Vec<FaultKind>,
     tally: Arc<Mutex<Tally>>,
     busy: BTreeMap<u64, Lane>,
@@ -72,8 +65,7 @@ impl Nemesis {
         Nemesis {
             arena,
             dice,
-            deck: VecDeque::new(),
-            stalls: 0,
+            deck: Deck::default(),
             kinds,
             tally: Arc::default(),
             busy: BTreeMap::new(),
@@ -136,27 +128,14 @@ impl Nemesis {
         })
     }
 
-    fn refill(&mut self) {
-        let mut deck: Vec<FaultKind> = Vec::new();
-        for kind in &self.kinds {
-            deck.extend(std::iter::repeat_n(*kind, faults::weight(*kind)));
-        }
-        self.dice.shuffle(&mut deck);
-        (self.deck, self.stalls) = (deck.into(), 0);
-    }
-
     /// Begins the first fault of the deck whose lane is free and that is possible now.
     async fn begin_one(&mut self, hold_no_more: &watch::Receiver<bool>) {
-        if self.deck.is_empty() || self.stalls >= STALLS_MAX {
-            self.refill();
-        }
-        let mut impossible = 0;
-        for _ in 0..self.deck.len() {
-            let Some(kind) = self.deck.pop_front() else { return };
+        for _ in 0..self.deck.start_turn(&self.kinds, &mut self.dice) {
+            let Some(kind) = self.deck.draw() else { return };
             let lane = faults::lane(kind);
             let calm = Arc::clone(&self.arena.calm).try_read_owned().ok();
             if !self.is_free(lane) || (calm.is_none() && lane != Lane::Others) {
-                self.deck.push_back(kind);
+                self.deck.postpone(kind);
                 continue;
             }
             let dice = self.dice.split();
@@ -167,19 +146,16 @@ impl Nemesis {
                         let _until_it_has_ended = calm;
                         end.await
                     });
-                    self.stalls = 0;
                     return self.hold(kind, lane, begun, hold_no_more.clone());
                 }
                 Err(FaultError::NotNow(reason)) => {
                     tracing::debug!(%kind, reason, "fault postponed");
                     lock(&self.tally).not_possible.insert(kind, reason);
-                    self.deck.push_back(kind);
-                    impossible += 1;
+                    self.deck.reject(kind);
                 }
                 Err(error) => return note(&self.tally, kind, error),
             }
         }
-        self.stalls += u32::from(impossible == self.deck.len());
         sleep(IDLE).await;
     }
 

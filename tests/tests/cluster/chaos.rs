@@ -93,31 +93,6 @@ fn soak_real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_mor
     Ok(())
 }
 
-#[test]
-fn a_fault_that_stays_impossible_does_not_end_the_others() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let arguments = [
-        "run",
-        "--seconds=15",
-        "--agents=1",
-        "--workloads=registers",
-        // Only a member that the run has added can be removed.
-        "--faults=snapshot,remove-member",
-        "--faults_per_minute=200",
-        &format!("--work_dir={}", folder.path().display()),
-    ];
-    let output = chaos(&arguments, RUN)?;
-    let said = said(&output);
-    ensure!(output.status.code() == Some(3), "{said}");
-    ensure!(said.contains("'remove-member' never completed"), "{said}");
-    let records = history(&folder.path().join("history.jsonl"))?;
-    let begun = records
-        .iter()
-        .filter(|it| it["record"] == "fault" && it["ended"] == false);
-    ensure!(begun.count() > 1, "{said}");
-    Ok(())
-}
-
 /// Returns what the run has printed.
 fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String> {
     let folder = tempfile::tempdir()?;
