@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use openraft::raft::VoteRequest;
 use recurring::RecurringBy;
 use seams::{Peek, Seams};
 use tokio::time::Instant;
@@ -328,11 +329,9 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), PeerError> {
         let address = self.address_of(voter).unwrap_or_default();
-        let request = proto::VoteRequest {
-            vote: Some(wire::vote(&vote)),
-            last_log_id: self.store().last_log_id().as_ref().map(wire::log_id),
-            leadership_transfer: true,
-        };
+        let mut request = VoteRequest::new(vote, self.store().last_log_id());
+        request.leadership_transfer = true;
+        let request = wire::vote_request(&request);
         let reply = bounded(&address, timeout, async {
             let request = self.sign(request, voter)?;
             self.client(&address, Lane::Control)?.vote(request).await
