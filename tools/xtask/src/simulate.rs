@@ -11,6 +11,8 @@ use crate::shell;
 const FOLDER: &str = "chaos/simulation";
 /// Its profile: as fast as a release, with every assertion.
 const PROFILE: &str = "simulation";
+/// The profile of the tests and lints, for which compiling takes longer than running.
+const BOUNDED_PROFILE: &str = "bounded";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=2001", "--seeds=300", "--minutes=1"];
 /// The same with real agents and an operator.
@@ -66,8 +68,8 @@ const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];
 /// What the tests of every change run: some minutes of seeds, always the same ones, and the planted
 /// bugs that few seeds find. Returns how many of these checks passed and failed.
 pub(crate) fn bounded() -> Result<(u64, u64)> {
-    let program = build()?;
-    let unit = shell::succeeds(&mut cargo(&["test", "--quiet", "--profile", PROFILE]))?;
+    let program = build(BOUNDED_PROFILE)?;
+    let unit = shell::succeeds(&mut cargo(&["test", "--quiet", "--profile", BOUNDED_PROFILE]))?;
     let seeds = shell::succeeds(Command::new(&program).arg("many").args(SEEDS))?;
     let lifecycle = shell::succeeds(Command::new(&program).arg("many").args(LIFECYCLE_SEEDS))?;
     let mut planted = shell::succeeds(Command::new(&program).arg("planted").args(CHEAP_SEEDS).args(CHEAP_BUGS))?;
@@ -82,18 +84,18 @@ pub(crate) fn bounded() -> Result<(u64, u64)> {
 
 /// Clippy in that workspace.
 pub(crate) fn clippy() -> [Command; 2] {
-    ["--bins", "--tests"].map(|targets| shell::linting(cargo(&["rustc", "--profile", PROFILE, targets])))
+    ["--bins", "--tests"].map(|targets| shell::linting(cargo(&["rustc", "--profile", BOUNDED_PROFILE, targets])))
 }
 
 /// Compiles all that [`bounded`] runs.
 pub(crate) fn compilation() -> Command {
-    cargo(&["build", "--quiet", "--all-targets", "--profile", PROFILE])
+    cargo(&["build", "--quiet", "--all-targets", "--profile", BOUNDED_PROFILE])
 }
 
 /// Builds the simulator and says where it is.
-fn build() -> Result<PathBuf> {
-    shell::must(&mut cargo(&["build", "--quiet", "--profile", PROFILE]))?;
-    Ok(target().join(PROFILE).join("simulate"))
+fn build(profile: &str) -> Result<PathBuf> {
+    shell::must(&mut cargo(&["build", "--quiet", "--profile", profile]))?;
+    Ok(target().join(profile).join("simulate"))
 }
 
 fn target() -> PathBuf {
@@ -121,7 +123,7 @@ pub(crate) fn simulate(arguments: &[String]) -> Result<bool> {
             "say how many: cargo xtask simulate --seeds=1000 [--seed=1] [--minutes=5], or one: cargo xtask simulate run --seed=1"
         );
     }
-    let program = build()?;
+    let program = build(PROFILE)?;
     let mut command = Command::new(&program);
     let named = arguments
         .first()
