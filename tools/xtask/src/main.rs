@@ -19,6 +19,7 @@ mod planted;
 mod programs;
 mod shell;
 mod simulate;
+mod slow;
 mod test;
 mod tidy;
 mod verify;
@@ -30,9 +31,10 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test [--system] [--tidy] [NAME...]
+  test [--system] [--quick] [--tidy] [NAME...]
                   install what the tests need and run all but the long ones; --system leaves out what `cargo test --workspace`
-                  runs, --tidy adds the lints, NAME selects a test program such as leader_lost
+                  runs, --quick the slowest system tests, --tidy adds the lints, NAME selects a test program such as
+                  leader_lost
   lint            formatting, clippy, licences and the public API
   verify          lints, unit tests and rustdoc
   fix             format and apply clippy's fixes

@@ -23,6 +23,8 @@ use crate::test::Tally;
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Marks everything that a program has started, so that it can be ended with it.
 const MARK: &str = "MESORAFT_TEST_PROGRAM";
+/// Precede the names of the selected tests.
+const SELECTION_FLAGS: [&str; 2] = ["--include-ignored", "--exact"];
 
 /// The folder of the package whose tests start whole clusters.
 pub(crate) const CLUSTER_FOLDER: &str = "tests";
@@ -63,7 +65,7 @@ impl Program {
                 Some((module, _)) if has_modules => format!("{CLUSTER_FOLDER} {module}"),
                 _ => self.name.clone(),
             };
-            let flags = || vec!["--include-ignored".to_owned(), "--exact".to_owned()];
+            let flags = || SELECTION_FLAGS.map(str::to_owned).to_vec();
             parts.entry(name).or_insert_with(flags).push(test.to_owned());
         }
         let part = |(name, selection)| Program {
@@ -72,6 +74,17 @@ impl Program {
             ..self.clone()
         };
         Ok(parts.into_iter().map(part).collect())
+    }
+
+    /// Removes the tests whose names start with `prefix` from the results of [`Program::select`], and returns them.
+    pub(crate) fn remove_tests(programs: &mut Vec<Program>, prefix: &str) -> Vec<String> {
+        let mut removed = Vec::new();
+        for program in programs.iter_mut() {
+            removed.extend(program.selection.extract_if(.., |test| test.starts_with(prefix)));
+        }
+        // Without names, a program would run all of its tests.
+        programs.retain(|program| program.selection != SELECTION_FLAGS);
+        removed
     }
 
     /// Whether it is of this test file.
@@ -346,13 +359,20 @@ mod tests {
             folder: shell::root().join(CLUSTER_FOLDER),
             ..script
         };
-        let parts = program.select(&[]).unwrap();
+        let mut parts = program.select(&[]).unwrap();
         fs::remove_file(program.path).unwrap();
-        let parts: Vec<String> = parts
-            .iter()
-            .map(|it| format!("{}: {}", it.name, it.selection[2..].join(" ")))
-            .collect();
-        assert_eq!(parts, ["tests cluster: cluster::tls::a", "tests tls: tls::a tls::b"]);
+        let tests = |parts: &[Program]| -> Vec<String> {
+            let describe = |it: &Program| format!("{}: {}", it.name, it.selection[2..].join(" "));
+            parts.iter().map(describe).collect()
+        };
+        assert_eq!(
+            tests(&parts),
+            ["tests cluster: cluster::tls::a", "tests tls: tls::a tls::b"]
+        );
+
+        assert_eq!(Program::remove_tests(&mut parts, "tls::a"), ["tls::a"]);
+        assert_eq!(Program::remove_tests(&mut parts, "cluster::"), ["cluster::tls::a"]);
+        assert_eq!(tests(&parts), ["tests tls: tls::b"]);
     }
 
     #[test]

@@ -11,12 +11,14 @@ use anyhow::{Context, Result, ensure};
 
 use crate::programs::{self, CLUSTER_FOLDER, Conditions, Program};
 use crate::tidy::Untidy;
-use crate::{clients, fuzz, hosts, kube, mesos_go, packages, planted, shell, simulate, tidy};
+use crate::{clients, fuzz, hosts, kube, mesos_go, packages, planted, shell, simulate, slow, tidy};
 
 /// Asks for the linters, too.
 const TIDY: &str = "--tidy";
 /// Selects [`Suite::System`].
 const SYSTEM: &str = "--system";
+/// Leaves out the [`slow`] tests.
+const QUICK: &str = "--quick";
 /// The start of the name of every long test.
 const SOAK: &str = "soak_";
 /// Not a test: other tests run it as a child process.
@@ -80,6 +82,14 @@ impl Suite {
     }
 }
 
+/// The tests of one run.
+struct Selection<'a> {
+    suite: Suite,
+    /// The test programs; all if it is empty.
+    names: Vec<&'a str>,
+    is_quick: bool,
+}
+
 /// How many tests passed and failed, counted from the summaries of the test programs.
 #[derive(Default, PartialEq)]
 pub(crate) struct Tally {
@@ -122,16 +132,26 @@ impl fmt::Display for Tally {
     }
 }
 
-/// `test [--system] [--tidy] [NAME...]`. Returns whether everything passed.
+/// `test [--system] [--quick] [--tidy] [NAME...]`. Returns whether everything passed.
 pub(crate) fn test(arguments: &[String]) -> Result<bool> {
     let has = |option| arguments.iter().any(|argument| argument == option);
     let suite = if has(SYSTEM) { Suite::System } else { Suite::All };
-    Ok(run(suite, &names(arguments, &[SYSTEM, TIDY])?, has(TIDY)))
+    let selection = Selection {
+        suite,
+        names: names(arguments, &[SYSTEM, QUICK, TIDY])?,
+        is_quick: has(QUICK),
+    };
+    Ok(run(&selection, has(TIDY)))
 }
 
 /// `soak [NAME...]`. Returns whether everything passed.
 pub(crate) fn soak(arguments: &[String]) -> Result<bool> {
-    Ok(run(Suite::Soak, &names(arguments, &[])?, false))
+    let selection = Selection {
+        suite: Suite::Soak,
+        names: names(arguments, &[])?,
+        is_quick: false,
+    };
+    Ok(run(&selection, false))
 }
 
 /// `zookeeper [FILTER...]`. Returns whether everything passed.
@@ -173,10 +193,10 @@ fn names<'a>(arguments: &'a [String], options: &[&str]) -> Result<Vec<&'a str>> 
         .collect()
 }
 
-fn run(suite: Suite, names: &[&str], with_lints: bool) -> bool {
+fn run(selection: &Selection, with_lints: bool) -> bool {
     let start = Instant::now();
     let mut tally = Tally::default();
-    let passed = run_tests(suite, names, &mut tally);
+    let passed = run_tests(selection, &mut tally);
     let mut untidy = Vec::new();
     if with_lints {
         println!("the tests took {} s", start.elapsed().as_secs());
@@ -239,7 +259,8 @@ fn while_compiling<T>(compilations: &[Command], work: impl FnOnce() -> Result<T>
     })
 }
 
-fn run_tests(suite: Suite, names: &[&str], tally: &mut Tally) -> Result<bool> {
+fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
+    let (suite, names) = (selection.suite, &selection.names);
     // The build of `cargo test --workspace`, with the binary that the clusters run.
     let workspace = shell::cargo(["test", "--workspace", "--no-run", "--quiet"]);
     let others = shell::cargo([&["test", "--no-run", "--quiet"], &OTHER_TARGETS[..]].concat());
@@ -254,6 +275,9 @@ fn run_tests(suite: Suite, names: &[&str], tally: &mut Tally) -> Result<bool> {
     let mut programs = Vec::new();
     for program in all_programs()? {
         programs.extend(program.select(&suite.filter(&program))?);
+    }
+    if selection.is_quick {
+        slow::leave_out(&mut programs)?;
     }
     if !names.is_empty() {
         for name in names {
