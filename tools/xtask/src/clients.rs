@@ -11,8 +11,8 @@
 
 pub(crate) mod collection;
 mod node;
-mod singularity;
-mod toil;
+pub(crate) mod singularity;
+pub(crate) mod toil;
 pub(crate) mod zookeeper;
 
 use std::fs;
@@ -51,21 +51,15 @@ pub(crate) struct Clients {
     pub(crate) python: PathBuf,
     /// The folder that has mesos-framework.
     pub(crate) node_modules: PathBuf,
-    /// The folder that has the jars of Singularity.
-    pub(crate) singularity: PathBuf,
-    /// The interpreter of the environment that has Toil.
-    pub(crate) toil: PathBuf,
     /// The folder that has ZooKeeper and the programs that test the store.
     pub(crate) zookeeper: PathBuf,
 }
 
-/// Makes sure that the clients are installed. Idempotent; a second call does nothing and needs no network.
+/// Makes sure that the clients are installed, except Toil and Singularity. A second call does nothing and needs no network.
 pub(crate) fn install() -> Result<Clients> {
     Ok(Clients {
         python: install_python()?,
         node_modules: node::install()?,
-        singularity: singularity::install()?,
-        toil: toil::install()?,
         zookeeper: zookeeper::install()?,
     })
 }

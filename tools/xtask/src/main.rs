@@ -113,7 +113,8 @@ fn run(arguments: &[String]) -> Result<bool> {
         "clients" => {
             let clients = clients::install()?;
             println!("{}\n{}", clients.python.display(), clients.node_modules.display());
-            println!("{}\n{}", clients.singularity.display(), clients.toil.display());
+            println!("{}", clients::singularity::install()?.display());
+            println!("{}", clients::toil::install()?.display());
             println!("{}", clients.zookeeper.display());
             println!("{}", mesos_go::build()?.display());
             println!("{}", kube::build_for_nodes()?.display());

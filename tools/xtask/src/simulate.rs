@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::shell;
+use crate::{shell, slow};
 
 /// The folder of that workspace.
 const FOLDER: &str = "chaos/simulation";
@@ -67,13 +67,15 @@ const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];
 
 /// What the tests of every change run: some minutes of seeds, always the same ones, and the planted
 /// bugs that few seeds find. Returns how many of these checks passed and failed.
-pub(crate) fn bounded() -> Result<(u64, u64)> {
+pub(crate) fn bounded(is_quick: bool) -> Result<(u64, u64)> {
     let program = build(BOUNDED_PROFILE)?;
     let unit = shell::succeeds(&mut cargo(&["test", "--quiet", "--profile", BOUNDED_PROFILE]))?;
     let seeds = shell::succeeds(Command::new(&program).arg("many").args(SEEDS))?;
     let lifecycle = shell::succeeds(Command::new(&program).arg("many").args(LIFECYCLE_SEEDS))?;
-    let mut planted = shell::succeeds(Command::new(&program).arg("planted").args(CHEAP_SEEDS).args(CHEAP_BUGS))?;
-    for (bug, faults) in BUGS_OF_FAULTS {
+    let is_wanted = |bug: &str| !(is_quick && slow::leaves_out_bug(bug));
+    let bugs = CHEAP_BUGS.iter().filter(|bug| is_wanted(bug));
+    let mut planted = shell::succeeds(Command::new(&program).arg("planted").args(CHEAP_SEEDS).args(bugs))?;
+    for (bug, faults) in BUGS_OF_FAULTS.iter().filter(|(bug, _)| is_wanted(bug)) {
         let mut command = Command::new(&program);
         planted &= shell::succeeds(command.arg("planted").args(CHEAP_SEEDS).args([bug, faults]))?;
     }

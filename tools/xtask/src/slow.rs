@@ -1,36 +1,32 @@
-//! The system tests that `--quick` leaves out, so that CI ends in time on a slow machine.
+//! The system tests and planted bugs that `--quick` leaves out, so that CI ends in time on a slow machine.
 
 use anyhow::{Result, ensure};
 
 use crate::programs::Program;
 
-/// Prefixes of test names. Each group names the tests of its subject that still run.
-const SLOW: &[&str] = &[
-    // Remaining: `addons` creates a cluster and uses it, and `rejections`.
-    "kubernetes_clusters::failures::",
-    "kubernetes_clusters::local::",
-    "kubernetes_clusters::second_year::",
-    // Remaining: `under_fire`, `workloads`, `sharing` and `poor_hosts`.
-    "kubernetes_nodes::contention::",
-    "kubernetes_nodes::leaving::",
-    "kubernetes_nodes::memory::",
-    "kubernetes_nodes::node_ports::",
-    "kubernetes_nodes::pod_tasks::",
-    // Remaining for pods that run as tasks: `kubernetes`.
+/// Prefixes of test names.
+const TESTS: &[&str] = &[
+    // All that run Kubernetes. Compiling it and running them takes longer than all other system tests together.
+    "kubernetes::",
+    "kubernetes_clusters::",
     "kubernetes_machines::",
+    "kubernetes_nodes::",
     "kubernetes_tools::",
-    // Remaining: pymesos, mesos-framework and mesos-go.
+    "tls::apis::kubernetes_",
+    // These bootstrap and boot Debian.
+    "install::",
+    // pymesos, mesos-framework and mesos-go remain.
     "clients::toil::",
     "singularity::",
-    // Remaining: the package, the tarball and the image.
-    "install::the_manual_",
-    // Remaining: chaos runs check that memory and descriptors return.
+    // Chaos runs also check that memory and descriptors return.
     "endurance::tests::",
 ];
+/// The planted bugs that take the simulation dozens of seeds.
+const BUGS: [&str; 3] = ["zk-local-sync", "zk-resend-applied", "cut-damaged-log"];
 
 /// Removes the slow tests from `programs` and prints their names.
 pub(crate) fn leave_out(programs: &mut Vec<Program>) -> Result<()> {
-    for prefix in SLOW {
+    for prefix in TESTS {
         let removed = Program::remove_tests(programs, prefix);
         ensure!(!removed.is_empty(), "{}: no test starts with '{prefix}'", file!());
         for test in removed {
@@ -38,4 +34,13 @@ pub(crate) fn leave_out(programs: &mut Vec<Program>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether a planted bug is left out, which it prints.
+pub(crate) fn leaves_out_bug(bug: &str) -> bool {
+    let is_slow = BUGS.contains(&bug);
+    if is_slow {
+        println!("not run with --quick: planted bug {bug}");
+    }
+    is_slow
 }

@@ -222,8 +222,8 @@ fn run(selection: &Selection, with_lints: bool) -> bool {
 }
 
 /// Installs and builds what the tests run besides the product. Returns the variables that tell them where it is.
-fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
-    if suite == Suite::Soak {
+fn other_programs(selection: &Selection) -> Result<Vec<(&'static str, PathBuf)>> {
+    if selection.suite == Suite::Soak {
         kube::build_for_specifications()?;
     }
     let clients = clients::install()?;
@@ -231,20 +231,26 @@ fn other_programs(suite: Suite) -> Result<Vec<(&'static str, PathBuf)>> {
     packages::ensure(packages::ZOOKEEPER_CLIENT)?;
     packages::ensure(packages::PACKAGING)?;
     packages::ensure(packages::SERVERS)?;
+    packages::ensure(packages::NODES)?;
     packages::ensure(packages::NETWORK)?;
     packages::ensure(packages::CURL)?;
     packages::ensure(packages::JQ)?;
     packages::ensure(packages::STRACE)?;
     packages::ensure(packages::BROWSER)?;
-    Ok(vec![
+    let mut variables = vec![
         ("MESORAFT_PYTHON", clients.python),
         ("MESORAFT_NODE_MODULES", clients.node_modules),
-        ("MESORAFT_SINGULARITY", clients.singularity),
-        ("MESORAFT_TOIL_PYTHON", clients.toil),
         ("MESORAFT_ZOOKEEPER", clients.zookeeper),
         ("MESORAFT_MESOS_GO", mesos_go::build()?),
-        ("MESORAFT_KUBE", kube::build_for_nodes()?),
-    ])
+    ];
+    if !selection.is_quick {
+        variables.extend([
+            ("MESORAFT_SINGULARITY", clients::singularity::install()?),
+            ("MESORAFT_TOIL_PYTHON", clients::toil::install()?),
+            ("MESORAFT_KUBE", kube::build_for_nodes()?),
+        ]);
+    }
+    Ok(variables)
 }
 
 /// Does `work` while the commands compile with what it leaves of the processors: downloads and clusters mostly wait.
@@ -264,7 +270,7 @@ fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
     // The build of `cargo test --workspace`, with the binary that the clusters run.
     let workspace = shell::cargo(["test", "--workspace", "--no-run", "--quiet"]);
     let others = shell::cargo([&["test", "--no-run", "--quiet"], &OTHER_TARGETS[..]].concat());
-    let mut environment = while_compiling(&[workspace, others], || other_programs(suite))?;
+    let mut environment = while_compiling(&[workspace, others], || other_programs(selection))?;
     environment.push(("MESORAFT_BIN", shell::target().join("debug/mesoraft")));
     let conditions = Conditions {
         at_once: AT_ONCE,
@@ -296,7 +302,7 @@ fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
         }
         Suite::All | Suite::System => (
             while_compiling(&[simulate::compilation()], || run_programs(programs, conditions, tally))?,
-            vec![planted::by_unit_tests()?, simulate::bounded()?],
+            vec![planted::by_unit_tests()?, simulate::bounded(selection.is_quick)?],
         ),
     };
     for (held, broken) in checks {

@@ -27,7 +27,7 @@ const JARS: [(&str, &str, &str); 2] = [
 ];
 
 /// Makes sure that the jars are in `target/clients/singularity`; returns that folder.
-pub(super) fn install() -> Result<PathBuf> {
+pub(crate) fn install() -> Result<PathBuf> {
     packages::ensure(packages::JAVA)?;
     let folder = shell::target().join("clients/singularity");
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;

@@ -10,7 +10,7 @@ use super::pip;
 use crate::shell;
 
 /// Makes sure that Toil is installed in `target/clients/toil`; returns the interpreter of its environment.
-pub(super) fn install() -> Result<PathBuf> {
+pub(crate) fn install() -> Result<PathBuf> {
     let list = shell::root().join("tests/clients/toil.txt");
     let requirements = fs::read(&list).with_context(|| format!("cannot read {}", list.display()))?;
     let folder = shell::target().join("clients/toil");
