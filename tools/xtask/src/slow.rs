@@ -13,7 +13,7 @@ const TESTS: &[&str] = &[
     "kubernetes_nodes::",
     "kubernetes_tools::",
     "tls::apis::kubernetes_",
-    // These bootstrap and boot Debian.
+    // These need a bootstrapped Debian, and the packages.
     "install::",
     // pymesos, mesos-framework and mesos-go remain.
     "clients::toil::",
