@@ -249,7 +249,7 @@ impl Book {
         let tasks: Vec<(String, String)> = self.task_index.keys().cloned().collect();
         let is_gone = config.mark_gone.unwrap_or(false);
         let grace = config.max_grace_period;
-        self.drain = Some(config);
+        (self.drain, self.is_drain_current) = (Some(config), true);
         self.save_agent();
         for (framework, task) in tasks {
             let Some(known) = self.frameworks.get(&framework) else {
@@ -290,6 +290,14 @@ impl Book {
     fn has_unfinished_tasks(&self) -> bool {
         let mut runs = self.frameworks.values().flat_map(|known| known.executors.values());
         runs.any(|run| !run.is_abandoned && !run.all_terminal())
+    }
+
+    /// Masters repeat a drain at each reregistration. A launch without that means that they have declared the remaining tasks lost,
+    /// and that the agent was reactivated. The kills continue.
+    pub(super) fn end_obsolete_drain(&mut self) {
+        if self.is_connected && !self.is_drain_current && self.drain.take().is_some() {
+            self.save_agent();
+        }
     }
 
     /// The drain is over when the last task has ended. No message announces a reactivation, so the drain must not wait

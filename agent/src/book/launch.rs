@@ -167,6 +167,7 @@ impl Book {
                 for task in &launch.tasks {
                     self.close_former(&framework_id, &task.task_id.value);
                 }
+                self.end_obsolete_drain();
                 self.denial(&launch, &framework_id)
                     .or_else(|| self.check(&launch, &framework_id))
             }

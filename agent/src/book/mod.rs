@@ -97,6 +97,8 @@ pub(crate) struct Book {
     /// Changes with the resources; launches made for another version are refused.
     resource_version: Bytes,
     drain: Option<DrainConfig>,
+    /// Whether a master has sent the drain since this agent last asked to reregister.
+    is_drain_current: bool,
     /// Whether a master has (re)registered this agent: only then are updates sent.
     is_connected: bool,
     /// From the first report to a master until its answer: exits of executors, which that master would ignore for now.
@@ -150,6 +152,7 @@ impl Book {
             operations: operations::Operations::default(),
             resource_version,
             drain: None,
+            is_drain_current: false,
             is_connected: false,
             held_exits: None,
             frameworks: BTreeMap::new(),

@@ -35,6 +35,7 @@ impl Book {
     pub(crate) fn registration(&mut self) -> (&'static str, Vec<u8>) {
         use prost::Message as _;
         self.held_exits.get_or_insert_default();
+        self.is_drain_current = false;
         if self.info.id.is_some() {
             (messages::REREGISTER, self.reregister_message().encode_to_vec())
         } else {

@@ -242,6 +242,23 @@ async fn a_rejected_launch_does_not_run_when_it_is_repeated_after_the_cause_has_
 }
 
 #[tokio::test]
+async fn a_drain_rejects_launches_after_a_reregistration_only_if_the_master_repeats_it() {
+    for (is_repeated, state) in [(true, TaskState::TaskLost), (false, TaskState::TaskStarting)] {
+        let mut agent = Stored::new();
+        agent.run_custom("slow", TaskState::TaskRunning);
+        agent.book.drain(DrainConfig::default());
+        agent.settle();
+        agent.book.registration();
+        if is_repeated {
+            agent.book.drain(DrainConfig::default());
+        }
+        agent.book.registered(AGENT);
+        agent.book.run_task(command("t"));
+        assert_eq!(agent.settle(), [status("t", state)]);
+    }
+}
+
+#[tokio::test]
 async fn an_idle_executor_does_not_keep_a_drain_in_force() {
     let mut agent = Stored::new();
     agent.run_custom("t", TaskState::TaskRunning);

@@ -32,6 +32,7 @@ pub const FEATURES: &[Feature] = &[
     CLUSTER_SETTINGS,
     RESOURCE_PROVIDERS,
     PACKED_RECORDS,
+    RESUMED_DRAINS,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -98,6 +99,12 @@ pub const RESOURCE_PROVIDERS: Feature = Feature {
 pub const PACKED_RECORDS: Feature = Feature {
     since: 11,
     name: "packed log records",
+};
+
+/// A drained agent is draining again if it reregisters with tasks that the masters had declared lost.
+pub(crate) const RESUMED_DRAINS: Feature = Feature {
+    since: 12,
+    name: "drains that resume when lost tasks return",
 };
 
 /// The version up to which this program can do everything.

@@ -8,6 +8,7 @@ use crate::command::{CommandKind, DrainAgent};
 use crate::ids::AgentId;
 use crate::outcome::{Outcome, Rejection};
 use crate::registry::{Deactivation, Drain, Registry};
+use crate::version::RESUMED_DRAINS;
 
 impl Registry {
     pub(super) fn drain_agent(&mut self, command: &DrainAgent, changes: &mut Changes) -> Result<Outcome, Rejection> {
@@ -49,11 +50,27 @@ impl Registry {
             self.let_go(agent_id, info, changes);
             return;
         }
+        self.set_drained(&deactivation, true, changes);
+    }
+
+    /// A drain does not wait for tasks that were lost with the agent's connection, but the agent may return with them. It rejects
+    /// launches until it has killed them, so it must not be reactivated before.
+    pub(super) fn resume_drain(&mut self, agent_id: &AgentId, changes: &mut Changes) {
+        if self.has(RESUMED_DRAINS)
+            && let Some(deactivation) = self.deactivation(agent_id).cloned()
+            && deactivation.drain.is_some_and(|drain| drain.is_done)
+            && self.tasks_of_agent(agent_id).any(|task| !task.is_terminal())
+        {
+            self.set_drained(&deactivation, false, changes);
+        }
+    }
+
+    fn set_drained(&mut self, deactivation: &Deactivation, is_done: bool, changes: &mut Changes) {
         self.put_deactivation(Deactivation {
-            drain: Some(Drain { is_done: true, ..drain }),
-            ..Deactivation::clone(&deactivation)
+            drain: deactivation.drain.map(|drain| Drain { is_done, ..drain }),
+            ..deactivation.clone()
         });
-        self.tell_of_agent(agent_id, changes);
+        self.tell_of_agent(&deactivation.agent_id, changes);
     }
 
     /// The agents whose last task or operation the command may have ended.

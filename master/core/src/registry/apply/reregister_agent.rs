@@ -75,6 +75,7 @@ impl Registry {
             };
             self.end_unreachable_tasks(agent_id, verdict, changes);
         }
+        self.resume_drain(agent_id, changes);
         changes.effect(Effect::AgentTotalChanged {
             agent_id: agent_id.clone(),
         });

@@ -24,7 +24,7 @@ fn unreachable(agent: &AgentId) -> MarkAgentUnreachable {
     }
 }
 
-fn returns(agent: &AgentId, from: ReturnsFrom, tasks: &[v1::Task]) -> ReregisterAgent {
+pub(super) fn returns(agent: &AgentId, from: ReturnsFrom, tasks: &[v1::Task]) -> ReregisterAgent {
     ReregisterAgent {
         agent_id: agent.clone(),
         returns_from: from,
@@ -38,7 +38,7 @@ fn returns(agent: &AgentId, from: ReturnsFrom, tasks: &[v1::Task]) -> Reregister
     }
 }
 
-fn reported(framework: &FrameworkId, agent: &AgentId, id: &str, state: TaskState) -> v1::Task {
+pub(super) fn reported(framework: &FrameworkId, agent: &AgentId, id: &str, state: TaskState) -> v1::Task {
     v1::Task {
         name: "n".to_owned(),
         task_id: v1::TaskId { value: id.to_owned() },

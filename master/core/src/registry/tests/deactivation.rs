@@ -4,18 +4,20 @@ use proto::v1::TaskState::{TaskDropped, TaskGoneByOperator, TaskKilled, TaskLost
 use proto::v1::framework_info::capability::Type::PartitionAware;
 use proto::v1::task_status::Reason;
 
+use super::agents::{reported, returns};
 use super::forwarded;
 use crate::command::{
-    AdmitAgent, AgentRemoval, DeactivateAgent, DrainAgent, FrameworkRemoval, MarkAgentGone, MarkAgentUnreachable,
-    ReactivateAgent, RemoveAgent, RemoveFramework, ReregisterAgent, ReturnsFrom,
+    AdmitAgent, AgentRemoval, DeactivateAgent, DrainAgent, FrameworkRemoval, LoseTasks, MarkAgentGone,
+    MarkAgentUnreachable, ReactivateAgent, RemoveAgent, RemoveFramework, ReregisterAgent, ReturnsFrom,
 };
 use crate::effect::Effect;
 use crate::event::Event;
-use crate::fixture::{Fixture, MASTER_PID, understanding};
+use crate::fixture::{Fixture, MASTER_PID, raise_version, understanding};
 use crate::ids::{AgentId, FrameworkId};
 use crate::outcome::{Applied, Outcome, Rejection};
 use crate::registry::Drain;
 use crate::timestamp::Timestamp;
+use crate::version::RESUMED_DRAINS;
 
 /// An agent that can be drained, with a running task `t` of a partition-aware framework.
 fn busy() -> (Fixture, FrameworkId, AgentId) {
@@ -117,6 +119,31 @@ fn a_drain_ends_with_its_framework_too() {
         reason: FrameworkRemoval::Teardown,
     });
     assert_eq!(is_done(&fixture, &agent), Some(true));
+}
+
+#[test]
+fn a_drain_resumes_when_its_agent_returns_with_a_lost_task() {
+    for (version, resumes) in [(RESUMED_DRAINS.since - 1, false), (RESUMED_DRAINS.since, true)] {
+        let (mut fixture, framework, agent) = busy();
+        fixture.apply(raise_version(version));
+        fixture.apply(drain(&agent, false));
+        fixture.apply(LoseTasks {
+            agent_id: agent.clone(),
+            tasks: vec![(framework.clone(), "t".into())],
+            executors: Vec::new(),
+            state: TaskLost,
+            reason: Reason::AgentDisconnected,
+            message: String::new(),
+        });
+        assert_eq!(is_done(&fixture, &agent), Some(true));
+
+        let task = reported(&framework, &agent, "t", TaskRunning);
+        let applied = fixture.apply(returns(&agent, ReturnsFrom::Admitted, &[task]));
+        assert_eq!(is_done(&fixture, &agent), Some(!resumes));
+        assert_eq!(shown(&applied).len(), usize::from(resumes));
+        end(&mut fixture, &framework, &agent);
+        assert_eq!(is_done(&fixture, &agent), Some(true));
+    }
 }
 
 #[test]
