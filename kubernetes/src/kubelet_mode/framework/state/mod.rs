@@ -339,7 +339,7 @@ impl State {
     fn connection(&mut self, is_subscribed: bool) {
         (self.is_subscribed, self.is_confirmed, self.audited_at) = (is_subscribed, false, None);
         self.is_reconciled = is_subscribed && self.knows_tasks;
-        self.placements.owes_nudge = true;
+        self.placements.untracked_since = Some(self.now);
         self.offers = offers::Offers::default();
         self.pauses = Pauses::default();
         if self.knows_tasks {

@@ -29,6 +29,8 @@ const BIND_PATIENCE: Duration = Duration::from_secs(15);
 /// back-off is 10 s.
 const FORGET: Duration = Duration::from_secs(20);
 const NUDGE_INTERVAL: Duration = Duration::from_millis(500);
+/// kube-scheduler's default `podMaxInUnschedulablePodsDuration`, after which it retries a pod by itself.
+const SCHEDULER_RETRY: Duration = Duration::from_secs(300);
 /// How long offers are kept after a placement, for the next pod of a burst.
 const BUSY: Duration = Duration::from_millis(500);
 /// How long a burst waits for a new master or new offers. Otherwise its whole queue would be refused and back off.
@@ -119,8 +121,9 @@ pub(super) struct Placements {
     /// With their time of arrival, as are the next.
     filters: Vec<(Filter, Instant)>,
     pub(super) binds: Vec<(Bind, Instant)>,
-    /// kube-scheduler may have put pods aside that are not known here.
-    pub(super) owes_nudge: bool,
+    /// Since when kube-scheduler may have put pods aside that are not known here.
+    pub(super) untracked_since: Option<Instant>,
+    nudged_at: Option<Instant>,
     nudges: usize,
     /// When a pod of each role last passed `filter`.
     placed_at: BTreeMap<String, Instant>,
@@ -374,7 +377,11 @@ impl State {
                 .pods
                 .get(uid)
                 .map_or(self.now < waiting.asked_at + FORGET, |pod| pod.node.is_none());
-            is_pending && waiting.expected_since.is_none_or(|since| self.now < since + FORGET)
+            let is_overdue = waiting.expected_since.is_some_and(|since| self.now >= since + FORGET);
+            if is_pending && is_overdue {
+                self.placements.untracked_since = Some(self.now);
+            }
+            is_pending && !is_overdue
         });
         let claimed = self.claimed_rooms();
         let offering = self
@@ -393,7 +400,7 @@ impl State {
             .chain(foreign.map(|(name, _)| name))
             .collect();
         let (preemptors, mut by_shape) = (self.preemptors(), BTreeMap::new());
-        let mut is_due = self.placements.owes_nudge;
+        let mut is_due = false;
         for waiting in waiting.values_mut().filter(|waiting| waiting.is_refused) {
             let fits = |node: &&String| waiting.nodes.contains(*node) && self.fits(&waiting.pod, node, &claimed);
             let fits = match preemptors.contains(&waiting.pod.id.uid) {
@@ -410,6 +417,7 @@ impl State {
             is_due |= waiting.expected_since.is_some();
         }
         self.placements.waiting = waiting;
+        is_due |= self.is_reminder_due();
         // kube-scheduler passes over events of a node whose taints keep the pod away, so the nodes take turns.
         let ours = self
             .stored_nodes
@@ -417,11 +425,25 @@ impl State {
             .filter(|name| is_due && self.standing(name).is_usable());
         let ours: Vec<&String> = ours.collect();
         if !ours.is_empty() && self.pauses.allow("nudge", "", self.now + NUDGE_INTERVAL) {
-            self.placements.owes_nudge = false;
+            self.placements.nudged_at = Some(self.now);
             self.placements.nudges += 1;
             self.actions
                 .push(Action::Nudge(ours[self.placements.nudges % ours.len()].clone()));
         }
+    }
+
+    /// Whether to nudge for pods that a former process has refused, or that this one has forgotten. A nudge can fail, or go to a node
+    /// that the pod does not tolerate, so it is repeated. The backoff is for pods that are pending for other reasons.
+    fn is_reminder_due(&self) -> bool {
+        let placements = &self.placements;
+        let Some(since) = placements.untracked_since else {
+            return false;
+        };
+        let Some(last) = placements.nudged_at.filter(|at| *at >= since) else {
+            return true;
+        };
+        let is_untracked = |pod: &Facts| pod.is_pending() && !placements.waiting.contains_key(&pod.id.uid);
+        (last + (last - since) / 4..since + SCHEDULER_RETRY).contains(&self.now) && self.pods.values().any(is_untracked)
     }
 
     pub(super) fn answer_binds(&mut self) {

@@ -453,6 +453,28 @@ fn a_refused_pod_is_not_forgotten_when_its_offer_goes_before_the_scheduler_comes
 }
 
 #[test]
+fn nudges_are_repeated_with_backoff_while_a_pending_pod_is_not_tracked() {
+    let nudges_within = |world: &mut World, seconds| {
+        let is_nudged = |_: &u32| {
+            world.take(&Step::Wait(1));
+            world.under_way.iter().any(|action| matches!(action, Action::Nudge(_)))
+        };
+        (0..seconds).filter(is_nudged).count()
+    };
+    // The process that refused the pod is gone, or kube-scheduler does not come for its offer.
+    for cause in [Step::FrameworkDies, Step::Offer] {
+        let mut world = World::new();
+        assert!(nudges_within(&mut world, 400) <= 1, "no pod is pending");
+        world.take(&Step::Create);
+        ask(&mut world);
+        world.repeat(&[Step::Wait(1), cause], 1);
+        nudges_within(&mut world, 40);
+        assert!((5..20).contains(&nudges_within(&mut world, 300)));
+        assert_eq!(nudges_within(&mut world, 100), 0);
+    }
+}
+
+#[test]
 fn an_offer_that_always_comes_after_the_filter_is_held_until_the_scheduler_is_back() {
     let mut world = World::new();
     world.repeat(&[Step::Create, Step::Wait(4), Step::Wait(1)], 1);
