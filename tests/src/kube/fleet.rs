@@ -346,3 +346,20 @@ impl Fleet {
         Ok(std::fs::remove_dir_all(&self.folder)?)
     }
 }
+
+/// Saves what Kubernetes and the masters know, which the logs of a failed test do not show.
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        if !self.local.is_running() {
+            return;
+        }
+        let objects = ["pods", "nodes", "events"].map(|kind| (kind, self.api.get(&format!("/api/v1/{kind}"))));
+        for (name, list) in objects.into_iter().chain([("tasks", tasks().map(Value::from))]) {
+            let file = self.folder.join(format!("{name}.json"));
+            match list.and_then(|list| Ok(std::fs::write(&file, format!("{list:#}"))?)) {
+                Ok(()) => eprintln!("saved {}", file.display()),
+                Err(error) => eprintln!("cannot save the {name}: {error:#}"),
+            }
+        }
+    }
+}

@@ -62,7 +62,12 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
     fleet.api.apply(&rolling)?;
     for round in 0..ROUNDS {
         eventually("the update goes on", || {
-            ensure!(uids(&fleet.api.pods("rolling")?).difference(&uids(&old)).count() > 4 * round);
+            let pods = fleet.api.pods("rolling")?;
+            ensure!(
+                uids(&pods).difference(&uids(&old)).count() > 4 * round,
+                "{}",
+                examine_unready(&fleet, &pods)?
+            );
             Ok(())
         })?;
         match leading()? {
@@ -84,12 +89,13 @@ fn pods_and_open_sessions_outlive_masters_frameworks_agents_and_kubelets() -> Re
     }
 
     eventually("the update finishes", || {
-        let (pods, old) = (fleet.api.pods("rolling")?, uids(&old));
-        let is_done = |pod: &&Value| is_ready(pod) && !old.contains(text(&pod["metadata"]["uid"]));
-        match pods.iter().find(|pod| !is_done(pod)) {
-            Some(pod) => bail!("{}", describe(&fleet, pod)?),
-            None => Ok(()),
-        }
+        let pods = fleet.api.pods("rolling")?;
+        ensure!(
+            pods.iter().all(is_ready) && uids(&pods).is_disjoint(&uids(&old)),
+            "{}",
+            examine_unready(&fleet, &pods)?
+        );
+        Ok(())
     })?;
     let (after, new) = (fleet.ready("steady", PODS_EACH)?, fleet.ready("rolling", PODS_EACH)?);
     ensure!(uids(&after) == uids(&steady), "untouched pods were replaced");
@@ -131,22 +137,43 @@ fn ready_with_one_shim(fleet: &Fleet, app: &str) -> Result<Vec<Value>> {
     })
 }
 
+/// Describes the pods that hold up the update, and deletes those that containerd will never start, as an operator would.
+///
+/// After a restart, containerd can keep the name of a container reserved, and then rejects each of the kubelet's attempts (its issue
+/// 10515). That happens with or without Mesos. Any other pod that stays stuck fails the test.
+fn examine_unready(fleet: &Fleet, pods: &[Value]) -> Result<String> {
+    let events = fleet
+        .api
+        .get("/api/v1/namespaces/default/events?fieldSelector=type%3DWarning")?;
+    let mut descriptions = Vec::new();
+    for pod in pods.iter().filter(|pod| !is_ready(pod)) {
+        let description = describe(pod, items(&events["items"]));
+        let is_rejected = ["container", "sandbox"]
+            .iter()
+            .any(|kind| description.contains(&format!("failed to reserve {kind} name")));
+        if is_rejected && pod["metadata"]["deletionTimestamp"].is_null() {
+            println!("deleting a pod: {description}");
+            fleet.kubectl(&format!("delete pod --wait=false {}", text(&pod["metadata"]["name"])))?;
+        }
+        descriptions.push(description);
+    }
+    Ok(descriptions.join("\n"))
+}
+
 /// Why a pod is not ready or not gone, in a few lines.
-fn describe(fleet: &Fleet, pod: &Value) -> Result<String> {
+fn describe(pod: &Value, warnings: &[Value]) -> String {
     let (metadata, status) = (&pod["metadata"], &pod["status"]);
     let name = text(&metadata["name"]);
-    let events = fleet.api.get(&format!(
-        "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name%3D{name}"
-    ))?;
-    let events: Vec<_> = items(&events["items"]).iter().map(|it| text(&it["message"])).collect();
-    Ok(format!(
+    let events = warnings.iter().filter(|it| it["involvedObject"]["name"] == name);
+    let events: Vec<_> = events.map(|it| text(&it["message"])).collect();
+    format!(
         "{name} on {} is {}, deleted at {}: {}\n{}",
         pod["spec"]["nodeName"],
         status["phase"],
         metadata["deletionTimestamp"],
         status["containerStatuses"][0]["state"],
         events[events.len().saturating_sub(5)..].join("\n")
-    ))
+    )
 }
 
 /// The status port of the process that leads and is subscribed.
