@@ -347,6 +347,7 @@ impl Service {
                     let mut record = Record::new(request, saved.spec, saved.secrets, release.clone());
                     (record.next_secrets, record.state.rotation) = (saved.next_secrets, saved.state.rotation);
                     (record.restored_keys, record.api_port) = (saved.restored_keys, saved.api_port);
+                    record.quota_share = saved.quota_share;
                     self.admit(record, records)?
                 }
             };

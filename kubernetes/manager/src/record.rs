@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::component::protocol::Snapshot;
 use crate::pki::{Keyring, Secrets};
 use crate::programs::Release;
-use crate::sizing::Size;
+use crate::sizing::{QuotaShare, Size};
 use crate::state::State;
 use crate::store::keys::{Key, Keys};
 
@@ -50,6 +50,8 @@ pub(crate) struct Record {
     /// The record is from 0.3.0, and its database has not been compared with the derived quota yet.
     #[serde(default)]
     pub(crate) has_former_quota: bool,
+    #[serde(default)]
+    pub(crate) quota_share: QuotaShare,
 }
 
 /// The role of the reservations. Pods cannot take those of a subrole, but the quota of their role covers it.
@@ -71,6 +73,7 @@ impl Record {
             next_secrets: None,
             restored_keys: Vec::new(),
             has_former_quota: false,
+            quota_share: QuotaShare::Eighth,
             spec,
             secrets,
             api_port: 0,
@@ -193,6 +196,7 @@ mod tests {
         let record = Record::decode(&[vec![1], encrypted].concat(), &keys).unwrap();
         assert_eq!(record.control_plane_role, "web/control-plane");
         assert_eq!(record.state.members[0].size.memory_mb, 4096);
+        assert_eq!(Size::of(&record.spec).quota_mb(record.quota_share), 1024);
         assert!(record.encryption_keys() == [("1".to_owned(), Key([7; 32]).derive("Secrets"))]);
         assert!(record.has_former_quota && Record::decode(&record.encode(&keys).unwrap(), &keys).unwrap() == record);
     }

@@ -12,6 +12,16 @@ pub(crate) const LIMIT_FACTOR_MAX: u32 = 16;
 /// The largest database that etcd recommends.
 const QUOTA_MB_MAX: u64 = 8192;
 
+/// The part of a member's memory that etcd's database may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum QuotaShare {
+    /// For clusters that 0.4.0 or an earlier release created. A lower quota could make them or their backups read-only.
+    #[default]
+    Quarter,
+    /// An API server caches every object, and holds several more copies while it lists them from etcd again.
+    Eighth,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) millicpus: u64,
@@ -80,10 +90,13 @@ impl Size {
         self.memory_mb * 2 / 3
     }
 
-    /// The API server holds every object in memory. The disk also needs room for the log, and for a second copy of the
-    /// database during a defragmentation.
-    pub(crate) fn quota_mb(self) -> u64 {
-        QUOTA_MB_MAX.min(self.memory_mb.min(self.disk_mb) / 4)
+    /// The disk also needs room for the log, and for a second copy of the database during a defragmentation.
+    pub(crate) fn quota_mb(self, share: QuotaShare) -> u64 {
+        let of_memory = match share {
+            QuotaShare::Quarter => self.memory_mb / 4,
+            QuotaShare::Eighth => self.memory_mb / 8,
+        };
+        QUOTA_MB_MAX.min(of_memory).min(self.disk_mb / 4)
     }
 
     /// etcd keeps this many entries of up to 1.5 MB in memory, and reads as many when it starts. Its own defaults, 5,000
@@ -98,8 +111,8 @@ impl Size {
     }
 
     /// At about 1 KB each, the events of their hour of life fill a quarter of the quota.
-    pub(crate) fn events_per_second(self) -> u64 {
-        self.quota_mb() / 16
+    pub(crate) fn events_per_second(self, share: QuotaShare) -> u64 {
+        self.quota_mb(share) / 16
     }
 }
 

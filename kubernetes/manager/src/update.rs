@@ -119,7 +119,10 @@ fn check(record: &Record, new: &Spec, records: &[Record], observed: &Observed) -
         validate::beside(new, &other.spec)?;
     }
     let used_mb = observed.databases().map(|it| it.used_mb).max().unwrap_or(0);
-    let (old_quota, quota) = (Size::of(&record.spec).quota_mb(), Size::of(new).quota_mb());
+    let (old_quota, quota) = (
+        Size::of(&record.spec).quota_mb(record.quota_share),
+        Size::of(new).quota_mb(record.quota_share),
+    );
     anyhow::ensure!(
         quota >= old_quota || used_mb <= quota * 3 / 4,
         "etcd has {used_mb} MB in use, and members of this size have a quota of {quota} MB"

@@ -90,7 +90,7 @@ fn anonymous_mb(machine: &Machine, program: &str) -> Option<u64> {
     Some(kilobytes.parse::<u64>().ok()? >> 10)
 }
 
-/// Runs a load, after which the cluster must be healthy without any etcd having restarted. Prints the peaks in MB.
+/// Runs a load, after which the cluster must be healthy without a restart of etcd or a kill for memory. Prints the peaks in MB.
 fn survives(cluster: &Loaded, name: &str, load: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let machines = &cluster.fleet.machines;
     let pids = |program| Vec::from_iter(machines.iter().flat_map(|it| it.processes(program)));
@@ -130,6 +130,11 @@ fn survives(cluster: &Loaded, name: &str, load: impl FnOnce() -> Result<()> + Se
     );
     cluster.recovers(name)?;
     ensure!(pids("etcd") == etcds, "etcd has restarted during {name}");
+    let details = cluster.fleet.status("prod")?["details"].take();
+    ensure!(
+        peaks["kills"] == 0 && details["memory_kills"] == 0,
+        "a program was killed for memory during {name}: {details}"
+    );
     Ok(())
 }
 

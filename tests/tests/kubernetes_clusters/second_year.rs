@@ -33,7 +33,7 @@ fn update(fleet: &Fleet) -> Result<()> {
     operate(fleet, grow)?;
     let details = fleet.status("prod")?["details"].take();
     ensure!(
-        details["databases"][0]["quota_mb"] == 875 && details["warnings"] == json!([]),
+        details["databases"][0]["quota_mb"] == 437 && details["warnings"] == json!([]),
         "{details}"
     );
     ensure!(json!(fleet.agents()?).to_string().contains("9216"));
@@ -78,7 +78,7 @@ fn a_cluster_serves_every_client_and_survives_an_upgrade_a_restore_a_busy_client
         let details = fleet.status("prod")?["details"].take();
         let used_mb = details["databases"][0]["used_mb"].as_u64();
         ensure!(
-            details["memory_kills"] == 0 && used_mb.is_some_and(|it| it < 500),
+            details["memory_kills"] == 0 && used_mb.is_some_and(|it| it < 250),
             "{details}"
         );
         Ok(())

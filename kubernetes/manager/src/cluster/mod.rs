@@ -189,7 +189,7 @@ impl Driver {
         }
         next.api_names.extend(names);
         if std::mem::take(&mut next.has_former_quota) {
-            let quota_mb = Size::of(&record.spec).quota_mb();
+            let quota_mb = Size::of(&record.spec).quota_mb(record.quota_share);
             // An upgrade of the managers must not make a large cluster read-only. The operator's own flags come later.
             if quota_mb < DEFAULT_QUOTA_MB && observed.databases().any(|database| database.used_mb > quota_mb / 2) {
                 let flags = next.spec.flags.entry(Component::Etcd.to_string()).or_default();

@@ -149,7 +149,7 @@ impl Builder<'_> {
         self.flag("listen-metrics-urls", "http://127.0.0.1:2381");
         self.flag("feature-gates", "InitialCorruptCheck=true");
         self.flag("watch-progress-notify-interval", "5s");
-        self.flag("quota-backend-bytes", size.quota_mb() << 20);
+        self.flag("quota-backend-bytes", size.quota_mb(record.quota_share) << 20);
         self.flag("snapshot-count", size.log_entries());
         self.flag("snapshot-catchup-entries", size.log_entries());
         // Each batch blocks all requests, and the default of 1,000 revisions takes seconds if they are large.
@@ -266,7 +266,7 @@ impl Builder<'_> {
             return;
         }
         let limit = |kind, qps: u64| json!({"type": kind, "qps": qps, "burst": 100 * qps});
-        let rate = size.events_per_second();
+        let rate = size.events_per_second(self.record.quota_share);
         let configuration = json!({
             "apiVersion": "eventratelimit.admission.k8s.io/v1alpha1",
             "kind": "Configuration",

@@ -15,7 +15,7 @@ use crate::component::protocol::{BACKUP, ETCDUTL};
 use crate::component::{KILL_GRACE, STOP_GRACE};
 use crate::fleet::{amount, rounded};
 use crate::record::Record;
-use crate::sizing::Size;
+use crate::sizing::{QuotaShare, Size};
 use crate::state::{Component, Member, Role};
 use crate::validate::KUBE_PROXY;
 
@@ -45,7 +45,8 @@ pub(crate) fn inputs(spec: &Spec, size: Size, component: Component) -> Value {
     json!([
         size.share(component),
         size.memory_mb,
-        (component == Component::ApiServer).then(|| size.events_per_second()),
+        // A cluster's share is constant. With this one, the rate changes for every disk size that matters to either.
+        (component == Component::ApiServer).then(|| size.events_per_second(QuotaShare::Quarter)),
         spec.flags.get(component.name()),
         spec.certificate_seconds,
         (component == Component::Framework).then_some(of_nodes),
