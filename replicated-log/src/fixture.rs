@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::LogPosition;
@@ -62,11 +62,15 @@ impl RaftNetworkV2<TypeConfig> for ObligingPeer {
 
     async fn append_entries(
         &mut self,
-        _request: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.alive()?;
-        Ok(AppendEntriesResponse::Success)
+        Ok(Ok(request
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(request.prev_log_id)))
     }
 
     async fn vote(

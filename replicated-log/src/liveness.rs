@@ -1,6 +1,6 @@
 //! Keeps a leader that makes progress, whatever the network and the disks are like.
 //!
-//! openraft's timers are fixed when it starts, and it drops replies that take longer than them. So it gets timers that are long
+//! openraft's election timers are fixed when it starts, and a campaign or lease ends with them. So it gets timers that are long
 //! enough for any deployment (`options`), and they are only a fallback. Fast decisions are made here, from measurements:
 //!
 //! | module | job |
@@ -12,7 +12,7 @@
 //! | `election` | asks whether a majority wants a new leader, and picks the one candidate |
 //! | `handover` | a leader that is much slower than another member would be hands over |
 //! | `endings` | why each leadership ended, for the failover history |
-//! | `heartbeats` | openraft's heartbeats, at the pace that the followers need |
+//! | `heartbeats` | extra heartbeats for members of releases up to 0.2.0 |
 //!
 //! Safety rests on none of this: it only decides when an election begins and who campaigns. Votes and logs are checked by openraft
 //! as always, and there are no lease reads.

@@ -19,14 +19,14 @@ const API_CHANNEL: u64 = 4096;
 const PURGE_BATCH: u64 = 5000;
 /// A state of some GB takes hours on a slow link. A transfer that has stopped is ended by the probes.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// How far behind, in snapshots, a follower may be before it is sent one although its entries are still there.
-const LAG_SNAPSHOTS: u64 = 4;
+/// Heartbeats renew the leader's lease and tell a restarted follower what is committed. Failures are detected by the probes.
+pub(crate) const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// openraft's timers. It drops the reply to a heartbeat after `heartbeat` and that to a vote after `election_min`, so they have to
-/// cover the longest round trip and some syncs. Elections are begun by `liveness`, and by these timers only if that fails.
+/// openraft's timers, a fallback for the heartbeats and elections of `liveness`. Its leader accepts no write unless a quorum has replied
+/// within `election_max`, and a campaign ends after `election_min`, so they have to cover the longest round trip and some syncs.
 fn core_timers(configured: Timers) -> Timers {
     Timers {
-        heartbeat: configured.heartbeat.max(Duration::from_millis(1500)),
+        heartbeat: configured.heartbeat.max(HEARTBEAT_INTERVAL_MIN),
         election_min: (2 * configured.election_min).max(Duration::from_secs(3)),
         election_max: (2 * configured.election_max).max(Duration::from_secs(4)),
     }
@@ -48,10 +48,6 @@ pub(crate) fn raft_options(config: &Config) -> Result<Arc<openraft::Config>, Con
         install_snapshot_timeout: millis(INSTALL_SNAPSHOT_TIMEOUT),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
-        replication_lag_threshold: config
-            .snapshot_every
-            .saturating_mul(LAG_SNAPSHOTS)
-            .max(config.entries_kept + 1),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.entries_kept,
         purge_batch_size: PURGE_BATCH.min(config.snapshot_every),

@@ -17,12 +17,10 @@
 //! The two quorums have a member in common also while voters change. A leader begins a change only when the one before
 //! is committed, and whoever leads next has the noted entry and all before it in its log. So it was elected by the
 //! voters noted here or by those just before them, and any quorum of the former shares a member with any of the latter:
-//! that is what the joint step is for.
+//! they differ by one voter, or by a joint step.
 //!
-//! openraft has a confirmation of its own (`ReadPolicy::ReadIndex`). It is not used, because in 0.10.0-alpha.37 it can be
-//! mistaken: it takes the reply to a request with entries for one to every request that ends at the same entry, so also
-//! for one to a later request without entries, which perhaps never arrived. A deposed leader then believes that it was
-//! confirmed after the read began. `tests/replicas/stale_read.rs` makes exactly that happen.
+//! openraft's own confirmation (`ReadPolicy::ReadIndex`) is not used. It counts replies to appends, and `network::head_start` makes
+//! some of those up. `tests/replicas/stale_read.rs` checks that a late reply confirms nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 //! A snapshot counts only once its file is synced, has its final name, and the directory is synced: until then a crash
 //! leaves the one before. What is received is checked and decoded before the state machine sees it.
 
+#[cfg(test)]
 mod arrival;
 mod format;
 mod place;
@@ -18,7 +19,6 @@ use bytes::Bytes;
 use planted::{Bug, is_planted};
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::arrival::AppendGate;
 pub(crate) use self::format::FRAME_BYTES;
 use self::place::{Place, Writing};
 use crate::durable;

@@ -47,6 +47,9 @@ const NOT_SIMULATED: &[&str] = &["memory-and-descriptors-return"];
 /// Beginnings of the names of the masters' counters that all have to be above 0.
 const COUNTED: &[&str] = &["master/commands_applied/", "raft/"];
 
+/// Counters of joint consensus, which only leaders of releases up to 0.4.0 begin.
+const NOT_COUNTED: [&str; 2] = ["raft/joint_memberships", "raft/membership_changes_finished"];
+
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.
 pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> Vec<String> {
     let reached = |name: &String| coverage.get(name).is_some_and(|count| *count > 0);
@@ -74,7 +77,9 @@ pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> 
     names.retain(|name| !reached(name));
     // What the masters count by themselves: every command kind, every way to a leader, everything a log goes through.
     if kinds.is_empty() {
-        let counted = |name: &&String| COUNTED.iter().any(|prefix| name.starts_with(prefix));
+        let counted = |name: &&String| {
+            COUNTED.iter().any(|prefix| name.starts_with(prefix)) && !NOT_COUNTED.contains(&name.as_str())
+        };
         let never = coverage.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name);
         names.extend(never.filter(counted).cloned());
     }

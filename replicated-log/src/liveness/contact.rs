@@ -34,7 +34,7 @@ pub(crate) struct Conditions {
     pub(crate) node_id: NodeId,
     /// The stored vote.
     pub(crate) vote: Option<Vote>,
-    /// When it was stored; now, while one is being stored.
+    /// When it was stored; now, while one is being stored; later, while the link to its leader is being opened.
     pub(crate) voted_at: Instant,
     /// To the member that the vote names.
     pub(crate) round_trip: Duration,

@@ -13,7 +13,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use openraft::raft::VoteRequest;
+use openraft::errors::RaftError;
+use openraft::raft::{VoteRequest, VoteResponse};
 use seams::Peek;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,7 +27,7 @@ use crate::counters::Cause;
 use crate::log::Raft;
 use crate::network::{Peers, parse_log_id, proto};
 use crate::status::Status;
-use crate::type_config::{self, LogId, Vote};
+use crate::type_config::{self, LogId, TypeConfig, Vote};
 
 /// Time for a reply to a poll or a nomination.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -102,6 +103,24 @@ fn nominee(answers: &[Answer], term: u64, voters: usize, is_dead: bool) -> Optio
 fn vote_ahead(nominee: NodeId, after: Vote, own: Option<Vote>) -> Option<Vote> {
     let vote = type_config::vote(after.leader_id.term + 1, nominee, false);
     (after.committed && after.leader_id.voted_for != nominee && Some(vote) > own).then_some(vote)
+}
+
+/// Judges a request by its term and log alone.
+///
+/// openraft waives a lease only for a request that names the voter's current vote. `stored` can lag behind that, in which case the
+/// rejection names the right one.
+pub(crate) async fn vote_despite_lease(
+    raft: &Raft,
+    stored: Option<Vote>,
+    mut request: VoteRequest<TypeConfig>,
+) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    request.leadership_transfer_from = stored;
+    let response = raft.vote(request.clone()).await?;
+    if response.vote_granted || Some(response.vote) == stored {
+        return Ok(response);
+    }
+    request.leadership_transfer_from = Some(response.vote);
+    raft.vote(request).await
 }
 
 /// Begins elections. Cheap to clone.
@@ -304,12 +323,8 @@ impl Elector {
         let Some(vote) = vote_ahead(nominee.node_id, after, self.peers.store().vote()) else {
             return;
         };
-        let request = VoteRequest {
-            vote,
-            last_log_id: nominee.last_log_id,
-            leadership_transfer: true,
-        };
-        match self.raft.vote(request).await {
+        let request = VoteRequest::new(vote, nominee.last_log_id);
+        match vote_despite_lease(&self.raft, self.peers.store().vote(), request).await {
             Ok(response) => tracing::debug!(node_id, %vote, granted = response.vote_granted, "voted in advance"),
             Err(error) => tracing::warn!(node_id, %error, "cannot vote"),
         }
@@ -319,6 +334,7 @@ impl Elector {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture;
     use crate::type_config::{log_id, vote};
 
     /// A follower of member 1 in term 1 that misses it.
@@ -329,6 +345,21 @@ mod tests {
             last_log_id: Some(log_id(1, last_index)),
             wants_election: true,
             can_lead: true,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_is_waived_even_if_the_stored_vote_lags_but_a_shorter_log_is_rejected() {
+        for stored in [Some(vote(1, 1, true)), Some(vote(1, 1, false)), None] {
+            let (raft, _) = fixture::replica(&Default::default()).await;
+            let first = fixture::append(vec![fixture::members()], None);
+            let last_log_id = raft.append_entries(first).await.unwrap().unwrap();
+            let request = |last_log_id| VoteRequest::new(vote(2, 3, false), last_log_id);
+            assert!(!raft.vote(request(last_log_id)).await.unwrap().vote_granted);
+            for (last_log_id, is_granted) in [(None, false), (last_log_id, true)] {
+                let response = vote_despite_lease(&raft, stored, request(last_log_id)).await;
+                assert_eq!(response.unwrap().vote_granted, is_granted, "{stored:?}");
+            }
         }
     }
 

@@ -30,6 +30,7 @@ pub(crate) struct Links {
 
 #[derive(Debug)]
 struct Link {
+    added: Instant,
     /// The last reply of any kind; before the first one, when probing began.
     replied: Instant,
     round_trips: Recent<15>,
@@ -60,6 +61,7 @@ impl Links {
 
     pub(super) fn add(&self, member: NodeId) {
         let link = Link {
+            added: Instant::now(),
             replied: Instant::now(),
             round_trips: Recent::default(),
             error: None,
@@ -121,6 +123,14 @@ impl Links {
     /// The last known round trip to a member, also if it no longer answers.
     pub(crate) fn round_trip(&self, member: NodeId) -> Duration {
         self.links().get(&member).map(Link::round_trip).unwrap_or_default()
+    }
+
+    /// When the first probe should have returned, while the link is being opened. TCP, TLS, the stream and the probe each take a round
+    /// trip.
+    pub(super) fn first_reply_due(&self, member: NodeId) -> Option<Instant> {
+        let links = self.links();
+        let link = links.get(&member)?;
+        (link.round_trips.last().is_none() && link.error.is_none()).then(|| link.added + 4 * ROUND_TRIP_UNKNOWN)
     }
 
     fn is_down(&self, link: &Link) -> bool {

@@ -32,10 +32,15 @@ pub(crate) struct Report {
 pub(crate) fn conditions(peers: &Peers) -> Conditions {
     let (vote, voted_at) = peers.store().vote_and_time();
     let round_trip = vote.map(|vote| peers.links().round_trip(vote.leader_id.voted_for));
+    // A new member gets the leader's entries before it can probe. That time is not silence.
+    let first_reply_due = vote
+        .filter(|vote| vote.committed)
+        .and_then(|vote| peers.links().first_reply_due(vote.leader_id.voted_for))
+        .filter(|_| peers.contact().silence().is_some());
     Conditions {
         node_id: peers.node_id(),
         vote,
-        voted_at,
+        voted_at: first_reply_due.map_or(voted_at, |due| due.max(voted_at)),
         round_trip: round_trip.unwrap_or_default(),
         step_time: peers.step_time(),
     }

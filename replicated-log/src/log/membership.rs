@@ -1,4 +1,4 @@
-//! Changing who is a member. Each change is committed by the log itself; voters change by joint consensus.
+//! Changing who is a member. Each change is committed by the log itself; voters change one at a time, in one entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::status::Status;
 use crate::type_config::{Membership, Node, StoredMembership, TypeConfig};
 use crate::versions;
 
-/// For how long a change of the membership may take: two entries and what is ahead of them.
+/// For how long a change of the membership may take: its entry and what is ahead of it.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
 /// For how long a leader may take to become ready for a change: an earlier change may need two slow commits.
 const READY_PATIENCE: Duration = Duration::from_secs(5);

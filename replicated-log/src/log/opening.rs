@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
 
 use crate::config::Config;
 use crate::error::StartError;
@@ -90,9 +90,9 @@ pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> R
 }
 
 /// The core reads the snapshot's content when it starts, and nothing else that is not in memory.
-pub(super) fn core_error(config: &Config, error: &Fatal<TypeConfig>) -> StartError {
+pub(super) fn core_error(config: &Config, error: &RaftError<TypeConfig, openraft::ConfigError>) -> StartError {
     match error {
-        Fatal::StorageError(error) => StartError::Damaged {
+        RaftError::Fatal(Fatal::StorageError(error)) => StartError::Damaged {
             directory: data_directory(config),
             reason: error.to_string(),
             node_id: config.node_id,

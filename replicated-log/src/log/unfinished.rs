@@ -1,8 +1,8 @@
 //! Finishes a change of the voters whose leader died between its two steps.
 //!
-//! Voters change by joint consensus: first both the old and the new voters are asked, then only the new ones. A leader
-//! that dies after the first step leaves a cluster that needs a quorum of the old voters for ever, among them perhaps
-//! the very one that was to be replaced. Whoever leads next takes the second step.
+//! Releases up to 0.4.0 change voters by joint consensus: first both the old and the new voters are asked, then only the new
+//! ones. A leader that dies after the first step leaves a cluster that needs a quorum of the old voters for ever, among them
+//! perhaps the very one that was to be replaced. The next leader takes the second step.
 
 use std::time::Duration;
 
@@ -42,5 +42,36 @@ pub(super) async fn finish_changes(raft: Raft, mut status: watch::Receiver<Statu
                 tracing::info!(node_id = now.node_id, %error, "a membership change is not complete yet")
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::fixture;
+    use crate::type_config::{Membership, Node};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_removal_that_an_earlier_release_began_is_completed() {
+        let (raft, _) = fixture::replica(&Default::default()).await;
+        let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, Node::new(id.to_string()))));
+        let joint = Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])], nodes).unwrap();
+        let entries = vec![fixture::members(), fixture::entry(1, EntryPayload::Membership(joint))];
+        raft.append_entries(fixture::append(entries, None))
+            .await
+            .unwrap()
+            .unwrap();
+        raft.trigger().elect(false).await.unwrap();
+        let wait = raft.wait(Some(Duration::from_secs(30)));
+        wait.applied_index(Some(2), "it leads").await.unwrap();
+
+        assert!(finish_change(&raft).await.unwrap());
+        let metrics = wait.voter_ids([2, 3], "the new voters remain").await.unwrap();
+        assert!(metrics.membership_config.membership().get_node(&1).is_none());
+        assert!(!finish_change(&raft).await.unwrap());
     }
 }

@@ -68,7 +68,10 @@ mod tests {
         let (raft, _) = fixture::replica(&delay).await;
         let first = fixture::members();
         let first_id = first.log_id;
-        raft.append_entries(fixture::append(vec![first], None)).await.unwrap();
+        raft.append_entries(fixture::append(vec![first], None))
+            .await
+            .unwrap()
+            .unwrap();
 
         delay.hold();
         let late = fixture::append(

@@ -8,8 +8,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use crate::NodeId;
 use crate::counters::Event;
 use crate::removed::REMOVED;
 use crate::snapshot::{FRAME_BYTES, Image, SnapshotData};
-use crate::type_config::{LogId, Node, Snapshot, TypeConfig, Vote, payload_bytes};
+use crate::type_config::{Node, Snapshot, TypeConfig, Vote, payload_bytes};
 
 /// Pause before an unreachable peer is tried again; constant, because a restarted peer shall be found at once.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -123,10 +123,9 @@ impl Client {
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let call = async {
-            let mut message = wire::vote_request(request);
             // A majority has agreed to every campaign before it begins, by a poll or a pre-vote. openraft's lease on the former leader
             // lasts for seconds, and must not hold it up.
-            message.leadership_transfer |= !pre_vote;
+            let message = wire::vote_request(request, !pre_vote);
             let message = self.peers.sign(message, self.target)?;
             let mut client = self.peers.client(&self.address(), Lane::Control)?;
             let reply = if pre_vote {
@@ -150,10 +149,8 @@ impl Client {
     async fn send_appends(
         &self,
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-        limit: Duration,
     ) -> Result<Replies<'static>, RPCError<TypeConfig>> {
-        let (store, peers, target) = (self.peers.store().clone(), self.peers.clone(), self.target);
-        let requests = requests.take_while(move |request| std::future::ready(is_current(request, store.vote())));
+        let (peers, target) = (self.peers.clone(), self.target);
         let requests = requests.inspect(move |request| {
             peers
                 .links()
@@ -172,15 +169,10 @@ impl Client {
                 .append_stream(messages)
                 .await
         };
-        let replies = match self.bounded(RPCTypes::AppendEntries, limit, call).await {
-            Ok(replies) => replies.into_inner(),
-            Err(error) => {
-                // openraft waits between two requests, but not between two attempts to reach who is not there: a
-                // dead member would keep a core of the leader busy.
-                tokio::time::sleep(BACKOFF).await;
-                return Err(error);
-            }
-        };
+        let replies = self
+            .bounded(RPCTypes::AppendEntries, OPEN_TIMEOUT, call)
+            .await?
+            .into_inner();
         Ok(Box::pin(replies.map(|reply| {
             reply
                 .and_then(wire::parse_append_reply)
@@ -189,16 +181,7 @@ impl Client {
     }
 }
 
-type Replies<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
-
-/// Whether a request was made under the vote that is still stored.
-///
-/// openraft 0.10.0-alpha.37 checks that its leader is current before it reads what is committed. A stream of a former term that is
-/// suspended between the two would pair its vote with a commit of this replica's next term, and a follower would apply entries
-/// that were replaced. A later vote is stored before anything is committed under it, so checking afterwards is enough.
-fn is_current(request: &AppendEntriesRequest<TypeConfig>, stored: Option<Vote>) -> bool {
-    stored.is_some_and(|stored| stored.leader_id == request.vote.leader_id)
-}
+type Replies<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// A peer that is not there or refuses us is left alone for a moment; anything else is tried again at once.
 fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
@@ -218,12 +201,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let last_log_id = last_log_id(&request);
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = async {
             let message = self.peers.sign(wire::append_request(&request)?, self.target)?;
             let reply = self.peers.client(&self.address(), self.lane)?.append(message).await?;
-            wire::parse_heartbeat_reply(reply.into_inner(), last_log_id)
+            wire::parse_append_reply(reply.into_inner())
         };
         self.bounded(RPCTypes::AppendEntries, option.hard_ttl(), call).await
     }
@@ -231,7 +213,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, Result<Replies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -260,8 +242,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 }
                 first = Some(request);
             }
-            let limit = if is_heartbeat { option.hard_ttl() } else { OPEN_TIMEOUT };
-            self.send_appends(stream::iter(first).chain(input), limit).await
+            self.send_appends(stream::iter(first).chain(input)).await
         })
     }
 
@@ -358,10 +339,6 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 }
 
-fn last_log_id(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 /// The header, then the image; a file is read ahead on a blocking thread.
 fn snapshot_chunks(
     header: proto::SnapshotHeader,
@@ -407,20 +384,5 @@ impl Iterator for ImageChunks {
                 None
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixture;
-    use crate::type_config::vote;
-
-    #[test]
-    fn a_request_of_a_former_term_is_not_sent_when_this_replica_leads_again() {
-        let request = fixture::append(Vec::new(), None);
-        assert!(is_current(&request, Some(request.vote)));
-        assert!(!is_current(&request, Some(vote(2, 3, false))));
-        assert!(!is_current(&request, Some(vote(3, 1, true))));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteResponse};
+use openraft::raft::{AppendError, TransferLeaderRequest, VoteResponse};
 use planted::{Bug, Release, is_planted, pretended_release};
 use seams::{Peek, PeekAndUpdate};
 use tonic::{Request, Response, Status, Streaming};
@@ -15,26 +15,23 @@ use super::snapshot_receiver::SnapshotReceiver;
 use super::{identity, proto, wire};
 use crate::counters::{Cause, Event};
 use crate::error::ReadError;
+use crate::liveness::election::vote_despite_lease;
 use crate::liveness::report::Report;
 use crate::log::health::heard_leader;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::removed::{self, removed_ids};
-use crate::snapshot::AppendGate;
 use crate::versions::Support;
 
 pub(super) struct PeerService {
     context: Context,
     snapshots: SnapshotReceiver,
-    gate: AppendGate,
 }
 
 impl PeerService {
     pub(super) fn new(context: Context) -> Self {
-        let gate = AppendGate::default();
         PeerService {
-            snapshots: SnapshotReceiver::new(context.clone(), gate.clone()),
+            snapshots: SnapshotReceiver::new(context.clone()),
             context,
-            gate,
         }
     }
 
@@ -220,10 +217,14 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        let mut request = wire::parse_vote_request(self.check(request)?)?;
+        let message = self.check(request)?;
+        let request = wire::parse_vote_request(message)?;
         // Releases up to 0.2.0 campaign by their own timers, and expect the lease to have ended by then.
-        request.leadership_transfer |= self.context.elector.wants_election();
-        let response = self.context.raft.vote(request).await.map_err(unavailable)?;
+        let response = match message.leadership_transfer || self.context.elector.wants_election() {
+            true => vote_despite_lease(&self.context.raft, self.context.store.vote(), request).await,
+            false => self.context.raft.vote(request).await,
+        };
+        let response = response.map_err(unavailable)?;
         if !response.vote_granted {
             self.count(Event::VotesRefused);
         }
@@ -253,18 +254,11 @@ impl Peer for PeerService {
     async fn append(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendReply>, Status> {
         let request = wire::parse_append_request(self.check(request)?)?;
         self.context.peers.contact().heard();
-        let prev_log_id = request.prev_log_id;
-        let last_log_id = request.entries.last().map(|entry| entry.log_id).or(prev_log_id);
-        let _pass = self.gate.pass().await;
-        let response = self.context.raft.append_entries(request).await.map_err(unavailable)?;
-        if response == AppendEntriesResponse::Conflict {
+        let result = self.context.raft.append_entries(request).await.map_err(unavailable)?;
+        if matches!(result, Err(AppendError::Conflict { .. })) {
             self.count(Event::AppendsRefused);
         }
-        Ok(Response::new(wire::heartbeat_reply(
-            response,
-            prev_log_id,
-            last_log_id,
-        )?))
+        Ok(Response::new(wire::append_reply(&result)))
     }
 
     type AppendStreamStream = Pin<Box<dyn Stream<Item = Result<proto::AppendReply, Status>> + Send>>;
@@ -289,11 +283,11 @@ impl Peer for PeerService {
             });
             std::future::ready(parsed.ok())
         });
-        let replies = self.context.raft.stream_append(self.gate.admit(requests));
+        let replies = self.context.raft.stream_append(requests);
         let counters = self.context.store.counters().clone();
         let replies = replies.map(move |reply| match reply {
             Ok(result) => {
-                if matches!(result, Err(StreamAppendError::Conflict(_))) {
+                if matches!(result, Err(AppendError::Conflict { .. })) {
                     counters.count(Event::AppendsRefused);
                 }
                 Ok(wire::append_reply(&result))

@@ -329,9 +329,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), PeerError> {
         let address = self.address_of(voter).unwrap_or_default();
-        let mut request = VoteRequest::new(vote, self.store().last_log_id());
-        request.leadership_transfer = true;
-        let request = wire::vote_request(&request);
+        let request = wire::vote_request(&VoteRequest::new(vote, self.store().last_log_id()), true);
         let reply = bounded(&address, timeout, async {
             let request = self.sign(request, voter)?;
             self.client(&address, Lane::Control)?.vote(request).await

@@ -10,7 +10,7 @@ use super::proto::snapshot_chunk::Part;
 use super::server::Context;
 use super::{proto, wire};
 use crate::counters::Event;
-use crate::snapshot::{AppendGate, Image, ImageWriter, SnapshotData};
+use crate::snapshot::{Image, ImageWriter, SnapshotData};
 use crate::type_config::Vote;
 
 pub(super) struct SnapshotReceiver {
@@ -19,7 +19,6 @@ pub(super) struct SnapshotReceiver {
     receiving: Mutex<()>,
     /// Changes with each snapshot that begins, which ends the one before: that may be on a connection that is dead.
     transfers: watch::Sender<()>,
-    gate: AppendGate,
 }
 
 async fn next_chunk(
@@ -34,12 +33,11 @@ async fn next_chunk(
 }
 
 impl SnapshotReceiver {
-    pub(super) fn new(context: Context, gate: AppendGate) -> Self {
+    pub(super) fn new(context: Context) -> Self {
         SnapshotReceiver {
             context,
             receiving: Mutex::default(),
             transfers: watch::Sender::default(),
-            gate,
         }
     }
 
@@ -125,8 +123,9 @@ impl SnapshotReceiver {
             },
         };
         let response = self
-            .gate
-            .install(&self.context.raft, vote, snapshot)
+            .context
+            .raft
+            .install_full_snapshot(vote, snapshot)
             .await
             .map_err(unavailable)?;
         Ok(proto::SnapshotReply {

@@ -1,9 +1,7 @@
 //! Between openraft's types and the messages. What a peer sent is checked here; a missing field is an error.
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use tonic::Status;
 
 use super::proto;
@@ -38,18 +36,19 @@ fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("the message has no {field}"))
 }
 
-pub(super) fn vote_request(request: &VoteRequest<TypeConfig>) -> proto::VoteRequest {
+pub(super) fn vote_request(request: &VoteRequest<TypeConfig>, overrides_lease: bool) -> proto::VoteRequest {
     proto::VoteRequest {
         vote: Some(vote(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: overrides_lease,
     }
 }
 
 pub(super) fn parse_vote_request(request: proto::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut parsed = VoteRequest::new(parse_vote(request.vote)?, request.last_log_id.map(parse_log_id));
-    parsed.leadership_transfer = request.leadership_transfer;
-    Ok(parsed)
+    Ok(VoteRequest::new(
+        parse_vote(request.vote)?,
+        request.last_log_id.map(parse_log_id),
+    ))
 }
 
 pub(super) fn vote_reply(response: &VoteResponse<TypeConfig>) -> proto::VoteReply {
@@ -95,55 +94,30 @@ pub(super) fn parse_append_request(request: proto::AppendRequest) -> Result<Appe
     })
 }
 
-pub(super) fn append_reply(result: &StreamAppendResult<TypeConfig>) -> proto::AppendReply {
+pub(super) fn append_reply(result: &AppendResult<TypeConfig>) -> proto::AppendReply {
     use proto::append_reply::Result as Reply;
     proto::AppendReply {
         result: Some(match result {
             Ok(matched) => Reply::Matched(proto::Matched {
                 log_id: matched.as_ref().map(log_id),
             }),
-            Err(StreamAppendError::Conflict(conflict)) => Reply::Conflict(log_id(conflict)),
-            Err(StreamAppendError::HigherVote(higher)) => Reply::HigherVote(vote(higher)),
+            Err(AppendError::Conflict {
+                log_id: conflict,
+                hint: _,
+            }) => Reply::Conflict(log_id(conflict)),
+            Err(AppendError::HigherVote(higher)) => Reply::HigherVote(vote(higher)),
         }),
     }
 }
 
-pub(super) fn parse_append_reply(reply: proto::AppendReply) -> Result<StreamAppendResult<TypeConfig>, Status> {
+pub(super) fn parse_append_reply(reply: proto::AppendReply) -> Result<AppendResult<TypeConfig>, Status> {
     use proto::append_reply::Result as Reply;
     Ok(match reply.result.ok_or_else(|| missing("result"))? {
         Reply::Matched(matched) => Ok(matched.log_id.map(parse_log_id)),
-        Reply::Conflict(conflict) => Err(StreamAppendError::Conflict(parse_log_id(conflict))),
-        Reply::HigherVote(higher) => Err(StreamAppendError::HigherVote(parse_vote(Some(higher))?)),
-    })
-}
-
-/// The reply to a heartbeat as the message that also answers streamed requests.
-pub(super) fn heartbeat_reply(
-    response: AppendEntriesResponse<TypeConfig>,
-    prev_log_id: Option<LogId>,
-    last_log_id: Option<LogId>,
-) -> Result<proto::AppendReply, Status> {
-    let result = match response {
-        AppendEntriesResponse::Success => Ok(last_log_id),
-        AppendEntriesResponse::PartialSuccess(matched) => Ok(matched),
-        AppendEntriesResponse::Conflict => {
-            let prev_log_id = prev_log_id.ok_or_else(|| Status::internal("a conflict with the start of the log"))?;
-            Err(StreamAppendError::Conflict(prev_log_id))
-        }
-        AppendEntriesResponse::HigherVote(higher) => Err(StreamAppendError::HigherVote(higher)),
-    };
-    Ok(append_reply(&result))
-}
-
-/// The other way round.
-pub(super) fn parse_heartbeat_reply(
-    reply: proto::AppendReply,
-    last_log_id: Option<LogId>,
-) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
-    Ok(match parse_append_reply(reply)? {
-        Ok(matched) if matched == last_log_id => AppendEntriesResponse::Success,
-        Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-        Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-        Err(StreamAppendError::HigherVote(higher)) => AppendEntriesResponse::HigherVote(higher),
+        Reply::Conflict(conflict) => Err(AppendError::Conflict {
+            log_id: parse_log_id(conflict),
+            hint: None,
+        }),
+        Reply::HigherVote(higher) => Err(AppendError::HigherVote(parse_vote(Some(higher))?)),
     })
 }
