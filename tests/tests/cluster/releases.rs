@@ -13,7 +13,11 @@ use serde_json::json;
 /// Cluster ids in the stored data.
 const CLUSTER_0_1: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
 const CLUSTER_0_2: &str = "ee0a59f0-9e73-4997-bcac-efae388b1784";
-const CLUSTER_0_3: &str = "38593b86-3efd-42a3-aebf-119a7919ecca";
+/// The commits and cluster ids of the releases with a ZooKeeper store: 0.3.0 and 0.4.0.
+const WITH_STORE: [(&str, &str); 2] = [
+    ("1ae2161", "38593b86-3efd-42a3-aebf-119a7919ecca"),
+    ("1feb3f0", "8cfab9ec-2374-4f9e-894a-22c7bc0bbf85"),
+];
 
 #[test]
 fn master_and_agent_of_0_1_0_resume() -> Result<()> {
@@ -38,36 +42,45 @@ fn a_backup_of_0_2_0_is_restored() -> Result<()> {
 }
 
 #[test]
-fn master_and_agent_of_0_3_0_resume() -> Result<()> {
-    let cluster = with_agent_of_0_3()?;
-    unpack("stored-by-1ae2161-log.tar.gz", &cluster.master_folder(0))?;
-    resumes_with_tree(cluster)
+fn masters_and_agents_since_0_3_0_resume() -> Result<()> {
+    WITH_STORE.into_iter().try_for_each(|(commit, cluster_id)| {
+        let cluster = with_agent_and_store(commit)?;
+        unpack(&format!("stored-by-{commit}-log.tar.gz"), &cluster.master_folder(0))?;
+        resumes_with_tree(cluster, cluster_id)
+    })
 }
 
 #[test]
-fn a_snapshot_of_0_3_0_is_served() -> Result<()> {
-    let mut cluster = zookeeper::store().masters(1).lay_out()?;
-    unpack("stored-by-1ae2161-snapshot.tar.gz", &cluster.master_folder(0))?;
-    cluster.masters[0].set_flag("cluster", "gold");
-    cluster.masters[0].start()?;
-    check_tree(&cluster)?;
-    cluster.passed()
+fn snapshots_since_0_3_0_are_served() -> Result<()> {
+    WITH_STORE.into_iter().try_for_each(|(commit, _)| {
+        let mut cluster = zookeeper::store().masters(1).lay_out()?;
+        unpack(
+            &format!("stored-by-{commit}-snapshot.tar.gz"),
+            &cluster.master_folder(0),
+        )?;
+        cluster.masters[0].set_flag("cluster", "gold");
+        cluster.masters[0].start()?;
+        check_tree(&cluster)?;
+        cluster.passed()
+    })
 }
 
 #[test]
-fn a_backup_of_0_3_0_is_restored() -> Result<()> {
-    let mut cluster = with_agent_of_0_3()?;
-    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/stored-by-1ae2161.backup");
-    cluster.masters[0].set_flag("initial_state", backup);
-    resumes_with_tree(cluster)
+fn backups_since_0_3_0_are_restored() -> Result<()> {
+    WITH_STORE.into_iter().try_for_each(|(commit, cluster_id)| {
+        let mut cluster = with_agent_and_store(commit)?;
+        let backup = format!("{}/releases/stored-by-{commit}.backup", env!("CARGO_MANIFEST_DIR"));
+        cluster.masters[0].set_flag("initial_state", &backup);
+        resumes_with_tree(cluster, cluster_id)
+    })
 }
 
-fn with_agent_of_0_3() -> Result<Cluster> {
-    lay_out(zookeeper::store(), "stored-by-1ae2161-agent.tar.gz")
+fn with_agent_and_store(commit: &str) -> Result<Cluster> {
+    lay_out(zookeeper::store(), &format!("stored-by-{commit}-agent.tar.gz"))
 }
 
-fn resumes_with_tree(mut cluster: Cluster) -> Result<()> {
-    check_agent(&mut cluster, CLUSTER_0_3)?;
+fn resumes_with_tree(mut cluster: Cluster, cluster_id: &str) -> Result<()> {
+    check_agent(&mut cluster, cluster_id)?;
     check_tree(&cluster)?;
     cluster.passed()
 }

@@ -137,3 +137,15 @@ async fn a_snapshot_of_0_3_0_and_the_log_behind_it_give_every_record() {
     let registry = check("stored-by-1ae2161-snapshot").await;
     assert_eq!(registry.state_hash(), 0xc723_dbd3_0aa2_8dd5_e7b8_2216_18fb_86d3);
 }
+
+#[tokio::test]
+async fn a_log_of_0_4_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-1feb3f0-log").await;
+    assert_eq!(registry.state_hash(), 0x3eb1_b19b_beda_34be_c15c_0768_c322_beed);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_4_0_and_the_log_behind_it_give_every_record() {
+    let registry = check("stored-by-1feb3f0-snapshot").await;
+    assert_eq!(registry.state_hash(), 0x08c3_78ae_0d8d_3be5_dbb5_1aff_1947_2201);
+}
