@@ -1,7 +1,4 @@
 //! What a task finds around it, and what operators see of it: user, files, limits, HTTP.
-#![allow(missing_docs, clippy::unwrap_used)]
-
-mod support;
 
 use std::os::unix::fs::{FileExt, PermissionsExt};
 
@@ -9,7 +6,8 @@ use libprocess::{HttpClient, Request};
 use proto::v1::task_status::Reason;
 use proto::v1::{DurationInfo, TaskState, command_info};
 use seams::Seams;
-use support::{AGENT, AgentProcess, FRAMEWORK, Master, shell};
+
+use crate::support::{self, AGENT, AgentProcess, FRAMEWORK, Master, shell};
 
 async fn get(agent: &str, path: &str) -> (u16, String) {
     body(

@@ -1,13 +1,10 @@
 //! What pods need of an agent: containers of a group that share volumes, see secrets, run as their users and are checked. Here is what
 //! several of these tests use.
-#![allow(missing_docs, clippy::unwrap_used)]
 
 mod checks;
 mod images;
 mod links;
 mod sessions;
-#[path = "../support/mod.rs"]
-mod support;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -32,7 +29,8 @@ use proto::v1::{
 use seams::Seams;
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use support::{AGENT, AgentProcess, FRAMEWORK, Master, group, shell};
+
+use crate::support::{self, AGENT, AgentProcess, FRAMEWORK, Master, group, shell};
 use tar::EntryType;
 
 const SECRET: &str = "the-secret-of-the-pod";

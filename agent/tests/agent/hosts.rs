@@ -1,7 +1,4 @@
 //! Agents on hosts as they are: started by systemd, or with a strict umask.
-#![allow(missing_docs, clippy::unwrap_used)]
-
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +6,8 @@ use std::process::Command;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use proto::v1::TaskState;
-use support::{AgentProcess, Master, shell};
+
+use crate::support::{self, AgentProcess, Master, shell};
 
 /// The control group of a service, in every hierarchy by which systemd may know its processes.
 struct Service(Vec<PathBuf>);

@@ -1,5 +1,4 @@
-//! A scripted master, and real agents to drive with it. Each test file uses its own part of it.
-#![allow(dead_code)]
+//! A scripted master, and real agents to drive with it.
 
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};

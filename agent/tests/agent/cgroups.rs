@@ -1,5 +1,4 @@
 //! A supervisor on a real cgroup v2 hierarchy. Limits are not tested here: hosts differ in the controllers they offer.
-#![allow(missing_docs, clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

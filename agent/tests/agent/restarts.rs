@@ -1,14 +1,12 @@
 //! A real agent is restarted, shut down and told of teardowns, and takes launches again afterwards.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 
 use proto::internal::{DatedShutdownFrameworkMessage, RunTaskMessage, ShutdownMessage, SlaveRegisteredMessage};
 use proto::v1::task_status::Reason;
 use proto::v1::{FrameworkInfo, TaskState};
-use support::{AgentProcess, FRAMEWORK, Master, framework, shell};
+
+use crate::support::{self, AgentProcess, FRAMEWORK, Master, framework, shell};
 
 fn without_checkpoint(master: &Master, task: &str, command: &str) -> RunTaskMessage {
     RunTaskMessage {

@@ -1,7 +1,4 @@
 //! Command tasks on a real agent process, driven by a scripted master.
-#![allow(missing_docs, clippy::unwrap_used)]
-
-mod support;
 
 use proto::internal::{
     RegisterSlaveMessage, ShutdownFrameworkMessage, SlaveReregisteredMessage, StatusUpdateMessage,
@@ -9,7 +6,8 @@ use proto::internal::{
 };
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
-use support::{AGENT, AgentProcess, FRAMEWORK, Master, shell};
+
+use crate::support::{self, AGENT, AgentProcess, FRAMEWORK, Master, shell};
 
 fn state(message: &StatusUpdateMessage) -> TaskState {
     TaskState::try_from(message.update.status.state).unwrap()

@@ -1,7 +1,4 @@
 //! Task groups and custom executors on a real agent process, driven by a scripted master.
-#![allow(missing_docs, clippy::unwrap_used)]
-
-mod support;
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -15,7 +12,8 @@ use proto::internal::{
 };
 use proto::v1::task_status::Reason;
 use proto::v1::{CommandInfo, DrainConfig, ExecutorInfo, TaskInfo, TaskState, executor_info};
-use support::{AGENT, AgentProcess, FRAMEWORK, Master, group, shell};
+
+use crate::support::{self, AGENT, AgentProcess, FRAMEWORK, Master, group, shell};
 
 /// A task for an executor process that is this crate's helper.
 fn custom(id: &str) -> TaskInfo {
