@@ -4,11 +4,6 @@
 //! full of them, `planted` shows that defects are found.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-#[cfg(not(tokio_unstable))]
-compile_error!(
-    "build this in its own folder: the order in which tokio runs what is ready follows the seed only with --cfg tokio_unstable"
-);
-
 mod alone;
 mod cluster;
 mod commands;
@@ -30,5 +25,9 @@ mod trace;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if !cfg!(tokio_unstable) {
+        eprintln!("use `cargo xtask simulate`: tokio's scheduling follows the seed only with --cfg tokio_unstable");
+        return ExitCode::from(2);
+    }
     commands::main()
 }
