@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lays out the official downloads in DIR/mirror: mirror.sh DIR. DIR has kube, etcd and etcdutl from build.sh.
+# Lays out the official downloads in DIR/mirror: mirror.sh DIR. DIR has etcd, etcdutl and perhaps kube from build.sh.
 set -eu
 cd "$1"
 arch=$(go env GOARCH)
@@ -24,7 +24,7 @@ archive() {
   (cd "$folder" && sha256sum "$name" >"$checksums")
 }
 
-release "$(./kube kubelet --version | sed 's/.* v//')" kube
+[ ! -e kube ] || release "$(./kube kubelet --version | sed 's/.* v//')" kube
 # Two consecutive minor versions for upgrades, without compiling them.
 for version in 1.33.4 1.34.3; do
   [ ! -s "mirror/dl.k8s.io/release/v$version/bin/linux/$arch/kubectl.sha256" ] || continue
@@ -33,6 +33,7 @@ for version in 1.33.4 1.34.3; do
   release $version conda/bin/%
   rm -r conda
 done
+ln -f "mirror/dl.k8s.io/release/v$version/bin/linux/$arch/kubectl" kubectl
 
 # The versions are those of kubernetes/manager/src/programs/layout.rs. The plugins are Debian's, which are older.
 etcd=etcd-v3.6.8-linux-$arch cni=cni-plugins-linux-$arch-v1.9.1.tgz

@@ -123,17 +123,10 @@ impl Builder {
         let has = |flag| self.master_flags.iter().any(|it| it == flag);
         let serves_store = self.detection && has("--zk_store") && !has("--zk_tls_only");
         let mut cluster = self.lay_out()?;
-        for index in 0..cluster.masters.len() {
-            cluster.masters[index].start()?;
-        }
-        cluster.wait_for_leader()?;
+        cluster.start()?;
         if serves_store {
             crate::zookeeper::wait_for_store(&cluster)?;
         }
-        for index in 0..cluster.agents.len() {
-            cluster.agents[index].start()?;
-        }
-        cluster.wait_for_agents(cluster.agents.len())?;
         Ok(cluster)
     }
 
@@ -304,6 +297,14 @@ impl Cluster {
         }
     }
 
+    /// Starts what [`Builder::lay_out`] has prepared, and waits for a leader and for the agents.
+    pub fn start(&mut self) -> Result<()> {
+        self.masters.iter_mut().try_for_each(Node::start)?;
+        self.wait_for_leader()?;
+        self.agents.iter_mut().try_for_each(Node::start)?;
+        self.wait_for_agents(self.agents.len())
+    }
+
     /// The folder that holds everything of this cluster.
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -457,6 +458,15 @@ impl Cluster {
         self.masters[index].kill9()?;
         self.masters[index].start()?;
         self.wait_for_answer(index)
+    }
+
+    /// `kill -9` of the leader, which is restarted once another master leads.
+    pub fn fail_over(&mut self) -> Result<()> {
+        let old = self.wait_for_leader()?;
+        self.masters[old].kill9()?;
+        self.wait_for_other_leader(old)?;
+        self.masters[old].start()?;
+        self.wait_until_follows(old)
     }
 
     /// The orderly stop of a master: hands over if it leads, then ends with success.

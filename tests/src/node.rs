@@ -42,6 +42,11 @@ impl Node {
         self.launch.namespace = Some(host);
     }
 
+    /// Runs another executable from the next start on.
+    pub fn set_program(&mut self, program: impl Into<PathBuf>) {
+        self.launch.program = program.into();
+    }
+
     /// Changes a variable of the environment from the next start on.
     pub fn set_env(&mut self, key: &str, value: &str) {
         self.launch.environment.retain(|(name, _)| name != key);

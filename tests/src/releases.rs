@@ -1,6 +1,6 @@
-//! The data directories of earlier releases in `tests/releases/`.
+//! The data directories of earlier releases in `tests/releases/`, and the binary of the last one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -17,4 +17,9 @@ pub fn unpack(archive: &str, folder: &Path) -> Result<()> {
         .arg(folder);
     ensure!(tar.status()?.success(), "{tar:?} failed");
     Ok(())
+}
+
+/// The binary of the last release: `MESORAFT_PREVIOUS_BIN`, or what `cargo xtask` has built from the git history.
+pub fn previous_binary() -> Result<PathBuf> {
+    crate::framework::client("MESORAFT_PREVIOUS_BIN", "previous/quick/mesoraft")
 }

@@ -1,6 +1,8 @@
 //! Masters of several releases in one cluster: what a later one brings is used once all of them are upgraded, and not before.
 //!
-//! One build plays all releases: with assertions a program pretends to be the first one or the next one.
+//! A build with assertions pretends to be the first release or the next one. `previous` runs the real last release.
+
+mod previous;
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -30,14 +32,8 @@ fn version(cluster: &Cluster, index: usize) -> Result<u64> {
 fn start_as(release: &str, mut cluster: Cluster) -> Result<Cluster> {
     for master in &mut cluster.masters {
         master.set_env(RELEASE, release);
-        master.start()?;
     }
-    cluster.wait_for_leader()?;
-    for agent in &mut cluster.agents {
-        agent.start()?;
-    }
-    let count = cluster.agents.len();
-    cluster.wait_for_agents(count)?;
+    cluster.start()?;
     Ok(cluster)
 }
 
@@ -47,14 +43,6 @@ fn replace(cluster: &mut Cluster, index: usize, release: &str) -> Result<()> {
     cluster.masters[index].set_env(RELEASE, release);
     cluster.masters[index].start()?;
     cluster.wait_until_follows(index)
-}
-
-fn kill_leader(cluster: &mut Cluster) -> Result<()> {
-    let leader = cluster.wait_for_leader()?;
-    cluster.masters[leader].kill9()?;
-    cluster.wait_for_other_leader(leader)?;
-    cluster.masters[leader].start()?;
-    cluster.wait_until_follows(leader)
 }
 
 /// Listens until all masters have told the hash of one state; those of every state that several have told must be the same.
@@ -126,7 +114,7 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
     for index in 0..2 {
         replace(&mut cluster, index, "next")?;
         set_weight(&mut cluster, 2)?;
-        kill_leader(&mut cluster)?;
+        cluster.fail_over()?;
         framework.wait_for_progress(3)?;
         check_same_state(&cluster)?;
     }
@@ -152,7 +140,7 @@ fn a_cluster_is_upgraded_while_it_works_and_uses_what_is_new_when_the_last_maste
     })?;
     let raised_at = raft_status(&cluster, 0)?["applied"]["index"].as_u64();
     set_weight(&mut cluster, 3)?;
-    kill_leader(&mut cluster)?;
+    cluster.fail_over()?;
     wait_until("a large entry lies in a file", PATIENCE, || has_large_files(&cluster))?;
     check_same_state(&cluster)?;
     wait_until("a master has a snapshot with the new records", PATIENCE, || {

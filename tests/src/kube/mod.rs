@@ -47,6 +47,8 @@ impl std::ops::Deref for ControlPlane {
 pub struct Api {
     /// Holds the kubeconfig.
     folder: PathBuf,
+    /// The program, and the arguments that precede a command.
+    kubectl: (PathBuf, Vec<String>),
     /// `kubectl proxy`: the API without TLS, for looking at it often.
     proxy: Node,
     proxy_port: u16,
@@ -116,24 +118,25 @@ impl ControlPlane {
 impl Api {
     /// Its proxy is not started yet.
     fn new(folder: PathBuf) -> Result<Self> {
-        let proxy_port = free_port();
-        let arguments = vec![
-            "kubectl".to_owned(),
-            "proxy".to_owned(),
-            format!("--kubeconfig={}", folder.join("kubeconfig").display()),
-            format!("--port={proxy_port}"),
-        ];
-        let proxy = Node::new("proxy", program()?, arguments, folder.join("proxy.log"));
-        Ok(Api {
-            folder,
-            proxy,
-            proxy_port,
-        })
+        Ok(Api::with_kubectl(folder, program()?, vec!["kubectl".to_owned()]))
     }
 
-    /// Uses `folder/kubeconfig`, and waits until the API server is ready.
+    fn with_kubectl(folder: PathBuf, program: PathBuf, mut common: Vec<String>) -> Self {
+        let proxy_port = free_port();
+        common.push(format!("--kubeconfig={}", folder.join("kubeconfig").display()));
+        let arguments = [common.clone(), vec!["proxy".to_owned(), format!("--port={proxy_port}")]].concat();
+        let proxy = Node::new("proxy", &program, arguments, folder.join("proxy.log"));
+        Api {
+            folder,
+            kubectl: (program, common),
+            proxy,
+            proxy_port,
+        }
+    }
+
+    /// Uses `folder/kubeconfig` and conda-forge's kubectl, and waits until the API server is ready.
     pub fn connect(folder: PathBuf) -> Result<Self> {
-        let mut api = Api::new(folder)?;
+        let mut api = Api::with_kubectl(folder, program()?.with_file_name("kubectl"), Vec::new());
         api.proxy.start()?;
         api.wait_for_api_server()?;
         Ok(api)
@@ -174,11 +177,8 @@ impl Api {
 
     /// `kubectl` with these arguments, for tests that do more with it than read what it prints.
     pub fn kubectl_command(&self, arguments: &[&str]) -> Result<Command> {
-        let mut command = Command::new(program()?);
-        command
-            .arg("kubectl")
-            .arg(format!("--kubeconfig={}", self.kubeconfig().display()))
-            .args(arguments);
+        let mut command = Command::new(&self.kubectl.0);
+        command.args(&self.kubectl.1).args(arguments);
         Ok(command)
     }
 

@@ -3,6 +3,7 @@
 
 mod agents_on_real_hosts;
 mod agents_out_of_use;
+mod apache_agent;
 mod captured_exchanges;
 mod chaos;
 mod command_line;

@@ -10,20 +10,20 @@ use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
 
-fn info(role: &str) -> Value {
+pub(super) fn info(role: &str) -> Value {
     let mut info = framework_info(&format!("of-{role}"));
     info["roles"] = json!([role]);
     info
 }
 
-fn reserved(name: &str, amount: f64, role: &str) -> Value {
+pub(super) fn reserved(name: &str, amount: f64, role: &str) -> Value {
     json!({
         "name": name, "type": "SCALAR", "scalar": {"value": amount},
         "reservations": [{"type": "DYNAMIC", "role": role}],
     })
 }
 
-fn volume(megabytes: f64, id: &str, role: &str) -> Value {
+pub(super) fn volume(megabytes: f64, id: &str, role: &str) -> Value {
     let mut volume = reserved("disk", megabytes, role);
     volume["disk"] = json!({
         "persistence": {"id": id}, "volume": {"mode": "RW", "container_path": "data"},
@@ -43,18 +43,18 @@ fn task(id: &str, offer: &Value, command: &str, volume: &Value) -> Value {
     })
 }
 
-fn accept(subscriber: &Subscriber, offers: &[Value], operations: &Value) -> Result<()> {
+pub(super) fn accept(subscriber: &Subscriber, offers: &[Value], operations: &Value) -> Result<()> {
     let ids: Vec<&Value> = offers.iter().map(|offer| &offer["id"]).collect();
     subscriber.accepted(json!({"type": "ACCEPT", "accept": {
         "offer_ids": ids, "operations": operations, "filters": {"refuse_seconds": 0.0},
     }}))
 }
 
-fn resources(offer: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn resources(offer: &Value) -> impl Iterator<Item = &Value> {
     offer["resources"].as_array().into_iter().flatten()
 }
 
-fn has_volume(offer: &Value, id: &str) -> bool {
+pub(super) fn has_volume(offer: &Value, id: &str) -> bool {
     resources(offer).any(|resource| resource["disk"]["persistence"]["id"] == id)
 }
 
@@ -70,7 +70,7 @@ fn is_reserved(resource: &Value) -> bool {
 }
 
 /// Waits for an offer that passes the test; declines the others.
-fn offer_with(
+pub(super) fn offer_with(
     subscriber: &Subscriber,
     what: &str,
     mut position: usize,
@@ -110,7 +110,7 @@ fn offers_of_reserved(subscriber: &Subscriber, megabytes: f64, mut position: usi
 }
 
 /// Waits for the status of an operation and acknowledges it.
-fn finished(subscriber: &Subscriber, id: &str) -> Result<()> {
+pub(super) fn finished(subscriber: &Subscriber, id: &str) -> Result<()> {
     let (_, event) = subscriber.wait_for(&format!("the status of {id}"), 0, |event| {
         event["type"] == "UPDATE_OPERATION_STATUS"
             && event["update_operation_status"]["status"]["operation_id"]["value"] == id
@@ -129,23 +129,15 @@ fn agent_id(cluster: &mut Cluster) -> Result<String> {
     master::active_agents(port)?.pop().context("no agent is active")
 }
 
-fn volume_folder(cluster: &Cluster, role: &str, id: &str) -> PathBuf {
+pub(super) fn volume_folder(cluster: &Cluster, role: &str, id: &str) -> PathBuf {
     cluster.folder().join("agent-1/volumes/roles").join(role).join(id)
 }
 
 /// What the leader says is reserved on the only agent.
-fn reserved_resources(cluster: &mut Cluster) -> Result<Value> {
+pub(super) fn reserved_resources(cluster: &mut Cluster) -> Result<Value> {
     let port = cluster.leader_port()?;
     let slaves = http::get(port, "/slaves", http::TIMEOUT)?.json()?;
     Ok(slaves["slaves"][0]["reserved_resources"].clone())
-}
-
-fn kill_leader(cluster: &mut Cluster) -> Result<()> {
-    let old = cluster.wait_for_leader()?;
-    cluster.masters[old].kill9()?;
-    cluster.wait_for_other_leader(old)?;
-    cluster.masters[old].start()?;
-    cluster.wait_until_follows(old)
 }
 
 #[test]
@@ -178,7 +170,7 @@ fn what_a_task_writes_to_a_volume_is_there_for_the_next_one_after_master_and_age
     ensure!(std::fs::read_to_string(&file)? == "hello\n");
 
     cluster.agents[0].kill9()?;
-    kill_leader(&mut cluster)?;
+    cluster.fail_over()?;
     cluster.agents[0].start()?;
     cluster.wait_for_agents(1)?;
     ensure!(reserved_resources(&mut cluster)?["web"]["disk"] == json!(100.0));
@@ -249,7 +241,7 @@ fn reservations_of_operators_reach_an_agent_that_was_away_and_only_their_role() 
     let (status, text) = operator(&mut cluster, &create)?;
     ensure!(status == 202, "{status}: {text}");
     ensure!(!volume_folder(&cluster, "web", "store").exists());
-    kill_leader(&mut cluster)?;
+    cluster.fail_over()?;
     cluster.agents[0].start()?;
     cluster.wait_for_agents(1)?;
     wait_until("the agent has made the volume", PATIENCE, || {

@@ -3,6 +3,7 @@
 mod addons;
 mod clients;
 mod day_two;
+mod failover;
 mod failures;
 mod loaded;
 mod local;

@@ -30,7 +30,7 @@ fn server(memory: &str) -> Value {
     })
 }
 
-fn deployment(app: &str, replicas: usize, memory: &str) -> Value {
+pub(crate) fn deployment(app: &str, replicas: usize, memory: &str) -> Value {
     maker(
         "apps/v1",
         "Deployment",

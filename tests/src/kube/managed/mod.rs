@@ -57,13 +57,17 @@ pub fn serve_mirror(folder: &Path) -> Result<(Node, String)> {
     Ok((server, format!("http://{address}")))
 }
 
-/// Starts the registry from which machines pull all images. It has `busybox:1`.
+/// Starts the registry from which machines pull all images. It has `busybox:1` and the add-ons.
 pub fn serve_images(folder: &Path) -> Result<Node> {
+    let server = serve_busybox(folder)?;
+    super::addon_images::push(REGISTRY_PORT).map(|()| server)
+}
+
+fn serve_busybox(folder: &Path) -> Result<Node> {
     let mut server = registry(folder, "registry", &json!({"addr": format!(":{REGISTRY_PORT}")}))?;
     server.start()?;
     eventually("the registry listens", || http::connect(REGISTRY_PORT, PATIENCE))?;
     Layer::of_busybox()?.push(REGISTRY_PORT, "library/busybox:1", &[], &["sh"])?;
-    super::addon_images::push(REGISTRY_PORT)?;
     Ok(server)
 }
 
@@ -133,6 +137,12 @@ impl Fleet {
 
     /// The same; `adjust` sets flags, such as the agents' attributes, before the first start.
     pub fn start_with(managers: usize, machines: usize, adjust: impl FnOnce(&mut Fleet)) -> Result<Fleet> {
+        let fleet = Self::start_without_addons(managers, machines, adjust)?;
+        super::addon_images::push(REGISTRY_PORT).map(|()| fleet)
+    }
+
+    /// The same without the images of the add-ons, whose programs take minutes to compile.
+    pub fn start_without_addons(managers: usize, machines: usize, adjust: impl FnOnce(&mut Fleet)) -> Result<Fleet> {
         network::enter_new()?;
         let folder = tempfile::Builder::new().prefix("mesoraft-clusters-").tempdir()?.keep();
         println!("data and logs: {}", folder.display());
@@ -152,7 +162,7 @@ impl Fleet {
                 .map(|number| switch.machine(number))
                 .collect::<Result<_>>()?,
             mirror,
-            _registry: serve_images(&folder)?,
+            _registry: serve_busybox(&folder)?,
             _switch: switch,
             folder,
         };

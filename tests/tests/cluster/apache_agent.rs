@@ -1,0 +1,107 @@
+//! The unmodified agent of Apache Mesos 1.11.0. `tests/apache/` says how it is started, and what it cannot do.
+
+use anyhow::{Result, ensure};
+use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::framework::{Framework, client, scripts};
+use cluster_tests::journal::wait_for_starts;
+use cluster_tests::subscriber::Subscriber;
+use cluster_tests::wait::wait_until;
+use cluster_tests::{failover, http, master};
+use serde_json::{Value, json};
+
+use super::reservations::{
+    accept, finished, info, offer_with, reserved, reserved_resources, resources, volume, volume_folder,
+};
+
+fn start() -> Result<Cluster> {
+    let mut cluster = Cluster::builder().agents(1).detection().own_timers().lay_out()?;
+    let folder = cluster.folder().to_owned();
+    let agent = &mut cluster.agents[0];
+    agent.set_program(concat!(env!("CARGO_MANIFEST_DIR"), "/apache/mesos.py"));
+    let library = client("MESORAFT_LIBMESOS", "apache/libmesos.so")?;
+    agent.set_env("MESORAFT_LIBMESOS", &library.display().to_string());
+    for (flag, value) in [
+        ("hostname", "127.0.0.1"),
+        ("launcher", "posix"),
+        ("isolation", "posix/cpu,posix/mem"),
+        ("systemd_enable_support", "false"),
+    ] {
+        agent.set_flag(flag, value);
+    }
+    for flag in [
+        "runtime_dir",
+        "fetcher_cache_dir",
+        "docker_store_dir",
+        "appc_store_dir",
+        "docker_registry",
+    ] {
+        agent.set_flag(flag, &folder.join(flag).display().to_string());
+    }
+    cluster.start()?;
+    ensure!(master::operator(cluster.leader_port()?, "GET_AGENTS")?["agents"][0]["version"] == "1.11.0");
+    Ok(cluster)
+}
+
+/// Applies an operation to an offer of `consumed`, as a framework that then disconnects.
+fn apply(cluster: &mut Cluster, info: &mut Value, consumed: &Value, kind: &str, content: &Value) -> Result<()> {
+    let subscriber = Subscriber::open_with_leader(cluster, info)?;
+    info["id"] = subscriber.framework_id()?;
+    let is_consumed = |it: &Value| {
+        ["name", "reservations", "disk"]
+            .iter()
+            .all(|key| it[key] == consumed[key])
+    };
+    let (_, offer) = offer_with(&subscriber, kind, 0, |offer| resources(offer).any(is_consumed))?;
+    let operations = json!([{"type": kind, "id": {"value": kind}, kind.to_lowercase(): content}]);
+    accept(&subscriber, &[offer], &operations)?;
+    finished(&subscriber, kind)
+}
+
+#[test]
+#[ignore = "needs root, Python and Apache's libmesos"]
+fn its_tasks_and_operations_survive_failovers() -> Result<()> {
+    let mut cluster = start()?;
+    let executor = format!("--executor={}", scripts().join("executor.py").display());
+    let mut framework = Framework::start(&cluster, "durable", &["--long=3", "--agents=1", "--shorts", &executor])?;
+    framework.wait_for_running(3)?;
+
+    let (mut info, disk, store) = (info("web"), reserved("disk", 64.0, "web"), volume(64.0, "store", "web"));
+    for (kind, consumed, content, reserved_mb) in [
+        (
+            "RESERVE",
+            &json!({"name": "disk"}),
+            json!({"resources": [disk]}),
+            Some(64.0),
+        ),
+        ("CREATE", &disk, json!({"volumes": [store]}), Some(64.0)),
+        ("DESTROY", &store, json!({"volumes": [store]}), Some(64.0)),
+        ("UNRESERVE", &disk, json!({"resources": [disk]}), None),
+    ] {
+        apply(&mut cluster, &mut info, consumed, kind, &content)?;
+        cluster.fail_over()?;
+        cluster.wait_for_agents(1)?;
+        framework.wait_for_progress(3)?;
+        let state = http::get(cluster.agent_port(0), "/state", http::TIMEOUT)?.json()?;
+        for roles in [&state["reserved_resources"], &reserved_resources(&mut cluster)?] {
+            ensure!(roles["web"]["disk"].as_f64() == reserved_mb, "after {kind}: {roles}");
+        }
+        ensure!(
+            volume_folder(&cluster, "web", "store").exists() == (kind == "CREATE"),
+            "after {kind}"
+        );
+    }
+
+    failover::disturb(&mut cluster, &mut framework, |cluster, _| cluster.fail_over())?;
+    cluster.wait_for_agents(1)?;
+    framework.wait_for_progress(3)?;
+    framework.wind_down()?;
+    framework.check()?;
+    let task = framework.journal()?.running_long().pop_first().unwrap_or_default();
+    let process = wait_for_starts(framework.pids(), &task)?[0];
+    framework.command(&format!("kill {task}"))?;
+    wait_until("a task is killed", PATIENCE, || {
+        Ok(!process.is_alive() && framework.journal()?.states()[&task] == "TASK_KILLED")
+    })?;
+    ensure!(cluster.agents[0].is_running(), "the agent has exited");
+    cluster.passed()
+}
