@@ -47,8 +47,7 @@ pub(crate) fn accept_a_users_kubeconfig(fleet: &Fleet, api: &Api) -> Result<()> 
     }
     let kubectl = |words: &str| {
         output(
-            Command::new(program()?)
-                .arg("kubectl")
+            Command::new(program()?.with_file_name("kubectl"))
                 .args(words.split(' '))
                 .env("KUBECONFIG", &file),
         )

@@ -10,8 +10,8 @@ use cluster_tests::kube::program;
 use crate::kubernetes_clusters::loaded::{Loaded, fails};
 
 fn kubectl(fleet: &Fleet, words: &str) -> Result<String> {
-    let mut command = Command::new(program()?);
-    output(command.arg("kubectl").args(words.split(' ')).current_dir(&fleet.folder))
+    let mut command = Command::new(program()?.with_file_name("kubectl"));
+    output(command.args(words.split(' ')).current_dir(&fleet.folder))
 }
 
 /// The API server and the kubelets, each with a kubeconfig from before the rotation, and the API server with a token.

@@ -9,8 +9,9 @@
 //! current interpreters. So its source distribution is unpacked, the C file is made again from the Cython source, and
 //! the result is installed without build isolation.
 
+pub(crate) mod apache;
 pub(crate) mod collection;
-mod node;
+pub(crate) mod node;
 pub(crate) mod singularity;
 pub(crate) mod toil;
 pub(crate) mod zookeeper;
@@ -45,27 +46,8 @@ def load_source(name, path):
     return module
 ";
 
-/// Where the installed clients are.
-pub(crate) struct Clients {
-    /// The interpreter of the environment that has pymesos.
-    pub(crate) python: PathBuf,
-    /// The folder that has mesos-framework.
-    pub(crate) node_modules: PathBuf,
-    /// The folder that has ZooKeeper and the programs that test the store.
-    pub(crate) zookeeper: PathBuf,
-}
-
-/// Makes sure that the clients are installed, except Toil and Singularity. A second call does nothing and needs no network.
-pub(crate) fn install() -> Result<Clients> {
-    Ok(Clients {
-        python: install_python()?,
-        node_modules: node::install()?,
-        zookeeper: zookeeper::install()?,
-    })
-}
-
 /// Returns the interpreter of the environment.
-fn install_python() -> Result<PathBuf> {
+pub(crate) fn install_python() -> Result<PathBuf> {
     packages::ensure(packages::PYTHON)?;
     let list = shell::root().join("tests/clients/requirements.txt");
     let requirements = fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;

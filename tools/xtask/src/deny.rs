@@ -42,8 +42,5 @@ fn installation() -> Command {
             "--root",
         ]);
     }
-    let mut command = Command::new("micromamba");
-    command.args(["create", "--quiet", "--yes", "--channel=conda-forge"]);
-    command.args([&format!("cargo-deny={VERSION}"), "--prefix"]);
-    command
+    shell::conda_forge(&format!("cargo-deny={VERSION}"))
 }

@@ -107,12 +107,15 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     command
 }
 
-/// Clippy in that workspace.
-pub(crate) fn clippy() -> Command {
+/// Clippy in that workspace. It checks the product's crates once more for seven one-line programs, so one shard of the system tests
+/// runs it instead of the lints. Returns how many checks passed and failed.
+pub(crate) fn clippy() -> Result<(u64, u64)> {
+    packages::ensure(packages::CPP)?;
     let mut command = shell::cargo(["clippy", "--", "-D", "warnings"]);
     // Without the coverage flags and in the shared target folder, most dependencies are checked already.
     command.current_dir(folder()).env("CARGO_TARGET_DIR", shell::target());
-    command
+    let passed = shell::succeeds(&mut command)?;
+    Ok((passed.into(), (!passed).into()))
 }
 
 /// Fuzzes one target. What it learns stays below `target/`; what breaks it is left there, to be added to `tests/fuzz/regressions/`.

@@ -20,32 +20,55 @@ const PAGE: &str = "docs/kubernetes/conformance.md";
 const TASKS: &str = "--nodes=tasks";
 /// The page for kubelets.
 const NODES_PAGE: &str = "docs/kubernetes/nodes-conformance.md";
+const HELM: &str = "kubernetes-helm=4.2.0";
 
-/// Makes sure that the control plane's program is there; returns its path.
-pub(crate) fn build() -> Result<PathBuf> {
+/// The path of the control plane's program, which every function here returns. Tests find the other programs beside it.
+fn location() -> Result<PathBuf> {
     packages::ensure(packages::GO)?;
     let folder = shell::target().join("clients/kube");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    go(&folder.join("kube"), ".")
+    Ok(folder.join("kube"))
 }
 
-/// The same, with what the tests of kubelets run besides.
-pub(crate) fn build_for_nodes() -> Result<PathBuf> {
+/// Lays out the downloads of managed clusters. Only etcd is compiled, because conda-forge's is too old for them.
+pub(crate) fn build_mirror() -> Result<PathBuf> {
     packages::ensure(packages::NODES)?;
-    let kube = build()?;
-    go(&kube.with_file_name("helm"), "helm.sh/helm/v4/cmd/helm")?;
-    go(&kube.with_file_name("metrics-server"), "./metrics-server")?;
-    go(&kube.with_file_name("coredns"), "./coredns")?;
-    go(&kube.with_file_name("flanneld"), "github.com/flannel-io/flannel")?;
-    let provisioner = kube.with_file_name("local-path-provisioner");
-    go(&provisioner, "github.com/rancher/local-path-provisioner")?;
+    let kube = location()?;
     go(&kube.with_file_name("etcd"), "go.etcd.io/etcd/server/v3")?;
     go(&kube.with_file_name("etcdutl"), "go.etcd.io/etcd/etcdutl/v3")?;
     shell::must(Command::new(shell::root().join("tests/kube/mirror.sh")).arg(kube.with_file_name("")))?;
+    Ok(kube)
+}
+
+/// Compiles the programs of the add-ons, and installs Helm.
+pub(crate) fn build_addons() -> Result<PathBuf> {
+    let kube = location()?;
+    for (name, package) in [
+        ("metrics-server", "./metrics-server"),
+        ("coredns", "./coredns"),
+        ("flanneld", "github.com/flannel-io/flannel"),
+        ("local-path-provisioner", "github.com/rancher/local-path-provisioner"),
+    ] {
+        go(&kube.with_file_name(name), package)?;
+    }
+    let (helm, prefix) = (kube.with_file_name("helm"), kube.with_file_name("conda-helm"));
+    if !helm.exists() {
+        shell::must(shell::conda_forge(HELM).arg(&prefix))?;
+        std::fs::hard_link(prefix.join("bin/helm"), helm)?;
+    }
+    Ok(kube)
+}
+
+pub(crate) fn install_clients() -> Result<PathBuf> {
     CLIENTS.install_java("fabric8")?;
     CLIENTS.install_java("java")?;
     CLIENTS.install_python("python")?;
-    Ok(kube)
+    location()
+}
+
+/// Compiles the control plane's program.
+pub(crate) fn build() -> Result<PathBuf> {
+    go(&location()?, ".")
 }
 
 /// The same, with the conformance tests and the programs of their images.

@@ -17,9 +17,11 @@ mod package;
 mod packages;
 mod planted;
 mod programs;
+mod requirements;
+mod revision;
+mod shards;
 mod shell;
 mod simulate;
-mod slow;
 mod test;
 mod tidy;
 mod verify;
@@ -31,10 +33,11 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test [--system] [--quick] [--tidy] [NAME...]
+  test [--system] [--quick] [--shard=N] [--tidy] [NAME...]
                   install what the tests need and run all but the long ones; --system leaves out what `cargo test --workspace`
-                  runs, --quick the slowest system tests, --tidy adds the lints, NAME selects a test program such as
-                  leader_lost
+                  runs, --quick selects the fixed set of CI, --shard one of the six shards (`commit`: that of HEAD), --tidy
+                  adds the lints, NAME selects a test program such as leader_lost, or tests such as upgrade::previous
+  test --rest     run what `cargo test --workspace` adds to `cargo test`
   lint            formatting, clippy, licences and the public API
   verify          lints, unit tests and rustdoc
   fix             format and apply clippy's fixes
@@ -110,16 +113,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "test" => test::test(rest),
         "soak" => test::soak(rest),
         "zookeeper" => test::zookeeper(rest),
-        "clients" => {
-            let clients = clients::install()?;
-            println!("{}\n{}", clients.python.display(), clients.node_modules.display());
-            println!("{}", clients::singularity::install()?.display());
-            println!("{}", clients::toil::install()?.display());
-            println!("{}", clients.zookeeper.display());
-            println!("{}", mesos_go::build()?.display());
-            println!("{}", kube::build_for_nodes()?.display());
-            Ok(true)
-        }
+        "clients" => requirements::install_all().map(|()| true),
         "package" => package::package(rest),
         "fresh-root" => {
             println!("{}", fresh_root::build()?.display());

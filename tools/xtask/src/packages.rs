@@ -262,6 +262,13 @@ pub(crate) const CONFORMANCE: &[Need] = &[
     },
 ];
 
+/// For Apache's libmesos.
+pub(crate) const SASL: &[Need] = &[Need {
+    what: "libsasl2",
+    packages: &["libsasl2-2"],
+    present: || shell::quietly(Command::new("python3").args(["-c", "import ctypes; ctypes.CDLL('libsasl2.so.2')"])),
+}];
+
 fn exist(paths: &[&str]) -> bool {
     paths.iter().all(|path| Path::new(path).exists())
 }

@@ -4,16 +4,15 @@
 //! several at once end sooner; and one that hangs must neither hold up the others nor go unnamed. What a program
 //! prints is kept in a file, and shown when it has failed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::shell;
@@ -23,6 +22,8 @@ use crate::test::Tally;
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Marks everything that a program has started, so that it can be ended with it.
 const MARK: &str = "MESORAFT_TEST_PROGRAM";
+/// How much of a failure is repeated at the end, which is all that a truncated CI log shows.
+const RECAP_LINES: usize = 50;
 /// Precede the names of the selected tests.
 const SELECTION_FLAGS: [&str; 2] = ["--include-ignored", "--exact"];
 
@@ -30,7 +31,7 @@ const SELECTION_FLAGS: [&str; 2] = ["--include-ignored", "--exact"];
 pub(crate) const CLUSTER_FOLDER: &str = "tests";
 
 /// One test program, built, or one module of the cluster tests.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Program {
     /// Package and target, such as `libprocess port`.
     name: String,
@@ -76,15 +77,21 @@ impl Program {
         Ok(parts.into_iter().map(part).collect())
     }
 
-    /// Removes the tests whose names start with `prefix` from the results of [`Program::select`], and returns them.
-    pub(crate) fn remove_tests(programs: &mut Vec<Program>, prefix: &str) -> Vec<String> {
-        let mut removed = Vec::new();
-        for program in programs.iter_mut() {
-            removed.extend(program.selection.extract_if(.., |test| test.starts_with(prefix)));
-        }
-        // Without names, a program would run all of its tests.
-        programs.retain(|program| program.selection != SELECTION_FLAGS);
-        removed
+    /// The names of the tests in the results of [`Program::select`].
+    pub(crate) fn tests(programs: &[Program]) -> Vec<&str> {
+        let names = programs
+            .iter()
+            .flat_map(|program| &program.selection[SELECTION_FLAGS.len()..]);
+        names.map(String::as_str).collect()
+    }
+
+    /// Narrows a result of [`Program::select`]; `None` if no test remains, because without names it would run all.
+    pub(crate) fn only(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Program> {
+        let mut program = self.clone();
+        program
+            .selection
+            .retain(|word| SELECTION_FLAGS.contains(&word.as_str()) || is_wanted(word));
+        (program.selection != SELECTION_FLAGS).then_some(program)
     }
 
     /// Whether it is of this test file.
@@ -150,23 +157,42 @@ impl Program {
 
 /// Builds the test programs of the packages that `selection`, arguments of `cargo test`, names.
 pub(crate) fn build(selection: &[&str]) -> Result<Vec<Program>> {
-    let mut command = shell::cargo(["test", "--no-run", "--message-format=json-render-diagnostics"]);
-    command.args(selection);
+    let messages = compile(&[&["test", "--no-run"], selection].concat())?;
+    Ok(messages.iter().filter_map(program).collect())
+}
+
+/// Returns cargo's messages.
+fn compile(arguments: &[&str]) -> Result<Vec<Value>> {
+    let mut command = shell::cargo(arguments);
     println!("$ {}", shell::line(&command));
-    let mut child = command
-        .stdout(Stdio::piped())
-        .spawn()
-        .with_context(|| format!("cannot start: {}", shell::line(&command)))?;
-    let output = child.stdout.take().context("cargo was started with a piped output")?;
-    let mut programs = Vec::new();
-    for line in BufReader::new(output).lines() {
-        let message: Value = serde_json::from_str(&line?).context("cargo printed something that is not JSON")?;
-        programs.extend(program(&message));
-    }
-    if !child.wait()?.success() {
-        bail!("failed: {}", shell::line(&command));
-    }
-    Ok(programs)
+    let output = shell::output(command.arg("--message-format=json-render-diagnostics"))?;
+    let messages = output.lines().map(serde_json::from_str);
+    messages
+        .collect::<Result<_, _>>()
+        .context("cargo printed something that is not JSON")
+}
+
+/// Fails if the tests recompile a crate that `cargo run` has compiled.
+pub(crate) fn check_shared_build() -> Result<()> {
+    let crates = |arguments| -> Result<BTreeSet<String>> {
+        let messages = compile(arguments)?;
+        let files = messages
+            .iter()
+            .filter_map(|it| it["filenames"].as_array())
+            .flatten()
+            .filter_map(Value::as_str);
+        Ok(files
+            .filter(|file| file.ends_with(".rmeta"))
+            .map(str::to_owned)
+            .collect())
+    };
+    let recompiled = &crates(&["build"])? - &crates(&["test", "--no-run", "--workspace"])?;
+    ensure!(
+        recompiled.is_empty(),
+        "the tests compile these crates again; see the end of the dependencies in cli/Cargo.toml:\n{}",
+        Vec::from_iter(recompiled).join("\n")
+    );
+    Ok(())
 }
 
 /// The test program that a message of cargo tells of.
@@ -269,6 +295,12 @@ fn ended(mut running: Running, status: Option<ExitStatus>, tally: &mut Tally) ->
         let how = status.map_or("killed: its time is over".to_owned(), |status| status.to_string());
         println!("\n---- {name} FAILED after {seconds:.1} s ({how}); it printed:\n{output}\n---- end of {name}");
         own.at_least_one_failed();
+        let lines = Vec::from_iter(output.lines().map(|line| format!("{line:.400}")));
+        let end = lines[lines.len().saturating_sub(RECAP_LINES)..].join("\n");
+        tally.recaps.push(format!(
+            "---- {name} FAILED; the end of {}:\n{end}",
+            running.output.display()
+        ));
     }
     tally.add(&own);
     Ok(passed)
@@ -359,7 +391,7 @@ mod tests {
             folder: shell::root().join(CLUSTER_FOLDER),
             ..script
         };
-        let mut parts = program.select(&[]).unwrap();
+        let parts = program.select(&[]).unwrap();
         fs::remove_file(program.path).unwrap();
         let tests = |parts: &[Program]| -> Vec<String> {
             let describe = |it: &Program| format!("{}: {}", it.name, it.selection[2..].join(" "));
@@ -370,8 +402,8 @@ mod tests {
             ["tests cluster: cluster::tls::a", "tests tls: tls::a tls::b"]
         );
 
-        assert_eq!(Program::remove_tests(&mut parts, "tls::a"), ["tls::a"]);
-        assert_eq!(Program::remove_tests(&mut parts, "cluster::"), ["cluster::tls::a"]);
+        assert_eq!(Program::tests(&parts), ["cluster::tls::a", "tls::a", "tls::b"]);
+        let parts = Vec::from_iter(parts.iter().filter_map(|it| it.only(|test| test == "tls::b")));
         assert_eq!(tests(&parts), ["tests tls: tls::b"]);
     }
 

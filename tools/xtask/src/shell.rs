@@ -40,30 +40,18 @@ where
     command
 }
 
-/// Turns a `cargo rustc` into clippy for its target. Unlike `cargo clippy` it takes the dependencies that a build has compiled.
-pub(crate) fn linting(mut rustc: Command) -> Command {
-    rustc
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .args(["--", "-Copt-level=0", "-Dwarnings"]);
-    rustc
-}
-
-/// The same command, run with what others leave of the processors.
-pub(crate) fn nice(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "19"])
-        .arg(command.get_program())
-        .args(command.get_args());
-    if let Some(folder) = command.get_current_dir() {
-        nice.current_dir(folder);
-    }
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
-        };
-    }
-    nice
+/// Installs a package of conda-forge. Takes the destination as its last argument.
+pub(crate) fn conda_forge(package: &str) -> Command {
+    let mut command = Command::new("micromamba");
+    command.args([
+        "create",
+        "--quiet",
+        "--yes",
+        "--override-channels",
+        "--channel=conda-forge",
+    ]);
+    command.args([package, "--prefix"]);
+    command
 }
 
 /// The command as a line that can be typed.

@@ -1,18 +1,15 @@
-//! The seeded simulation, which is a workspace of its own because it is built with flags of its own.
+//! The seeded simulation. tokio schedules tasks by a seed only if it is compiled with `--cfg tokio_unstable`.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{shell, slow};
+use crate::shards::Part;
+use crate::shell;
 
-/// The folder of that workspace.
-const FOLDER: &str = "chaos/simulation";
-/// Its profile: as fast as a release, with every assertion.
+/// As fast as a release, with every assertion. Tests use the `dev` profile, because for them compiling takes longer than running.
 const PROFILE: &str = "simulation";
-/// The profile of the tests and lints, for which compiling takes longer than running.
-const BOUNDED_PROFILE: &str = "bounded";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=2001", "--seeds=300", "--minutes=1"];
 /// The same with real agents and an operator.
@@ -65,54 +62,46 @@ const BUGS_OF_FAULTS: &[(&str, &str)] = &[
 /// What the simulator can do by name; anything else is meant for `many`.
 const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];
 
-/// What the tests of every change run: some minutes of seeds, always the same ones, and the planted
-/// bugs that few seeds find. Returns how many of these checks passed and failed.
-pub(crate) fn bounded(is_quick: bool) -> Result<(u64, u64)> {
-    let program = build(BOUNDED_PROFILE)?;
-    let unit = shell::succeeds(&mut cargo(&["test", "--quiet", "--profile", BOUNDED_PROFILE]))?;
-    let seeds = shell::succeeds(Command::new(&program).arg("many").args(SEEDS))?;
-    let lifecycle = shell::succeeds(Command::new(&program).arg("many").args(LIFECYCLE_SEEDS))?;
-    let is_wanted = |bug: &str| !(is_quick && slow::leaves_out_bug(bug));
-    let bugs = CHEAP_BUGS.iter().filter(|bug| is_wanted(bug));
-    let mut planted = shell::succeeds(Command::new(&program).arg("planted").args(CHEAP_SEEDS).args(bugs))?;
-    for (bug, faults) in BUGS_OF_FAULTS.iter().filter(|(bug, _)| is_wanted(bug)) {
-        let mut command = Command::new(&program);
-        planted &= shell::succeeds(command.arg("planted").args(CHEAP_SEEDS).args([bug, faults]))?;
+/// The fixed set has the simulator's own tests and the seeds, and the shards share the injected bugs. Returns how many checks passed
+/// and failed.
+pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
+    shell::must(&mut cargo("build"))?;
+    let simulator = || Command::new(target().join("debug/simulate"));
+    let mut results = Vec::new();
+    if parts.contains(&Part::Fixed) {
+        results.push(shell::succeeds(&mut cargo("test"))?);
+        for seeds in [SEEDS, LIFECYCLE_SEEDS] {
+            results.push(shell::succeeds(simulator().arg("many").args(seeds))?);
+        }
     }
-    let results = [unit, seeds, lifecycle, planted];
+    let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);
+    let bugs = bugs.chain(BUGS_OF_FAULTS.iter().map(|(bug, faults)| vec![*bug, faults]));
+    for (_, bug) in bugs
+        .enumerate()
+        .filter(|(index, _)| parts.contains(&Part::spread(*index)))
+    {
+        results.push(shell::succeeds(simulator().arg("planted").args(CHEAP_SEEDS).args(bug))?);
+    }
     let passed = results.iter().filter(|passed| **passed).count() as u64;
     Ok((passed, results.len() as u64 - passed))
 }
 
-/// Clippy in that workspace.
-pub(crate) fn clippy() -> [Command; 2] {
-    ["--bins", "--tests"].map(|targets| shell::linting(cargo(&["rustc", "--profile", BOUNDED_PROFILE, targets])))
-}
-
-/// Compiles all that [`bounded`] runs.
-pub(crate) fn compilation() -> Command {
-    cargo(&["build", "--quiet", "--all-targets", "--profile", BOUNDED_PROFILE])
-}
-
-/// Builds the simulator and says where it is.
-fn build(profile: &str) -> Result<PathBuf> {
-    shell::must(&mut cargo(&["build", "--quiet", "--profile", profile]))?;
-    Ok(target().join(profile).join("simulate"))
-}
-
+/// If everything is compiled with the flag, as in CI, the simulator shares the build of the tests.
 fn target() -> PathBuf {
-    shell::target().join("simulation")
+    match cfg!(tokio_unstable) {
+        true => shell::target(),
+        false => shell::target().join("simulation"),
+    }
 }
 
-/// Cargo in that workspace.
-pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut command = shell::cargo(arguments);
-    command
-        .current_dir(shell::root().join(FOLDER))
-        .env("CARGO_TARGET_DIR", target());
-    // A variable would silently take the place of the flags in the folder's own configuration.
-    for variable in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_RUSTFLAGS"] {
-        command.env_remove(variable);
+fn cargo(verb: &str) -> Command {
+    let mut command = shell::cargo([verb, "--quiet", "--workspace", "--bin=simulate"]);
+    if cfg!(tokio_unstable) {
+        // Without its dependencies among the targets, cargo would compile those of build scripts, and all their dependents, again.
+        command.arg("--bin=mesoraft");
+    } else {
+        command.env("CARGO_TARGET_DIR", target());
+        command.env("CARGO_ENCODED_RUSTFLAGS", "--cfg=tokio_unstable");
     }
     command
 }
@@ -125,7 +114,8 @@ pub(crate) fn simulate(arguments: &[String]) -> Result<bool> {
             "say how many: cargo xtask simulate --seeds=1000 [--seed=1] [--minutes=5], or one: cargo xtask simulate run --seed=1"
         );
     }
-    let program = build(PROFILE)?;
+    shell::must(cargo("build").args(["--profile", PROFILE]))?;
+    let program = target().join(PROFILE).join("simulate");
     let mut command = Command::new(&program);
     let named = arguments
         .first()

@@ -3,22 +3,25 @@
 //! The last line is always `N passed, N failed`.
 
 use std::fmt;
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::programs::{self, CLUSTER_FOLDER, Conditions, Program};
+use crate::shards::{self, Part};
 use crate::tidy::Untidy;
-use crate::{clients, fuzz, hosts, kube, mesos_go, packages, planted, shell, simulate, slow, tidy};
+use crate::{clients, fuzz, hosts, packages, planted, requirements, shell, simulate, tidy};
 
 /// Asks for the linters, too.
 const TIDY: &str = "--tidy";
 /// Selects [`Suite::System`].
 const SYSTEM: &str = "--system";
-/// Leaves out the [`slow`] tests.
+/// Selects [`Part::Fixed`].
 const QUICK: &str = "--quick";
+/// Selects a [`Part::Shard`].
+const SHARD: &str = "--shard=";
+/// Runs [`rest`].
+const REST: &str = "--rest";
 /// The start of the name of every long test.
 const SOAK: &str = "soak_";
 /// Not a test: other tests run it as a child process.
@@ -85,9 +88,36 @@ impl Suite {
 /// The tests of one run.
 struct Selection<'a> {
     suite: Suite,
-    /// The test programs; all if it is empty.
+    /// Test programs, or prefixes of test names that contain `::`; all if it is empty.
     names: Vec<&'a str>,
-    is_quick: bool,
+    parts: Vec<Part>,
+}
+
+impl Selection<'_> {
+    fn programs(&self) -> Result<Vec<Program>> {
+        let mut programs = Vec::new();
+        for program in all_programs()? {
+            programs.extend(program.select(&self.suite.filter(&program))?);
+        }
+        if self.suite != Suite::Soak {
+            shards::check(&Program::tests(&programs))?;
+        } else if self.names.is_empty() {
+            programs.retain(|program| !program.is_named(ZOOKEEPER));
+        }
+        let narrow = |names: &[&str]| {
+            Vec::from_iter(programs.iter().filter_map(|program| {
+                program.only(|test| {
+                    let is_named =
+                        |name: &&str| program.is_named(name) || (name.contains("::") && test.starts_with(name));
+                    self.parts.contains(&Part::of(test)) && (names.is_empty() || names.iter().any(is_named))
+                })
+            }))
+        };
+        for name in &self.names {
+            ensure!(!narrow(&[name]).is_empty(), "no selected test matches '{name}'");
+        }
+        Ok(narrow(&self.names))
+    }
 }
 
 /// How many tests passed and failed, counted from the summaries of the test programs.
@@ -95,6 +125,8 @@ struct Selection<'a> {
 pub(crate) struct Tally {
     passed: u64,
     failed: u64,
+    /// The end of the output of each program that failed.
+    pub(crate) recaps: Vec<String>,
 }
 
 impl Tally {
@@ -132,16 +164,25 @@ impl fmt::Display for Tally {
     }
 }
 
-/// `test [--system] [--quick] [--tidy] [NAME...]`. Returns whether everything passed.
+/// `test [--rest | --system] [--quick] [--shard=N] [--tidy] [NAME...]`. Returns whether everything passed.
 pub(crate) fn test(arguments: &[String]) -> Result<bool> {
     let has = |option| arguments.iter().any(|argument| argument == option);
-    let suite = if has(SYSTEM) { Suite::System } else { Suite::All };
+    if has(REST) {
+        ensure!(arguments.len() == 1, "{REST} takes no other arguments");
+        return Ok(run(rest, false));
+    }
+    let (shards, others): (Vec<_>, Vec<_>) = arguments.iter().cloned().partition(|it| it.starts_with(SHARD));
+    let mut parts = Vec::from_iter(has(QUICK).then_some(Part::Fixed));
+    for shard in shards {
+        parts.push(Part::shard(&shard[SHARD.len()..])?);
+    }
     let selection = Selection {
-        suite,
-        names: names(arguments, &[SYSTEM, QUICK, TIDY])?,
-        is_quick: has(QUICK),
+        suite: if has(SYSTEM) { Suite::System } else { Suite::All },
+        names: names(&others, &[SYSTEM, QUICK, TIDY])?,
+        parts: if parts.is_empty() { Part::all() } else { parts },
     };
-    Ok(run(&selection, has(TIDY)))
+    println!("selected: {:?}", selection.parts);
+    Ok(run(|tally| run_tests(&selection, tally), has(TIDY)))
 }
 
 /// `soak [NAME...]`. Returns whether everything passed.
@@ -149,9 +190,9 @@ pub(crate) fn soak(arguments: &[String]) -> Result<bool> {
     let selection = Selection {
         suite: Suite::Soak,
         names: names(arguments, &[])?,
-        is_quick: false,
+        parts: Part::all(),
     };
-    Ok(run(&selection, false))
+    Ok(run(|tally| run_tests(&selection, tally), false))
 }
 
 /// `zookeeper [FILTER...]`. Returns whether everything passed.
@@ -193,10 +234,10 @@ fn names<'a>(arguments: &'a [String], options: &[&str]) -> Result<Vec<&'a str>> 
         .collect()
 }
 
-fn run(selection: &Selection, with_lints: bool) -> bool {
+fn run(tests: impl FnOnce(&mut Tally) -> Result<bool>, with_lints: bool) -> bool {
     let start = Instant::now();
     let mut tally = Tally::default();
-    let passed = run_tests(selection, &mut tally);
+    let passed = tests(&mut tally);
     let mut untidy = Vec::new();
     if with_lints {
         println!("the tests took {} s", start.elapsed().as_secs());
@@ -207,6 +248,7 @@ fn run(selection: &Selection, with_lints: bool) -> bool {
     }
     let passed = passed.map(|passed| passed && untidy.is_empty());
     untidy.iter().for_each(Untidy::show);
+    tally.recaps.iter().for_each(|recap| println!("\n{recap}"));
     match &passed {
         Ok(true) => {}
         Ok(false) => println!("\nsome tests failed, see above"),
@@ -221,56 +263,24 @@ fn run(selection: &Selection, with_lints: bool) -> bool {
     matches!(passed, Ok(true))
 }
 
-/// Installs and builds what the tests run besides the product. Returns the variables that tell them where it is.
-fn other_programs(selection: &Selection) -> Result<Vec<(&'static str, PathBuf)>> {
-    if selection.suite == Suite::Soak {
-        kube::build_for_specifications()?;
-    }
-    let clients = clients::install()?;
-    packages::ensure(packages::GO)?;
-    packages::ensure(packages::ZOOKEEPER_CLIENT)?;
-    packages::ensure(packages::PACKAGING)?;
-    packages::ensure(packages::SERVERS)?;
-    packages::ensure(packages::NODES)?;
-    packages::ensure(packages::NETWORK)?;
-    packages::ensure(packages::CURL)?;
-    packages::ensure(packages::JQ)?;
-    packages::ensure(packages::STRACE)?;
-    packages::ensure(packages::BROWSER)?;
-    let mut variables = vec![
-        ("MESORAFT_PYTHON", clients.python),
-        ("MESORAFT_NODE_MODULES", clients.node_modules),
-        ("MESORAFT_ZOOKEEPER", clients.zookeeper),
-        ("MESORAFT_MESOS_GO", mesos_go::build()?),
-    ];
-    if !selection.is_quick {
-        variables.extend([
-            ("MESORAFT_SINGULARITY", clients::singularity::install()?),
-            ("MESORAFT_TOIL_PYTHON", clients::toil::install()?),
-            ("MESORAFT_KUBE", kube::build_for_nodes()?),
-        ]);
-    }
-    Ok(variables)
-}
-
-/// Does `work` while the commands compile with what it leaves of the processors: downloads and clusters mostly wait.
-fn while_compiling<T>(compilations: &[Command], work: impl FnOnce() -> Result<T>) -> Result<T> {
-    std::thread::scope(|scope| {
-        let compiler = scope.spawn(|| compilations.iter().try_for_each(|it| shell::must(&mut shell::nice(it))));
-        let done = work();
-        compiler
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        done
-    })
+/// What `cargo test --workspace` adds to `cargo test`. With `--exclude`, cargo would select other features and compile it all again.
+fn rest(tally: &mut Tally) -> Result<bool> {
+    let core = programs::build(&[])?;
+    let mut programs = programs::build(&["--workspace"])?;
+    programs.retain(|program| !core.contains(program));
+    programs::check_shared_build()?;
+    let as_cargo = Conditions {
+        at_once: 1,
+        limit: PROGRAM_LIMIT,
+        threads: 4,
+        environment: Vec::new(),
+    };
+    Ok(programs::run(programs, &as_cargo, tally)? & doctests(tally)?)
 }
 
 fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
-    let (suite, names) = (selection.suite, &selection.names);
-    // The build of `cargo test --workspace`, with the binary that the clusters run.
-    let workspace = shell::cargo(["test", "--workspace", "--no-run", "--quiet"]);
-    let others = shell::cargo([&["test", "--no-run", "--quiet"], &OTHER_TARGETS[..]].concat());
-    let mut environment = while_compiling(&[workspace, others], || other_programs(selection))?;
+    let (suite, parts, programs) = (selection.suite, &selection.parts, selection.programs()?);
+    let mut environment = requirements::install(&Program::tests(&programs))?;
     environment.push(("MESORAFT_BIN", shell::target().join("debug/mesoraft")));
     let conditions = Conditions {
         at_once: AT_ONCE,
@@ -278,33 +288,18 @@ fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
         threads: 1,
         environment,
     };
-    let mut programs = Vec::new();
-    for program in all_programs()? {
-        programs.extend(program.select(&suite.filter(&program))?);
+    let mut passed = run_programs(programs, conditions, tally)?;
+    if !selection.names.is_empty() {
+        return Ok(passed);
     }
-    if selection.is_quick {
-        slow::leave_out(&mut programs)?;
+    let mut checks = Vec::new();
+    if suite == Suite::Soak {
+        checks.push(fuzz::bounded()?);
+    } else {
+        checks.push(simulate::bounded(parts)?);
+        checks.extend(parts.contains(&Part::Fixed).then(planted::by_unit_tests).transpose()?);
+        checks.extend(parts.contains(&Part::Shard(2)).then(fuzz::clippy).transpose()?);
     }
-    if !names.is_empty() {
-        for name in names {
-            ensure!(
-                programs.iter().any(|it| it.is_named(name)),
-                "no test of this suite is in a program named '{name}'"
-            );
-        }
-        programs.retain(|program| names.iter().any(|name| program.is_named(name)));
-        return run_programs(programs, conditions, tally);
-    }
-    let (mut passed, checks) = match suite {
-        Suite::Soak => {
-            programs.retain(|program| !program.is_named(ZOOKEEPER));
-            (run_programs(programs, conditions, tally)?, vec![fuzz::bounded()?])
-        }
-        Suite::All | Suite::System => (
-            while_compiling(&[simulate::compilation()], || run_programs(programs, conditions, tally))?,
-            vec![planted::by_unit_tests()?, simulate::bounded(selection.is_quick)?],
-        ),
-    };
     for (held, broken) in checks {
         tally.passed += held;
         tally.failed += broken;
@@ -360,7 +355,8 @@ pub(crate) fn unit(tally: &mut Tally) -> Result<bool> {
 }
 
 fn doctests(tally: &mut Tally) -> Result<bool> {
-    let mut command = shell::cargo(["test", "--workspace", "--doc", "--quiet"]);
+    // Only their names contain this. `--doc` would also run rustdoc for each crate with `doctest = false`.
+    let mut command = shell::cargo(["test", "--workspace", "--quiet", "--", "(line"]);
     shell::watched(&mut command, |line| tally.see(line))
 }
 

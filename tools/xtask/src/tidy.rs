@@ -1,11 +1,11 @@
-//! Whether all sources are formatted and the linters find nothing: the workspace, the two workspaces beside it, and the Go programs.
+//! Whether all sources are formatted and the linters find nothing: the workspace, the fuzzer's workspace, and the Go programs.
 //! Also checks the licences of dependencies and the public API.
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use crate::{api, deny, fuzz, packages, shell, simulate};
+use crate::{api, deny, fuzz, packages, shell};
 
 /// Folders with Go programs.
 const GO_FOLDERS: [&str; 3] = ["chaos/porcupine", "tests/clients/mesos-go", "tests/kube"];
@@ -47,15 +47,12 @@ pub(crate) fn lint() -> bool {
 
 fn run() -> Result<(u64, Vec<Untidy>)> {
     packages::ensure(packages::GO)?;
-    packages::ensure(packages::CPP)?;
     let clippy = |targets: &[&str]| shell::cargo([&["clippy"], targets, &["--", "-D", "warnings"]].concat());
     let checks = [
         ("format", shell::cargo(["fmt", "--all", "--check"])),
-        ("format of the simulation", simulate::cargo(&["fmt", "--check"])),
         ("format of the fuzzer", fuzz::cargo(&["fmt", "--check"])),
-        ("clippy of the fuzzer", fuzz::clippy()),
         (
-            "clippy of the demo's build",
+            "clippy without default features",
             clippy(&["--workspace", "--examples", "--bin=mesoraft", "--no-default-features"]),
         ),
         // `--all-targets` leaves out those with `test = false`.
@@ -65,9 +62,6 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         ("format of the Go programs", go_format()),
         ("cargo-deny", deny::lint()?),
     ];
-    let checks = checks
-        .into_iter()
-        .chain(simulate::clippy().map(|command| ("clippy of the simulation", command)));
     let (mut passed, mut failed) = (0, Vec::new());
     for (name, command) in checks {
         match output_of_failure(command)? {
@@ -80,7 +74,7 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         true => passed += 1,
         false => failed.push(Untidy {
             name: "public API",
-            said: "see the breaking changes above".to_owned(),
+            said: "see the changes above".to_owned(),
         }),
     }
     Ok((passed, failed))

@@ -14,7 +14,7 @@ use crate::{packages, shell};
 const FILES: [&str; 3] = ["package.json", "package-lock.json", ".npmrc"];
 
 /// Makes sure that the packages are installed below `target/clients/node`; returns the folder `node_modules`.
-pub(super) fn install() -> Result<PathBuf> {
+pub(crate) fn install() -> Result<PathBuf> {
     packages::ensure(packages::NODE)?;
     let sources = shell::root().join("tests/clients");
     let mut hasher = DefaultHasher::new();

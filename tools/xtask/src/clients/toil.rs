@@ -43,12 +43,7 @@ fn interpreter(folder: &Path) -> Result<PathBuf> {
         return Ok("python3.10".into());
     }
     let prefix = folder.join("python");
-    shell::must(
-        Command::new("micromamba")
-            .args(["create", "--quiet", "--yes", "--prefix"])
-            .arg(&prefix)
-            .args(["--override-channels", "--channel", "conda-forge", "python=3.10"]),
-    )
-    .context("Toil needs Python 3.10: put python3.10 or micromamba on the PATH")?;
+    shell::must(shell::conda_forge("python=3.10").arg(&prefix))
+        .context("Toil needs Python 3.10: put python3.10 or micromamba on the PATH")?;
     Ok(prefix.join("bin/python"))
 }
