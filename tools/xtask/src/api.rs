@@ -1,4 +1,4 @@
-//! Checks that the public Rust API of the library crates has no breaking change against the last release.
+//! Checks that the public Rust API of the library crates has no breaking change against the last release, and grows only on purpose.
 //!
 //! [`rustdoc`] describes each crate in JSON, [`paths`] finds the public paths, [`items`] and [`types`] reduce each item
 //! to one-line facts, and [`listing`] compares those with the committed baseline. `docs/reference/rust-api.md` has the
@@ -14,16 +14,18 @@ mod types;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::revision::{commit, export};
 use crate::shell;
 use listing::Listing;
 
 /// The directory of the baseline, with one file for each crate.
 const BASELINE: &str = "tools/xtask/api-baseline";
+/// The paths of the public items that are new since the baseline.
+const ADDITIONS: &str = "tools/xtask/api-additions.txt";
 
 /// Selecting examples activates dev-dependencies, so features are unified as with `--all-targets`, without compiling tests.
 const TARGETS: [&str; 4] = [
@@ -46,14 +48,26 @@ pub(crate) fn api(arguments: &[String]) -> Result<bool> {
     }
 }
 
-/// Compares the working tree with the baseline. Prints the breaking changes and returns whether there were none.
+/// Compares the working tree with the baseline. Prints breaking changes and unwanted additions, and returns whether there were none.
 pub(crate) fn check() -> Result<bool> {
     let baseline = read_baseline(&shell::root().join(BASELINE))?;
     // With the same arguments after `--` as the lint step, cargo only reports the files that step has produced.
     let mut clippy = shell::cargo(["clippy"]);
     clippy.args(TARGETS).args(["--", "-D", "warnings"]);
     let crates = rustdoc::workspace(&shell::root(), &mut clippy)?;
-    Ok(report(&baseline, &items::list(&crates, &baseline)?))
+    let current = items::list(&crates, &baseline)?;
+    let unwanted = baseline.unwanted_additions(&current, &read_additions()?);
+    if !unwanted.is_empty() {
+        println!(
+            "{}\napi: keep new items private, or list them in {ADDITIONS}",
+            unwanted.join("\n")
+        );
+    }
+    Ok(report(&baseline, &current) && unwanted.is_empty())
+}
+
+fn read_additions() -> Result<String> {
+    fs::read_to_string(shell::root().join(ADDITIONS)).with_context(|| format!("cannot read {ADDITIONS}"))
 }
 
 fn report(old: &Listing, new: &Listing) -> bool {
@@ -96,41 +110,15 @@ fn record(revision: &str) -> Result<()> {
 }
 
 fn list_commit(commit: &str, baseline: &Listing) -> Result<Listing> {
-    let sources = shell::target().join("api").join(commit);
-    let wrapper = export(commit, &sources)?;
+    let sources = export(commit)?;
+    // Cargo hashes the wrapper's path into the file names of workspace members only. Revisions thus share their dependencies, but
+    // cargo cannot mistake a crate of one revision for the same crate of another.
+    let wrapper = sources.join("rustc-wrapper");
+    fs::write(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
     let mut check = shell::cargo(["check"]);
     check.args(TARGETS).current_dir(&sources);
     check.env("CARGO_TARGET_DIR", shell::target());
     check.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     items::list(&rustdoc::workspace(&sources, &mut check)?, baseline)
-}
-
-/// Extracts the commit, unless that has been done, and returns a compiler wrapper that does nothing.
-///
-/// Cargo hashes the wrapper's path into the file names of workspace members only. Revisions thus share their
-/// dependencies, but cargo cannot mistake a crate of one revision for the same crate of another.
-fn export(commit: &str, sources: &Path) -> Result<PathBuf> {
-    let wrapper = sources.join("rustc-wrapper");
-    if !wrapper.exists() {
-        fs::create_dir_all(sources)?;
-        let archive = sources.with_extension("tar");
-        shell::must(git().args(["archive", commit, "--output"]).arg(&archive))?;
-        shell::must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(sources))?;
-        fs::remove_file(archive)?;
-        fs::write(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
-    }
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
-    Ok(wrapper)
-}
-
-fn commit(revision: &str) -> Result<String> {
-    let name = format!("{revision}^{{commit}}");
-    shell::output(git().args(["rev-parse", "--quiet", "--verify", "--end-of-options", &name]))
-        .with_context(|| format!("unknown revision '{revision}'"))
-}
-
-fn git() -> Command {
-    let mut git = Command::new("git");
-    git.current_dir(shell::root());
-    git
 }

@@ -50,7 +50,10 @@ pub(super) fn list(crates: &[Crate], baseline: &Listing) -> Result<Listing> {
             if baseline.contains(origin.kind, path) {
                 // Two items have been merged, and the remaining one must be compatible with both.
                 listing.entry(origin.kind, path).extend(facts.clone());
-                listing.entry(origin.kind, path).insert(format!("{MERGED}{name}"));
+                // A program may implement one trait for both types, or both traits for one type.
+                if matches!(origin.kind, "struct" | "enum" | "trait") {
+                    listing.entry(origin.kind, path).insert(format!("{MERGED}{name}"));
+                }
             } else {
                 listing.entry("use", path).insert(format!("= {name}"));
             }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// The fact that users can name every field or variant of a type.
 pub(super) const EXHAUSTIVE: &str = "exhaustive";
-/// Begins the fact that a released item is now the one at another path, which signatures use from then on.
+/// Begins the fact that a released item is now the one at another path.
 pub(super) const MERGED: &str = "merged into ";
 /// The stable auto traits. The text form abbreviates the complete set as `auto`.
 pub(super) const AUTO_TRAITS: [&str; 5] = ["RefUnwindSafe", "Send", "Sync", "Unpin", "UnwindSafe"];
@@ -80,34 +80,63 @@ impl Listing {
 
     /// One line for each change in `new` that can break a program written against `self`.
     pub(super) fn breaks(&self, new: &Self) -> Vec<String> {
-        let mut merged = BTreeMap::new();
-        for ((path, _), facts) in &new.0 {
-            merged.extend(
-                facts
-                    .iter()
-                    .find_map(|fact| Some((path.as_str(), fact.strip_prefix(MERGED)?))),
-            );
-        }
         let mut lines = Vec::new();
         for (key @ (path, kind), old) in &self.0 {
             let found = match new.0.get(key) {
-                Some(new) => item_breaks(&old.iter().map(|fact| renamed(fact, &merged)).collect(), new),
+                Some(new) => item_breaks(old, new),
                 None => vec!["removed or moved".to_owned()],
             };
             lines.extend(found.iter().map(|change| format!("{kind} {path}: {change}")));
         }
         lines
     }
+
+    /// One line for each new type that cannot grow, each new item that `list` does not name, and each stale line of `list`.
+    pub(super) fn unwanted_additions(&self, new: &Self, list: &str) -> Vec<String> {
+        let listed = list.lines().map(|line| line.split('#').next().unwrap_or(line).trim());
+        let listed = BTreeSet::from_iter(listed.filter(|path| !path.is_empty()).map(str::to_owned));
+        let added = &new.paths() - &self.paths();
+        let mut lines = Vec::new();
+        lines.extend(
+            added
+                .difference(&listed)
+                .map(|path| format!("{path}: new, but not listed")),
+        );
+        lines.extend(
+            listed
+                .difference(&added)
+                .map(|path| format!("{path}: listed, but not new")),
+        );
+        for (key @ (path, _), facts) in &new.0 {
+            if facts.contains(EXHAUSTIVE) && !self.0.get(key).is_some_and(|old| old.contains(EXHAUSTIVE)) {
+                lines.push(format!("{path}: needs #[non_exhaustive]"));
+            }
+        }
+        lines
+    }
+
+    /// The paths of the items and of their members.
+    fn paths(&self) -> BTreeSet<String> {
+        let mut paths = BTreeSet::new();
+        for ((path, _), facts) in &self.0 {
+            paths.insert(path.clone());
+            paths.extend(
+                facts
+                    .iter()
+                    .filter_map(|fact| Some(format!("{path}::{}", member_name(fact)?))),
+            );
+        }
+        paths
+    }
 }
 
-/// The fact with each whole path replaced by its new name.
-fn renamed(fact: &str, names: &BTreeMap<&str, &str>) -> String {
-    let is_separator = |it: char| !(it.is_alphanumeric() || it == '_' || it == ':');
-    let rename = |piece: &str| {
-        let path = piece.trim_end_matches(is_separator);
-        format!("{}{}", names.get(path).unwrap_or(&path), &piece[path.len()..])
-    };
-    fact.split_inclusive(is_separator).map(rename).collect()
+/// The name of the method, field, variant or associated item that a fact describes.
+fn member_name(fact: &str) -> Option<&str> {
+    match Vec::from_iter(subject(fact).split(' '))[..] {
+        ["impl", ..] | ["const", "fn"] => None,
+        [.., "fn", name] | ["const" | "field" | "type" | "variant" | "variant-field", name] => Some(name),
+        _ => None,
+    }
 }
 
 /// Every old fact must still hold, except for an obligation; a new fact must not be an obligation.
@@ -125,6 +154,7 @@ fn item_breaks(old: &Facts, new: &Facts) -> Vec<String> {
         match fact.split_once(' ') {
             Some(("field" | "variant", _)) if old.contains(EXHAUSTIVE) => found.push(format!("added `{fact}`")),
             Some(("required", name)) => found.push(format!("now requires `{name}`")),
+            _ if fact.starts_with(MERGED) => found.push(fact.clone()),
             _ => {}
         }
     }

@@ -1,5 +1,8 @@
 //! Runs the real rustdoc on sources before and after a change. Each case is one module of a single crate.
 
+use std::path::PathBuf;
+use std::process::Command;
+
 use super::rustdoc::Crate;
 use super::*;
 
@@ -50,6 +53,7 @@ const BREAKS: &[[&str; 3]] = &[
     ["pub struct S; impl From<S> for u8 { fn from(_: S) -> u8 {} }", "pub struct S;", "for u8"],
     ["pub struct S(u8);", "pub struct S(std::rc::Rc<u8>);", "lost `impl Send`"],
     ["pub struct S(u8);", "pub struct S(Box<dyn Send + Sync>);", "lost `impl UnwindSafe`"],
+    ["pub struct A; pub struct B;", "pub struct A; pub use A as B;", "merged into"],
 ];
 
 /// The source before and after.
@@ -72,7 +76,6 @@ const COMPATIBLE: &[[&str; 2]] = &[
     ["pub mod a { pub struct S; }", "mod b { pub mod c { pub struct S; } } pub use b::c as a;"],
     ["pub mod a { pub struct S; pub fn f(_: S) {} }", "pub mod a { pub struct S; pub fn f(_: S) {} } pub use a::S;"],
     ["pub fn f() {} pub fn g() {}", "pub fn f() {} pub use f as g;"],
-    ["pub struct A; pub struct B; pub fn f(_: Vec<B>) {}", "pub struct A; pub use A as B; pub fn f(_: Vec<B>) {}"],
 ];
 
 /// A temporary directory for the crates of one test.
@@ -171,4 +174,39 @@ fn an_empty_or_malformed_baseline_is_an_error() {
     assert!(read_baseline(&sources.0).is_err());
     fs::write(sources.0.join("sample.txt"), "  impl Send\nstruct sample::S\n").unwrap();
     assert!(read_baseline(&sources.0).is_err());
+}
+
+#[test]
+#[ignore = "needs the rustdoc of Rust 1.95"]
+fn additions_must_be_listed_and_able_to_grow() {
+    let sources = Sources::new("additions");
+    let list = |source: &str| items::list(&[sources.document("s", source)], &Listing::default()).unwrap();
+    let released = "#[non_exhaustive] pub enum E { A } pub struct S;";
+    for (source, listed, expected) in [
+        ("fn f() {} impl Default for S { fn default() -> S {} }", "", &[][..]),
+        ("pub const fn f() {}", "", &["s::f: new, but not listed"]),
+        ("pub fn f() {}", "# why\n\ns::f # more", &[]),
+        (
+            "impl S { pub async fn f<T>() {} }",
+            "",
+            &["s::S::f: new, but not listed"],
+        ),
+        ("impl E { pub const C: u8 = 0; }", "", &["s::E::C: new, but not listed"]),
+        ("", "s::S", &["s::S: listed, but not new"]),
+        ("pub struct T(u8);", "s::T", &[]),
+        (
+            "pub struct T { pub a: u8 }",
+            "s::T\ns::T::a",
+            &["s::T: needs #[non_exhaustive]"],
+        ),
+        ("pub enum T {}", "s::T", &["s::T: needs #[non_exhaustive]"]),
+        (
+            "#[non_exhaustive] pub enum T { A(u8) }",
+            "s::T",
+            &["s::T::A: new, but not listed"],
+        ),
+    ] {
+        let new = list(&format!("{released} {source}"));
+        assert_eq!(list(released).unwanted_additions(&new, listed), expected, "{source}");
+    }
 }
