@@ -199,6 +199,17 @@ async fn a_pipelined_read_sees_exactly_the_writes_and_events_before_it_across_an
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sync_waits_for_the_log() {
+    let ensemble = Ensemble::start(Settings::default());
+    let mut client = ensemble.connect(0).await;
+    ensemble.cut_off(0);
+    let sync = Request::Sync { path: "/".to_owned() };
+    assert!(tokio::time::timeout(SECOND, client.call(sync.clone())).await.is_err());
+    ensemble.heal();
+    assert!(matches!(client.receive(&sync).await, Some(Response::Path(path)) if path == "/"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_session_lives_on_pings_and_expires_a_timeout_after_the_last() {
     let ensemble = Ensemble::start(Settings::default());
     let mut client = ensemble.connect(0).await;

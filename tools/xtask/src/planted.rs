@@ -25,6 +25,16 @@ const BUGS: &[(&str, &str, &str)] = &[
         "log_store::memory::tests::power_loss::an_acknowledged_entry_survives_whatever_its_size",
     ),
     (
+        "zk-resend-applied",
+        "lib/zookeeper-tree",
+        "tests::a_batch_is_applied_once_and_only_after_its_predecessor",
+    ),
+    (
+        "zk-local-sync",
+        "lib/zookeeper-server",
+        "tests::a_sync_waits_for_the_log",
+    ),
+    (
         "unknown-as-done",
         "master/server",
         "leadership::tests::a_call_whose_command_may_be_lost_is_not_answered_as_carried_out",

@@ -14,7 +14,15 @@ const FIXED: &[&str] = &[
 const SHARDS: [&[&str]; 6] = [
     // Every test that is not named elsewhere.
     &[""],
-    &["availability::", "clients::toil::", "endurance::", "singularity::"],
+    &[
+        "availability::",
+        "clients::toil::",
+        "cluster::zk_commands::",
+        "endurance::",
+        "relays::",
+        "singularity::",
+        "zookeeper_clients::",
+    ],
     &[
         "kubernetes_clusters::addons::",
         "kubernetes_clusters::failures::",
@@ -31,6 +39,7 @@ const SHARDS: [&[&str]; 6] = [
     &["kubernetes_nodes::"],
     &[
         "kubernetes_clusters::",
+        "kubernetes_nodes::contention::",
         "kubernetes_nodes::under_fire::",
         "kubernetes_nodes::workloads::",
     ],

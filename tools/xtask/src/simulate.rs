@@ -32,7 +32,6 @@ const CHEAP_BUGS: &[&str] = &[
     "old-offer-honoured",
     "reply-to-wrong-caller",
     "fixed-timers",
-    "zk-local-sync",
     "zk-read-overtakes-write",
     "zk-version-ignored",
     "zk-sequence-reused",
@@ -57,7 +56,6 @@ const BUGS_OF_FAULTS: &[(&str, &str)] = &[
     ("stale-read", "--faults=pause,partition"),
     ("forget-vote", "--faults=disk-lost,kill,transfer,stop"),
     ("cut-damaged-log", "--faults=corrupt,kill,snapshot"),
-    ("zk-resend-applied", "--faults=kill,transfer,stop"),
 ];
 /// What the simulator can do by name; anything else is meant for `many`.
 const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];
