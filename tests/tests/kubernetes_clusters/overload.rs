@@ -47,11 +47,20 @@ fn config_map(name: &str, bytes: usize) -> Value {
 }
 
 /// Retries as a controller does. A conflict says that an earlier attempt has succeeded.
-fn insist(mut request: impl FnMut() -> Result<http::Response>) -> Result<()> {
+fn insist(request: impl FnMut() -> Result<http::Response>) -> Result<()> {
+    retry(request, 409)
+}
+
+/// A deletion that failed may have been applied all the same.
+fn delete(port: u16, path: &str) -> Result<()> {
+    retry(|| send(port, "DELETE", path, &json!({})), 404)
+}
+
+fn retry(mut request: impl FnMut() -> Result<http::Response>, already_done: u16) -> Result<()> {
     let deadline = Instant::now() + 4 * REQUEST_TIMEOUT;
     loop {
         let problem = match request() {
-            Ok(response) if response.status < 300 || response.status == 409 => return Ok(()),
+            Ok(response) if response.status < 300 || response.status == already_done => return Ok(()),
             Ok(response) => response.text(),
             Err(error) => format!("{error:#}"),
         };
@@ -172,8 +181,7 @@ fn soak_the_defaults_survive_large_objects_and_a_full_database() -> Result<()> {
         }
         eventually_says("alarm NOSPACE", status)?;
         eventually_says("delete objects, or raise", status)?;
-        (0..created)
-            .try_for_each(|number| insist(|| send(port, "DELETE", &format!("configmaps/large-{number}"), &json!({}))))
+        (0..created).try_for_each(|number| delete(port, &format!("configmaps/large-{number}")))
     };
     survives(&cluster, "a full database", fill)?;
     ensure!(!status()?.contains("NOSPACE"));
