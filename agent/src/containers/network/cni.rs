@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use super::NAMESPACE;
+use super::{NAMESPACE, masquerade};
 use crate::config::PROCESS_PATH;
 use crate::containers::lease::Lease;
 use crate::containers::spec::{Attached, Attachment, Dns, NetworkSpec};
@@ -74,7 +74,9 @@ impl Chain {
             .rev()
             .map(|plugin| self.call("DEL", plugin, result.as_ref(), lease))
             .collect();
-        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+        let mut masquerading = self.plugins.iter().filter(|plugin| plugin["ipMasq"] == true);
+        masquerading.try_for_each(|plugin| masquerade::remove(plugin["name"].as_str().unwrap_or_default(), &lease.id()))
     }
 
     fn call(
@@ -106,7 +108,7 @@ impl Chain {
             .env("CNI_PATH", &self.plugins_dir)
             // A plugin that outlives a killed supervisor keeps the lease, so DEL cannot overtake ADD.
             .stderr(lease.file.try_clone().map_err(|error| failed(error.to_string()))?);
-        let output = run(command, &input).map_err(|error| failed(error.to_string()))?;
+        let output = run(command, &input.to_string()).map_err(|error| failed(error.to_string()))?;
         let result: Option<Value> = serde_json::from_slice(&output.stdout).ok();
         if output.status.success() {
             return Ok(result);
@@ -124,7 +126,7 @@ impl Chain {
     }
 }
 
-fn run(mut command: Command, input: &Value) -> std::io::Result<Output> {
+pub(super) fn run(mut command: Command, input: &str) -> std::io::Result<Output> {
     let exchange = async {
         let mut child = command
             .stdin(Stdio::piped())
@@ -132,7 +134,7 @@ fn run(mut command: Command, input: &Value) -> std::io::Result<Output> {
             .kill_on_drop(true)
             .spawn()?;
         let mut stdin = child.stdin.take().expect("it is piped");
-        match stdin.write_all(input.to_string().as_bytes()).await {
+        match stdin.write_all(input.as_bytes()).await {
             // A plugin that exits early says why in its output.
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => return Err(error),
             _ => drop(stdin),

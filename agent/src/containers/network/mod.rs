@@ -2,6 +2,7 @@
 
 mod cni;
 mod config;
+mod masquerade;
 pub(super) mod resolver;
 
 use std::borrow::Cow;

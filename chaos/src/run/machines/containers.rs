@@ -41,20 +41,6 @@ impl Containers {
     }
 }
 
-/// Deletes the NAT rules of the agent's containers, as a reboot does. The bridge plugin relies on that: it leaves them
-/// alone once a container's namespace is gone.
-pub(super) fn delete_nat_rules(work_dir: &Path) -> Result<()> {
-    let networks = super::host::directories(&work_dir.join(RUNTIME_STATE).join("networks"));
-    let ids: Vec<&str> = networks.iter().filter_map(|it| it.file_name()?.to_str()).collect();
-    let rules = run("iptables-save", &["--table=nat"], "")?;
-    let rules = rules.lines().filter(|rule| ids.iter().any(|id| rule.contains(id)));
-    let deletions: String = rules
-        .filter_map(|rule| Some(format!("-D {}\n", rule.strip_prefix("-A ")?)))
-        .collect();
-    let input = format!("*nat\n{deletions}COMMIT\n");
-    run("iptables-restore", &["--noflush", "--wait"], &input).map(drop)
-}
-
 /// The rules and links of containers on the bridge.
 fn network() -> Result<BTreeSet<String>> {
     let rules = run("iptables-save", &[], "")?;

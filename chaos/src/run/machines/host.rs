@@ -17,7 +17,7 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::containers::{Containers, RUNTIME_STATE, delete_nat_rules};
+use super::containers::{Containers, RUNTIME_STATE};
 use crate::lifecycle::{Process, STARTS_VARIABLE, TASK_VARIABLE, TOKEN_FILE};
 
 /// The agent's subcommand for supervisors; its first argument is the work directory.
@@ -169,27 +169,30 @@ impl Host {
         Ok(points.map(str::to_owned).collect())
     }
 
-    /// Ends the processes and removes the cgroups, mounts and NAT rules, as a loss of power does. The agent must not run.
+    /// Stops all processes, and those that they start meanwhile: a child cannot be recognised once its parent is dead.
+    fn freeze(&self) -> Result<BTreeSet<i32>> {
+        let mut stopped = BTreeSet::new();
+        loop {
+            let mut pids: BTreeSet<i32> = self.processes()?.into_keys().collect();
+            // A container that was created but not started has neither the environment nor a supervisor as its parent.
+            pids.extend(self.cgroup_roots().iter().flat_map(|root| members(root)));
+            if pids.is_subset(&stopped) {
+                return Ok(stopped);
+            }
+            signal_all(&pids, Signal::SIGSTOP)?;
+            stopped.extend(pids);
+        }
+    }
+
+    /// Ends the processes and removes the cgroups and mounts, as a loss of power does. The agent must not run.
     pub(super) fn power_off(&self) -> Result<()> {
         let deadline = Instant::now() + KILL_LIMIT;
         loop {
-            let mut pids: Vec<i32> = self.processes()?.into_keys().collect();
-            // A container that was created but not started has neither the environment nor a supervisor as its parent.
-            pids.extend(self.cgroup_roots().iter().flat_map(|root| members(root)));
             // All are stopped first, so that no supervisor records the death of its task.
-            for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
-                for pid in &pids {
-                    match kill(Pid::from_raw(*pid), signal) {
-                        Ok(()) | Err(Errno::ESRCH) => {}
-                        Err(error) => bail!("cannot send {signal} to process {pid}: {error}"),
-                    }
-                }
-            }
+            let pids = self.freeze()?;
+            signal_all(&pids, Signal::SIGKILL)?;
             let removed = self.cgroup_roots().iter().try_for_each(|root| remove_cgroup(root));
             if pids.is_empty() && removed.is_ok() {
-                if self.containers.is_some() {
-                    delete_nat_rules(&self.work_dir)?;
-                }
                 return self.mounts()?.iter().rev().try_for_each(|point| unmount(point));
             }
             if Instant::now() > deadline {
@@ -234,6 +237,13 @@ impl Host {
     }
 }
 
+fn signal_all(pids: &BTreeSet<i32>, signal: Signal) -> Result<()> {
+    pids.iter().try_for_each(|pid| match kill(Pid::from_raw(*pid), signal) {
+        Ok(()) | Err(Errno::ESRCH) => Ok(()),
+        Err(error) => bail!("cannot send {signal} to process {pid}: {error}"),
+    })
+}
+
 fn unmount(point: &str) -> Result<()> {
     match umount2(point, MntFlags::MNT_DETACH) {
         // It has gone with its parent or a peer.
@@ -252,7 +262,7 @@ fn read_if_exists(path: &Path) -> Result<Option<String>> {
 }
 
 /// The subdirectories, without links.
-pub(super) fn directories(path: &Path) -> Vec<PathBuf> {
+fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     directories.map(|entry| entry.path()).collect()

@@ -80,6 +80,20 @@ fn a_bridged_container_has_an_address_and_mapped_ports() -> Result<()> {
 
 #[test]
 #[ignore = "needs root and containerd"]
+fn nat_rules_are_removed_although_the_interface_is_gone() -> Result<()> {
+    let host = Host::enter()?;
+    let mut stage = Stage::on(&host, &[])?;
+    stage.launch(&[bridged_task("web", &host, 31_503, SERVE)])?;
+    let target = format!("--target={}", pid_of(&stage.until("web", "TASK_RUNNING")?)?);
+    ensure!(leftovers(&host, &stage)?.iter().any(|it| it.contains("POSTROUTING")));
+    // The first step of the bridge plugin's DEL.
+    output_of(Command::new("nsenter").args([&target, "--net", "ip", "link", "delete", "eth0"]))?;
+    stop(&mut stage, "web")?;
+    passed(host, stage)
+}
+
+#[test]
+#[ignore = "needs root and containerd"]
 fn a_task_group_shares_a_named_network() -> Result<()> {
     let host = Host::enter()?;
     let network = json!({"name": "pods", "type": "mesos-cni-port-mapper", "chain": "PODS", "delegate": {
