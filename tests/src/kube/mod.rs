@@ -59,6 +59,11 @@ pub fn program() -> Result<PathBuf> {
     client("MESORAFT_KUBE", "kube/kube")
 }
 
+/// conda-forge's kubectl.
+pub fn kubectl_program() -> Result<PathBuf> {
+    Ok(program()?.with_file_name("kubectl"))
+}
+
 impl ControlPlane {
     /// Starts everything below `folder`, and waits until the API answers.
     pub fn start(folder: &Path) -> Result<Self> {
@@ -136,7 +141,7 @@ impl Api {
 
     /// Uses `folder/kubeconfig` and conda-forge's kubectl, and waits until the API server is ready.
     pub fn connect(folder: PathBuf) -> Result<Self> {
-        let mut api = Api::with_kubectl(folder, program()?.with_file_name("kubectl"), Vec::new());
+        let mut api = Api::with_kubectl(folder, kubectl_program()?, Vec::new());
         api.proxy.start()?;
         api.wait_for_api_server()?;
         Ok(api)

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::framework::client;
 use cluster_tests::kube::fleet::{eventually, output};
 use cluster_tests::kube::managed::Fleet;
-use cluster_tests::kube::{Api, program};
+use cluster_tests::kube::{Api, kubectl_program, program};
 
 const PYTHON: &str = "
 from kubernetes import client, config
@@ -47,7 +47,7 @@ pub(crate) fn accept_a_users_kubeconfig(fleet: &Fleet, api: &Api) -> Result<()> 
     }
     let kubectl = |words: &str| {
         output(
-            Command::new(program()?.with_file_name("kubectl"))
+            Command::new(kubectl_program()?)
                 .args(words.split(' '))
                 .env("KUBECONFIG", &file),
         )

@@ -4,13 +4,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::kube::fleet::{eventually, eventually_says, output, text};
+use cluster_tests::kube::kubectl_program;
 use cluster_tests::kube::managed::Fleet;
-use cluster_tests::kube::program;
 
 use crate::kubernetes_clusters::loaded::{Loaded, fails};
 
 fn kubectl(fleet: &Fleet, words: &str) -> Result<String> {
-    let mut command = Command::new(program()?.with_file_name("kubectl"));
+    let mut command = Command::new(kubectl_program()?);
     output(command.args(words.split(' ')).current_dir(&fleet.folder))
 }
 
