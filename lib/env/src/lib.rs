@@ -4,7 +4,7 @@
 //! The very same masters, agents and clients run as real processes ([`Seams::real`]) and, whole clusters in one
 //! process, under a simulator that implements these traits on simulated time and a simulated network.
 //! Monotonic time needs no trait: it is `tokio::time`, which a simulator pauses and advances.
-//! This crate must never grow logic; file access has its own seam, the log store of `replicated-log`.
+//! This crate must never know a protocol above TCP; file access has its own seam, the log store of `replicated-log`.
 //! [`Peek`] is here because every crate that uses tokio already depends on this one.
 
 mod blocking;
@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::{Blocking, block_in_place};
 pub use peek::{Peek, PeekAndUpdate, Peeked};
-pub use real::{OsEntropy, SystemClock, TokioNetwork};
+pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors};
 
 /// A connected byte stream, TCP in production.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

@@ -1,26 +1,24 @@
 //! The seams of a real process.
 
+mod connection;
+mod resolver;
+
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
 use rand::Rng;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
+use self::connection::{Connection, Side};
 use crate::{BoxStream, Clock, Entropy, Listener, Network};
 
 /// Pending connections the kernel keeps while a process is busy; a restarted master is met by its whole fleet at once.
 const LISTEN_BACKLOG: i32 = 65_535;
 
-/// Keep-alive probes: a host that vanished is noticed after about a minute of silence, also on a connection on which
-/// nothing is sent. A process that is only stopped still answers them, through its kernel.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_RETRIES: u32 = 3;
-
-/// TCP sockets of the operating system, with `TCP_NODELAY` and keep-alive probes on both ends.
+/// TCP sockets of the operating system, with `TCP_NODELAY`. A connection fails with `TimedOut` once the peer's host has
+/// acknowledged nothing for 25 s. A host name keeps its last addresses while it cannot be resolved.
 #[derive(Clone, Copy, Debug)]
 pub struct TokioNetwork;
 
@@ -41,20 +39,11 @@ impl Network for TokioNetwork {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            set_options(&stream)?;
-            Ok(Box::new(stream) as BoxStream)
+            let addresses = resolver::SYSTEM.resolve(address).await?;
+            let stream = TcpStream::connect(&addresses[..]).await?;
+            Ok(Box::new(Connection::new(stream, Side::Client)?) as BoxStream)
         })
     }
-}
-
-fn set_options(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE_IDLE)
-        .with_interval(KEEPALIVE_INTERVAL)
-        .with_retries(KEEPALIVE_RETRIES);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
 #[derive(Debug)]
@@ -66,8 +55,8 @@ impl Listener for TokioListener {
             loop {
                 let (stream, peer) = self.0.accept().await?;
                 // Fails for a connection that its peer has already reset; the next one is not to suffer for it.
-                if set_options(&stream).is_ok() {
-                    return Ok((Box::new(stream) as BoxStream, peer));
+                if let Ok(connection) = Connection::new(stream, Side::Server) {
+                    return Ok((Box::new(connection) as BoxStream, peer));
                 }
             }
         })
@@ -76,6 +65,11 @@ impl Listener for TokioListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
+}
+
+/// Whether the process or the host had no file descriptor left. That passes, and says nothing about the file or peer.
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(nix::libc::EMFILE | nix::libc::ENFILE))
 }
 
 /// The system's wall clock.

@@ -29,7 +29,12 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, generation: u64, queue: Arc<Queue>) {
     match drive(&shared, address, &queue).await {
         Ok(()) => debug!(%address, generation, "link closed"),
-        Err(error) => debug!(%address, generation, %error, "link lost"),
+        Err(error) => {
+            debug!(%address, generation, %error, "link lost");
+            if error.kind() == ErrorKind::TimedOut {
+                shared.note_timeout(generation);
+            }
+        }
     }
     if shared.forget(address, generation) {
         shared.report(Exited { address, generation }).await;

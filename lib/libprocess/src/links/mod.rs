@@ -13,8 +13,8 @@ mod parked;
 mod queue;
 mod temporary;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -40,6 +40,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Most temporary connections at once: anybody can make a process answer to addresses of his choice.
 const TEMPORARIES_MAX: usize = 4096;
+
+/// Most timed-out links that are remembered: a whole fleet can time out at once.
+const TIMEOUTS_MAX: usize = 100_000;
 
 /// A link has ended: its connection could not be made, was closed by the peer, broke, or the peer took too little.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,8 @@ struct Table {
     links: BTreeMap<SocketAddrV4, Link>,
     temporaries: BTreeMap<SocketAddrV4, Arc<Queue>>,
     generations: u64,
+    /// Generations that have timed out.
+    timed_out: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -141,6 +146,11 @@ impl Links {
     /// Whether there is a link to `address`, connected or being connected.
     pub fn is_linked(&self, address: SocketAddrV4) -> bool {
         self.owner.shared.table().links.contains_key(&address)
+    }
+
+    /// Whether that link ended because the peer's host was silent, so that the peer may still run. True at most once.
+    pub fn take_timeout(&self, exited: &Exited) -> bool {
+        self.owner.shared.table().timed_out.remove(&exited.generation)
     }
 
     /// Forgets the link: what is queued is still sent, then the connection is closed. No `Exited` follows, except one that is
@@ -213,6 +223,14 @@ impl Shared {
             }
             _ => false,
         }
+    }
+
+    fn note_timeout(&self, generation: u64) {
+        let timed_out = &mut self.table().timed_out;
+        if timed_out.len() >= TIMEOUTS_MAX {
+            timed_out.pop_first();
+        }
+        timed_out.insert(generation);
     }
 
     /// Removes a temporary connection if nothing waits for it.

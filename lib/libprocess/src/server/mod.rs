@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Seams};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, Id, JoinHandle, JoinSet};
@@ -32,6 +33,9 @@ use crate::service::Service;
 
 /// Pause after a failed accept, e.g. for want of file descriptors, so as not to spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+/// Unused connections that are closed when the process has no descriptors left: it also needs some for its files.
+const DESCRIPTORS_FREED: usize = 64;
 
 /// A listening port. Dropping it closes the port and every connection at once, as a crash would.
 #[derive(Debug)]
@@ -64,6 +68,7 @@ impl Server {
             silent: BTreeMap::new(),
             accepted: 0,
             is_full: false,
+            failures: RecurringBy::default(),
         };
         let accept_loop = Some(tokio::spawn(acceptor.run(listener, stopped)));
         Ok(Server {
@@ -111,6 +116,8 @@ struct Acceptor {
     accepted: u64,
     /// Whether the last connection was refused; said once in the log.
     is_full: bool,
+    /// Failed accepts, by error number.
+    failures: RecurringBy<Option<i32>>,
 }
 
 impl Acceptor {
@@ -123,7 +130,7 @@ impl Acceptor {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, peer)) => self.accept(stream, peer),
                     Err(error) => {
-                        warn!(%error, "cannot accept a connection");
+                        self.accept_failed(&error);
                         tokio::time::sleep(ACCEPT_RETRY).await;
                     }
                 },
@@ -141,6 +148,16 @@ impl Acceptor {
                 connections = self.connections.len(),
                 "aborting connections that did not close in time"
             );
+        }
+    }
+
+    fn accept_failed(&mut self, error: &io::Error) {
+        let is_exhausted = seams::is_out_of_descriptors(error);
+        let closed = (0..DESCRIPTORS_FREED)
+            .take_while(|_| is_exhausted && self.make_room())
+            .count();
+        if self.failures.is_due_at_once(&error.raw_os_error()) {
+            warn!(%error, closed, "cannot accept a connection");
         }
     }
 
