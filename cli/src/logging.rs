@@ -1,10 +1,13 @@
 //! Log output: to standard error, as text or JSON lines.
 
+mod queue;
 mod recent;
+pub(crate) mod stderr;
 
 use std::io;
 use std::sync::OnceLock;
 
+use anyhow::Context;
 use clap::ValueEnum;
 use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
@@ -90,6 +93,12 @@ impl<'a, T: MakeWriter<'a>> MakeWriter<'a> for OneLine<T> {
 impl<T: io::Write> io::Write for OneLine<T> {
     /// `tracing` writes an event in one piece.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        // Nearly every line, and the leader logs one for each change.
+        if let [line @ .., b'\n'] = event
+            && line.iter().all(|byte| matches!(byte, b' '..=b'~'))
+        {
+            return self.0.write_all(event).map(|()| event.len());
+        }
         let text = String::from_utf8_lossy(event);
         let line = pages::text::escaped(text.trim_end_matches('\n')) + "\n";
         self.0.write_all(line.as_bytes()).map(|()| event.len())
@@ -134,7 +143,7 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .with_env_filter(filter)
         // It would report a failed write, as on a full disk, with `eprintln!`, which then panics.
         .log_internal_errors(false)
-        .with_writer(OneLine(io::stderr.and(&RECENT)));
+        .with_writer(OneLine(stderr::Stderr::default().and(&RECENT)));
     // The filter can only be replaced by somebody who knows the format; it fails only when nothing logs any more.
     let (started, refilter): (_, Refilter) = match flags.log_format {
         Format::Text => {
@@ -154,6 +163,12 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
     // Started once: there is nothing to replace.
     STARTED.set((text, refilter)).ok();
     Ok(())
+}
+
+/// The same for a service, which drops lines rather than wait for their reader.
+pub(crate) fn start_service(flags: &LogFlags) -> anyhow::Result<()> {
+    stderr::make_nonblocking().context("cannot start the thread that writes the log")?;
+    start(flags)
 }
 
 /// Sets up quiet logging for commands that talk to a person: warnings only, unless `RUST_LOG` asks for more.

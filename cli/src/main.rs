@@ -180,14 +180,16 @@ fn main() -> ExitCode {
         Command::Version => output::write_lines(Cli::command().render_version().lines()).map(|_| ExitCode::SUCCESS),
         Command::AgentExecutor(args) => Ok(commands::agent_executor::main(args)),
     };
-    result.unwrap_or_else(|error| {
+    let code = result.unwrap_or_else(|error| {
         output::report_error(&format!("mesoraft: {error:#}"));
         if is_status {
             ExitCode::from(STATUS_UNKNOWN)
         } else {
             ExitCode::FAILURE
         }
-    })
+    });
+    logging::stderr::drain();
+    code
 }
 
 /// Prints why there is nothing to run, or the help that was asked for.

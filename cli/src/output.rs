@@ -13,6 +13,8 @@ use pages::text::{count, escaped, printable, relative};
 use pages::view::List;
 use serde::Serialize;
 
+use crate::logging::stderr::Stderr;
+
 /// Longest cell before the last column, whose width every row pays for. Task ids have at most 255 bytes.
 const CELL_CHARACTERS_MAX: usize = 255;
 /// Longest other text of frameworks and agents; `-o json` has all of it.
@@ -59,7 +61,7 @@ pub(crate) fn write(bytes: &[u8]) -> anyhow::Result<ControlFlow<()>> {
 
 /// Prints a line to standard error.
 pub(crate) fn complain(line: &str) {
-    print_to(&mut std::io::stderr().lock(), line);
+    print_to(&mut Stderr::default(), line);
 }
 
 /// Says so if the output of a task continues at a later offset than the one that was asked for.
@@ -81,7 +83,11 @@ pub(crate) fn report_error(text: &str) {
 
 fn print_to(stream: &mut impl Write, line: &str) {
     // Nobody is left to tell when even this fails.
-    drop(writeln!(stream, "{}", one_line(line)).and_then(|()| stream.flush()));
+    drop(
+        stream
+            .write_all((one_line(line) + "\n").as_bytes())
+            .and_then(|()| stream.flush()),
+    );
 }
 
 /// Text as one line of a terminal. JSON keeps its value: it has no raw line break or tab within a string.

@@ -23,6 +23,7 @@ impl Port {
         self.put(Input::Metrics { reply }).await;
         let mut samples = answer.await.ok()?;
         samples.extend(host::samples());
+        samples.push(Sample::counter("logging/dropped_lines", log_file::dropped_lines()));
         samples.push(Sample::counter("audit/lost_lines", self.access.audit_log.lost_lines()));
         samples.sort_by(|a, b| a.name.cmp(&b.name));
         Some(samples)

@@ -72,7 +72,7 @@ fn run_member<F>(
 where
     F: Future<Output = anyhow::Result<ExitCode>>,
 {
-    logging::start(log)?;
+    logging::start_service(log)?;
     for note in notes {
         tracing::warn!("ignored setting: {note}");
     }

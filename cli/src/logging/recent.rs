@@ -16,8 +16,8 @@ pub(super) struct Recent(Mutex<Lines>);
 
 struct Lines {
     written: u64,
-    warnings: VecDeque<(u64, String)>,
-    others: VecDeque<(u64, String)>,
+    warnings: VecDeque<(u64, Vec<u8>)>,
+    others: VecDeque<(u64, Vec<u8>)>,
 }
 
 impl Recent {
@@ -34,7 +34,9 @@ impl Recent {
         let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all: Vec<_> = lines.warnings.iter().chain(&lines.others).collect();
         all.sort();
-        all.into_iter().flat_map(|(_, line)| [line, "\n"]).collect()
+        all.into_iter()
+            .map(|(_, line)| String::from_utf8_lossy(line) + "\n")
+            .collect()
     }
 }
 
@@ -46,9 +48,7 @@ impl io::Write for Writer<'_> {
         let Writer(recent, level) = *self;
         // Debug messages may quote what tasks were given.
         if level <= Level::INFO {
-            let line = String::from_utf8_lossy(&bytes[..bytes.len().min(LINE_BYTES_MAX)])
-                .trim_end()
-                .to_owned();
+            let line = bytes[..bytes.len().min(LINE_BYTES_MAX)].trim_ascii_end().to_vec();
             let lines = &mut *recent.0.lock().unwrap_or_else(PoisonError::into_inner);
             let kept = if level == Level::INFO {
                 &mut lines.others

@@ -5,12 +5,16 @@
 //! attributes, offsets restart at 0 with each rotation.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod dropped;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use rustix::io::Errno;
+
+pub use self::dropped::{count_dropped_line, dropped_lines};
 
 const OFFSET_ATTRIBUTE: &str = "user.mesoraft.offset";
 /// The size above which [`rotate_by_copy`] rotates.

@@ -29,6 +29,7 @@ mod releases;
 mod reservations;
 mod scheduler_api;
 mod snapshot;
+mod stalled_log;
 mod stuck;
 mod zk_commands;
 mod zk_store;

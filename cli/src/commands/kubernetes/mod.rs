@@ -187,7 +187,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         ),
         (Nodes::Kubelets, _) => (Some(args.kubelets.config()?), STANDBY_PORT),
     };
-    logging::start(&args.log)?;
+    logging::start_service(&args.log)?;
     process::die_with_local()?;
     let masters = args.masters.masters()?;
     let seams = masters.seams();

@@ -68,6 +68,7 @@ pub(crate) fn counters(context: &Context) -> BTreeMap<String, u64> {
     for name in COUNTERS {
         counters.entry(name.to_owned()).or_insert(0);
     }
+    counters.insert("logging/dropped_lines".to_owned(), log_file::dropped_lines());
     counters.insert("audit/lost_lines".to_owned(), context.config.audit_log.lost_lines());
     // The older names of the same, which exporters read.
     for what in ["scheduled", "completed", "canceled"] {
