@@ -3,13 +3,14 @@
 //! Must never send or answer anything, nor have a process started, before the changes it rests on are on disk ([`Actor::settle`]).
 
 mod authentication;
+mod condition;
 mod disk;
 mod drivers;
 mod effects;
 mod master_messages;
 mod senders;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ use crate::host::Host;
 use crate::processes::Change;
 use crate::registration::Registration;
 use crate::supervisor::counter::Counter;
-use crate::supervisor::spec::Phase;
+use crate::supervisor::spec::{Phase, StatusError};
 
 /// Time without a ping after which the agent looks for the leader anew, unless the master says otherwise.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
@@ -186,6 +187,10 @@ pub(crate) struct Actor {
     next_heartbeat: Instant,
     next_garbage: Instant,
     disk: disk::DiskWatch,
+    /// As last reported to the leader.
+    runtime_outage: Option<String>,
+    /// Processes whose status could not be read for lack of file descriptors, and whether their supervisor has ended.
+    unread: BTreeMap<String, bool>,
     /// Effects that wait for a commit.
     unsettled: Vec<Effect>,
     /// The master told the agent to end; until then its processes may end.
@@ -211,6 +216,8 @@ impl Actor {
         host.clear_cache();
         Actor {
             disk: disk::DiskWatch::new(now),
+            runtime_outage: None,
+            unread: BTreeMap::new(),
             unsettled: Vec::new(),
             host,
             config,
@@ -259,7 +266,10 @@ impl Actor {
                         .process_lost(&process, "Abnormal executor termination: unknown container");
                 }
                 Ok(_) => {}
-                Err(text) => self.book.process_lost(&process, &text),
+                Err(StatusError::Read(_, error)) if seams::is_out_of_descriptors(&error) => {
+                    self.unread.insert(process, false);
+                }
+                Err(error) => self.book.process_lost(&process, &error.to_string()),
             }
         }
         self.reconnect_drivers();
@@ -468,7 +478,10 @@ impl Actor {
             }
             Ok(None) if change.has_ended => self.book.process_lost(&change.process, "Executor terminated"),
             Ok(None) => {}
-            Err(text) => self.book.process_lost(&change.process, &text),
+            Err(StatusError::Read(_, error)) if seams::is_out_of_descriptors(&error) => {
+                *self.unread.entry(change.process.clone()).or_default() |= change.has_ended;
+            }
+            Err(error) => self.book.process_lost(&change.process, &error.to_string()),
         }
         if change.has_ended {
             self.started.remove(&change.process);
@@ -517,6 +530,7 @@ impl Actor {
         if self.next_sweep <= now {
             self.next_sweep = now + SWEEP_INTERVAL;
             self.sweep(now);
+            self.check_runtime();
         }
         if self.next_heartbeat <= now {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;
@@ -570,6 +584,9 @@ impl Actor {
 
     /// Finds processes whose supervisor died without a word, and changes whose news was lost.
     fn sweep(&mut self, now: Instant) {
+        for (process, has_ended) in std::mem::take(&mut self.unread) {
+            self.read_process_status(&Change { process, has_ended });
+        }
         self.started.retain(|_, at| *at + START_GRACE > now);
         for (process, directory) in self.book.live_processes() {
             if self.started.contains_key(&process) || self.host.is_supervised(&directory) {

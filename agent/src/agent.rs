@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::MasterList;
 use futures_util::future::BoxFuture;
 use libprocess::{Limits, Links, Server, Upid};
+use nix::sys::resource::{Resource, getrlimit};
 use proto::v1::AgentInfo;
 use seams::Seams;
 use tokio::sync::{mpsc, oneshot};
@@ -160,7 +161,7 @@ impl Agent {
             &seams,
         ));
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
-        let server = Server::start(seams.clone(), address, Limits::default(), port)
+        let server = Server::start(seams.clone(), address, limits(), port)
             .await
             .map_err(|source| AgentError::Listen { address, source })?;
         let listens_on = server.local_addr().port();
@@ -310,6 +311,15 @@ impl Agent {
     }
 }
 
+/// A quarter of the file descriptors is kept for records, supervisors and the masters.
+fn limits() -> Limits {
+    let open_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    let for_clients = usize::try_from(open_files - open_files / 4).unwrap_or(usize::MAX);
+    let mut limits = Limits::default();
+    limits.max_connections = limits.max_connections.min(for_clients);
+    limits
+}
+
 /// Forgets the former agent of this work directory: none of its processes live, and its master gives its tasks up when
 /// the new agent registers. Sandboxes stay.
 fn forget(files: &dyn Files, layout: &Layout) -> Result<(), StoreError> {
@@ -325,7 +335,7 @@ fn record_boot(host: &dyn Host, layout: &Layout, boot_id: &str) -> Result<(), St
     let path = layout.boot_id();
     loop {
         match host.files().write(&path, boot_id.as_bytes()) {
-            Err(error) if crate::disk::is_full(&error) && host.release_reserve() => {}
+            Err(error) if crate::disk::is_full(&error) && host.release_reserve(Some(&path)) => {}
             written => return written.map_err(StoreError::io("write", &path)),
         }
     }

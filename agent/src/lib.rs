@@ -50,6 +50,7 @@ mod processes;
 mod reconfiguration;
 mod registration;
 mod reload;
+mod reserve;
 mod resources;
 mod sessions;
 mod statistics;

@@ -3,22 +3,21 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use metrics::Sample;
 use recurring::Recurring;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Actor, SWEEP_INTERVAL};
+use crate::AgentError;
 use crate::book::{DiskQuota, Effect};
 use crate::disk::{self, FULL_DISK_RETRY};
 use crate::store::{Changes, Files, StoreError};
-use crate::{AgentError, messages};
 
 /// Keeps a flag of 0 from making a busy loop.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-const DISK_FULL: &str = "the disk of its work directory is full";
+const DESCRIPTOR_RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct DiskWatch {
@@ -30,7 +29,7 @@ pub(super) struct DiskWatch {
     last_measured: Instant,
     had_headroom: bool,
     /// While it is, the leader does not offer this agent.
-    is_full: bool,
+    pub(super) is_full: bool,
     errors: Recurring,
 }
 
@@ -119,18 +118,6 @@ impl Actor {
         self.send_condition();
     }
 
-    /// Why this agent cannot start tasks, as a `google.protobuf.StringValue`; empty if it can. Every pong has it too.
-    pub(super) fn condition(&self) -> Bytes {
-        let reason = if self.disk.is_full { DISK_FULL } else { "" };
-        prost::Message::encode_to_vec(&reason.to_owned()).into()
-    }
-
-    fn send_condition(&self) {
-        if let Some(leader) = self.leader.as_ref().filter(|_| self.is_registered) {
-            self.send(&leader.pid, messages::CONDITION, self.condition());
-        }
-    }
-
     pub(super) fn disk_samples(&self) -> [Sample; 2] {
         [
             Sample::gauge("slave/disk_full", u8::from(self.disk.is_full).into()),
@@ -145,18 +132,25 @@ impl Actor {
     ) -> Result<(), StoreError> {
         loop {
             match step(self.book.changes(), self.host.files()) {
-                Err(error) if error.is_disk_full() && self.host.release_reserve() => {}
+                Err(error) if error.is_disk_full() && self.host.release_reserve(error.unwritten_file()) => {}
                 result => return result,
             }
         }
     }
 
-    /// [`Actor::settle`], waiting for space if the reserve is used up. No input is processed meanwhile.
+    /// [`Actor::settle`], waiting for file descriptors, or for space if the reserve is used up. No input is processed meanwhile.
     pub(super) async fn settle_when_possible(&mut self) -> Result<(), AgentError> {
-        let mut has_logged = false;
+        let (mut has_logged, mut shortage) = (false, Recurring::default());
         loop {
             let error = match self.settle() {
                 Err(AgentError::Store(error)) if error.is_disk_full() => error,
+                Err(AgentError::Store(error)) if error.is_out_of_descriptors() => {
+                    if shortage.is_due(Instant::now()) {
+                        tracing::error!(error = error.with_source(), "the agent waits for file descriptors");
+                    }
+                    tokio::time::sleep(DESCRIPTOR_RETRY).await;
+                    continue;
+                }
                 result => return result,
             };
             self.set_disk_full(true);

@@ -17,6 +17,7 @@ pub(crate) mod images;
 mod ipc;
 mod lease;
 pub(crate) mod lifecycle;
+pub(crate) mod monitor;
 mod namespace;
 pub(crate) mod network;
 mod oci;

@@ -17,18 +17,20 @@ use super::{Host, Removed};
 use crate::beneath;
 use crate::book::{StartProcess, VolumeLinks};
 use crate::config::Config;
+use crate::containers::monitor::Monitor;
 use crate::containers::sweeper::Sweeper;
-use crate::disk::{Reserve, Space};
+use crate::disk::Space;
 use crate::options::Options;
 use crate::output::discard::discard;
 use crate::processes::{self, Change, Held, Listener, Supervisors};
+use crate::reserve::Reserve;
 use crate::sessions::Sessions;
 use crate::store::layout::{SANDBOX_LEVELS, file_name};
 use crate::store::{Files, Layout, LocalFiles, StoreError, create_directories, remove_with_empty_parents};
 use crate::supervisor::cgroup::{self, Cgroup, Groups};
 use crate::supervisor::fetch::cache::Cache;
 use crate::supervisor::shelter;
-use crate::supervisor::spec::{CgroupSpec, ProcessStatus, is_supervised};
+use crate::supervisor::spec::{CgroupSpec, ProcessStatus, StatusError, is_supervised};
 
 /// How long another agent may keep the work directory before the start fails, and how often it is tried.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
@@ -45,6 +47,7 @@ pub(crate) struct Linux {
     held: VecDeque<Result<Held, String>>,
     cache: Cache,
     reserve: Reserve,
+    containerd: Option<Monitor>,
     /// Locked while output is being discarded.
     discarding: Arc<tokio::sync::Mutex<RecurringBy<()>>>,
     discarded_bytes: Arc<AtomicU64>,
@@ -71,6 +74,7 @@ impl Linux {
             held: VecDeque::new(),
             cache: Cache::new(&options.tasks, &config.work_dir),
             reserve: Reserve::beside(&layout.notify()),
+            containerd: options.containers.containerd.clone().map(Monitor::start),
             discarding: Arc::default(),
             discarded_bytes: Arc::default(),
             threads: None,
@@ -123,7 +127,7 @@ impl Host for Linux {
         self.supervisors.load_spare();
     }
 
-    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, String> {
+    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, StatusError> {
         ProcessStatus::read(directory)
     }
 
@@ -215,12 +219,16 @@ impl Host for Linux {
         self.discarded_bytes.load(Ordering::Relaxed)
     }
 
-    fn release_reserve(&self) -> bool {
-        self.reserve.release()
+    fn release_reserve(&self, file: Option<&Path>) -> bool {
+        self.reserve.release(file)
     }
 
     fn refill_reserve(&self, space: Space) -> io::Result<()> {
         self.reserve.refill(space)
+    }
+
+    fn runtime_outage(&self) -> Option<String> {
+        self.containerd.as_ref()?.outage()
     }
 
     /// An unreadable cache is bypassed, and was reported at startup.

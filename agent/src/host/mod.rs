@@ -18,7 +18,7 @@ use crate::book::{StartProcess, VolumeLinks};
 use crate::disk::Space;
 use crate::store::{Files, StoreError};
 use crate::supervisor::cgroup::Groups;
-use crate::supervisor::spec::{CgroupSpec, ProcessStatus};
+use crate::supervisor::spec::{CgroupSpec, ProcessStatus, StatusError};
 
 /// Told whether a removal in the background succeeded.
 pub(crate) type Removed = Box<dyn FnOnce(bool) + Send>;
@@ -49,7 +49,7 @@ pub(crate) trait Host: Debug + Send + Sync {
     fn load_spare(&mut self);
 
     /// `None` until the process has started or failed to.
-    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, String>;
+    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, StatusError>;
 
     fn is_supervised(&self, directory: &Path) -> bool;
 
@@ -82,10 +82,13 @@ pub(crate) trait Host: Debug + Send + Sync {
     /// The total that this has freed.
     fn discarded_output_bytes(&self) -> u64;
 
-    /// Frees a part of the space that is reserved for records; false if nothing is left.
-    fn release_reserve(&self) -> bool;
+    /// Frees a part of the reserve for records, of which `file` could not be written; false if nothing is left.
+    fn release_reserve(&self, file: Option<&Path>) -> bool;
 
     fn refill_reserve(&self, space: Space) -> io::Result<()>;
+
+    /// Why containerd cannot start containers.
+    fn runtime_outage(&self) -> Option<String>;
 
     /// Size of the fetcher cache.
     fn cache_bytes(&self) -> u64;

@@ -8,6 +8,7 @@
 //! meta/notify                                 named pipe: supervisors tell which process changed
 //! meta/boot_id                                the kernel's boot id of the last start
 //! meta/reserve                                holds space for records on a full disk
+//! meta/reserve-inodes/                        holds inodes for them
 //! meta/agent                                  AgentRecord
 //! meta/denied                                 DeniedRecord
 //! meta/sessions/<n>/...                       supervisor files of sessions; nothing that a next agent needs
@@ -76,6 +77,22 @@ impl StoreError {
 
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if crate::disk::is_full(source))
+    }
+
+    pub(crate) fn is_out_of_descriptors(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if seams::is_out_of_descriptors(source))
+    }
+
+    /// The record that could not be written.
+    pub(crate) fn unwritten_file(&self) -> Option<&Path> {
+        match self {
+            StoreError::Io {
+                operation: "write",
+                path,
+                ..
+            } => Some(path),
+            _ => None,
+        }
     }
 
     pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {

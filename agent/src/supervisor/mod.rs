@@ -33,7 +33,8 @@ use std::process::ExitCode;
 
 pub use launcher::LAUNCH;
 
-use crate::disk::{self, Reserve};
+use crate::disk;
+use crate::reserve::Reserve;
 use crate::store::atomic;
 use counter::Counter;
 use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
@@ -174,7 +175,7 @@ impl Reporter<'_> {
             false => atomic::write_volatile(&path, &text),
         };
         let written = loop {
-            match Reserve::beside(&self.spec.notify).retry(write) {
+            match Reserve::beside(&self.spec.notify).retry(&path, write) {
                 // Otherwise the task would fail without its exit status. The agent could not record that either.
                 Err(error) if has_exited && disk::is_full(&error) => std::thread::sleep(disk::FULL_DISK_RETRY),
                 written => break written,

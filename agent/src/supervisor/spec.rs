@@ -435,10 +435,11 @@ pub(crate) struct ProcessStatus {
 
 /// Whether a supervisor owns the process directory.
 pub(crate) fn is_supervised(directory: &Path) -> bool {
-    let Ok(lock) = std::fs::File::open(directory.join(names::LOCK)) else {
-        return false;
-    };
-    matches!(lock.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock))
+    match std::fs::File::open(directory.join(names::LOCK)) {
+        Ok(lock) => matches!(lock.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock)),
+        // In doubt the process must not be killed as an orphan.
+        Err(error) => seams::is_out_of_descriptors(&error),
+    }
 }
 
 /// When a process started, in clock ticks since boot; `None` when there is no such process.
@@ -486,22 +487,34 @@ impl ProcessStatus {
     /// Reads the status file of a process directory; `None` when there is none yet.
     ///
     /// Errors: an unreadable, undecodable or foreign file, as text.
-    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, String> {
+    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, StatusError> {
         let path = directory.join(names::STATUS);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+            Err(error) => return Err(StatusError::Read(path, error)),
         };
         let status: ProcessStatus =
-            serde_json::from_slice(&text).map_err(|error| format!("cannot decode {}: {error}", path.display()))?;
+            serde_json::from_slice(&text).map_err(|error| StatusError::Decode(path.clone(), error))?;
         if status.version != FILE_VERSION {
-            return Err(format!(
-                "{} has version {}, expected {FILE_VERSION}",
-                path.display(),
-                status.version
-            ));
+            return Err(StatusError::Version(path, status.version));
         }
         Ok(Some(status))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StatusError {
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, std::io::Error),
+    #[error("cannot decode {0}: {1}")]
+    Decode(PathBuf, serde_json::Error),
+    #[error("{0} has version {1}, expected {FILE_VERSION}")]
+    Version(PathBuf, u32),
+}
+
+impl From<StatusError> for String {
+    fn from(error: StatusError) -> String {
+        error.to_string()
     }
 }

@@ -23,7 +23,7 @@ const NAMESPACE: &str = "k8s.io";
 /// Hundreds of containers may start at once.
 const CALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long a launch waits for containerd. Its systemd unit restarts it after 5 s.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(7);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A list of containers includes their specs.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;

@@ -29,7 +29,7 @@ use crate::processes::Change;
 use crate::store::record::{self, ExecutorRecord, FrameworkRecord};
 use crate::store::{Files, Layout, StoreError};
 use crate::supervisor::cgroup::Groups;
-use crate::supervisor::spec::{CgroupSpec, Phase, ProcessStatus};
+use crate::supervisor::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
 use crate::{Agent, AgentError, Config, Options};
 
 /// Processes that are started and not yet supervised.
@@ -281,7 +281,7 @@ impl Host for Machine {
 
     fn load_spare(&mut self) {}
 
-    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, String> {
+    fn status(&self, directory: &Path) -> Result<Option<ProcessStatus>, StatusError> {
         Ok(self.state().supervisors.get(directory).and_then(|it| it.status.clone()))
     }
 
@@ -343,6 +343,7 @@ impl Host for Machine {
             available_bytes: if is_exhausted { 0 } else { u64::MAX },
             free_bytes: 0,
             total_bytes: 0,
+            free_inodes: None,
         })
     }
 
@@ -353,7 +354,11 @@ impl Host for Machine {
         0
     }
 
-    fn release_reserve(&self) -> bool {
+    fn runtime_outage(&self) -> Option<String> {
+        None
+    }
+
+    fn release_reserve(&self, _file: Option<&Path>) -> bool {
         self.state().disk.release_reserve()
     }
 

@@ -52,6 +52,29 @@ fn containers_and_exit_statuses_survive_the_agent_and_containerd() -> Result<()>
     passed(host, stage)
 }
 
+#[test]
+#[ignore = "needs root and containerd"]
+fn an_agent_is_impaired_while_containerd_is_down() -> Result<()> {
+    let mut host = Host::enter()?;
+    let mut stage = Stage::on(&host, &[])?;
+    let port = stage.cluster.port(0);
+    let until_reported = |expected: bool| {
+        wait_until(&format!("the master reports an outage: {expected}"), PATIENCE, || {
+            let status = cluster_tests::http::get(port, "/raft/status", PATIENCE)?.text();
+            Ok(status.contains("is not offered: containerd is not available") == expected)
+        })
+    };
+    stage.agent_id()?;
+    host.containerd.kill9()?;
+    until_reported(true)?;
+    stage.scheduler.wait_for_type("RESCIND", 0)?;
+    host.start_containerd()?;
+    until_reported(false)?;
+    stage.launch(&[docker_task("next", &host.busybox(), "true")])?;
+    stage.until("next", "TASK_FINISHED")?;
+    passed(host, stage)
+}
+
 /// Whether a subdirectory of `directory` has `file`.
 fn any_has(directory: &Path, file: &str) -> bool {
     names_in(directory)

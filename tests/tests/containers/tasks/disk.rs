@@ -78,6 +78,29 @@ fn the_agent_outlasts_a_full_disk() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_task_that_takes_every_free_inode_can_be_killed() -> Result<()> {
+    on_small_disk("--gc_disk_headroom=0.1", |stage, work_dir| {
+        sh(work_dir, "mount -o remount,nr_inodes=2000 .")?;
+        let greedy = "n=0; while :; do true > f$n && n=$((n + 1)); done 2> /dev/null";
+        stage.launch(&[shell_task("greedy", &format!("{WAIT_FOR_GO}; {greedy}"))])?;
+        stage.until("greedy", "TASK_RUNNING")?;
+        sh(&stage.sandbox("greedy")?, "touch go")?;
+        let until_full = |stage: &Stage, value: f64| {
+            wait_until(&format!("slave/disk_full is {value}"), PATIENCE, || {
+                Ok(agent_json(stage, "/metrics/snapshot")?["slave/disk_full"] == value)
+            })
+        };
+        until_full(stage, 1.0)?;
+        stage.kill("greedy")?;
+        stage.until("greedy", "TASK_KILLED")?;
+        until_full(stage, 0.0)?;
+        stage.launch(&[shell_task("next", "true")])?;
+        stage.until("next", "TASK_FINISHED").map(drop)
+    })
+}
+
+#[test]
 fn a_container_that_exceeds_its_disk_quota_is_killed() -> Result<()> {
     let mut stage = stage(&["--enforce_container_disk_quota", "--container_disk_watch_interval=50ms"])?;
     let writing = |id, file, disk| {

@@ -1,5 +1,6 @@
 //! What every task gets, with or without containerd: fetched files, process settings, limits and disk space.
 
+mod descriptors;
 mod disk;
 mod fetcher;
 mod limits;
