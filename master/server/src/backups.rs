@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -146,15 +146,19 @@ impl Backups {
         let time = pages::text::date(head.taken_at).replace(" UTC", "Z").replace(' ', "T");
         let path = directory.join(format!("{prefix}{}{EXTENSION}", time.replace(':', "")));
         let part = directory.join(format!(".{prefix}part"));
-        let saved = write_verified(&part, head, registry).and_then(|file| {
-            file.set_modified(now)?;
-            fs::rename(&part, &path)
-        });
-        if saved.is_err() {
+        loop {
+            let saved = write_verified(&part, head, registry).and_then(|file| {
+                file.set_modified(now)?;
+                fs::rename(&part, &path)
+            });
+            let Err(error) = saved else { break };
+            let written = part.metadata().map_or(0, |file| file.len());
             // It may not have been created, and the next attempt replaces it.
             fs::remove_file(&part).ok();
+            if error.kind() != io::ErrorKind::StorageFull || !make_room(&mut files, written)? {
+                return Err(error);
+            }
         }
-        saved?;
         File::open(directory)?.sync_all()?;
         self.state().newest = head.taken_at;
         tracing::info!(path = %path.display(), index = head.index, "wrote a backup");
@@ -163,6 +167,32 @@ impl Backups {
         files.iter().take(surplus).try_for_each(fs::remove_file)?;
         Ok(*interval)
     }
+}
+
+/// Deletes the oldest of `files` after a backup has failed with `written` bytes. Returns false instead if even all but the
+/// newest would not make room, as when something else has filled the disk. The newest is verified first, and always stays.
+fn make_room(files: &mut Vec<PathBuf>, written: u64) -> io::Result<bool> {
+    let Some((newest, older @ [_, ..])) = files.split_last() else {
+        return Ok(false);
+    };
+    let kept = File::open(newest)?;
+    let sizes = older.iter().map(|path| Ok(path.metadata()?.blocks() * 512));
+    let attainable = available_bytes(&kept)?.saturating_add(sizes.sum::<io::Result<u64>>()?);
+    if attainable < FREE_BYTES_MIN + kept.metadata()?.len().max(written) {
+        return Ok(false);
+    }
+    verify(&kept).map_err(|error| io::Error::other(format!("the disk is full, and {}: {error}", newest.display())))?;
+    let oldest = files.remove(0);
+    tracing::warn!(path = %oldest.display(), "deleting a backup early: the disk cannot hold --backups_kept");
+    fs::remove_file(oldest).map(|()| true)
+}
+
+fn available_bytes(file: &File) -> io::Result<u64> {
+    let disk = nix::sys::statvfs::fstatvfs(file)?;
+    Ok(match disk.blocks() {
+        0 => u64::MAX,
+        _ => disk.blocks_available().saturating_mul(disk.fragment_size()),
+    })
 }
 
 /// Oldest first.
@@ -195,9 +225,13 @@ fn write_verified(path: &Path, head: &SnapshotHead, registry: &Registry) -> io::
     drop(out);
     file.sync_all()?;
     file.rewind()?;
-    let verified = inspect_snapshot(&mut BufReader::with_capacity(BUFFER_BYTES, &file));
-    verified.map_err(|error| io::Error::other(format!("the file failed its verification: {error}")))?;
+    verify(&file)?;
     Ok(file)
+}
+
+fn verify(file: &File) -> io::Result<()> {
+    let verified = inspect_snapshot(&mut BufReader::with_capacity(BUFFER_BYTES, file)).map(drop);
+    verified.map_err(|error| io::Error::other(format!("the file failed its verification: {error}")))
 }
 
 /// Fails before the disk is full.
@@ -205,8 +239,7 @@ struct SparingWriter<'a>(&'a File);
 
 impl Write for SparingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let disk = nix::sys::statvfs::fstatvfs(self.0)?;
-        if disk.blocks() > 0 && disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN {
+        if available_bytes(self.0)? < FREE_BYTES_MIN + bytes.len() as u64 {
             let text = format!("less than {} MiB would be free", FREE_BYTES_MIN >> 20);
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }

@@ -319,3 +319,38 @@ fn a_master_keeps_its_newest_backups_and_reports_a_failure() -> Result<()> {
     }
     cluster.passed()
 }
+
+#[test]
+#[ignore = "needs root"]
+fn backups_that_fill_their_disk_replace_the_oldest_but_other_data_costs_none() -> Result<()> {
+    let mut cluster = Cluster::builder()
+        .masters(1)
+        .master_flag("--backup_interval=1secs")
+        .lay_out()?;
+    let directory = cluster.folder().join("backups");
+    let path = directory.to_string_lossy();
+    fs::create_dir(&directory)?;
+    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+    local_cluster::run("mount", &["--make-rprivate", "/"], "")?;
+    // The 128 MiB that stay free, and a page for each of four backups.
+    local_cluster::run("mount", &["-t", "tmpfs", "-o", "size=131088k", "none", &path], "")?;
+    cluster.masters[0].set_flag("backup_dir", &path);
+    cluster.start()?;
+    let until_logged = |words: &str, count: usize| {
+        wait_until(&format!("{words:?} is logged {count} times"), PATIENCE, || {
+            Ok(cluster.masters[0].log_text().matches(words).count() >= count)
+        })
+    };
+    until_logged("wrote a backup", 6)?;
+    until_logged("deleting a backup early", 2)?;
+
+    fs::write(directory.join("other"), vec![1; 1 << 20])?;
+    until_logged("cannot write a backup", 3)?;
+    cluster.terminate_master(0)?;
+    let files = fs::read_dir(&directory)?.map(|entry| entry.unwrap().path());
+    let backups = Vec::from_iter(files.filter(|path| path.extension().is_some_and(|it| it == "snapshot")));
+    ensure!(backups.len() >= 2, "{backups:?}");
+    backups.iter().try_for_each(|path| inspected(path).map(drop))?;
+    local_cluster::run("umount", &[&path], "")?;
+    cluster.passed()
+}
