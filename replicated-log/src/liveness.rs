@@ -11,6 +11,7 @@
 //! | `takeover` | notices at once that the leader's process is gone |
 //! | `election` | asks whether a majority wants a new leader, and picks the one candidate |
 //! | `handover` | a leader that is much slower than another member would be hands over |
+//! | `standing` | what the application says about each member's ability to lead |
 //! | `endings` | why each leadership ended, for the failover history |
 //! | `heartbeats` | extra heartbeats for members of releases up to 0.2.0 |
 //!
@@ -25,6 +26,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod links;
 pub(crate) mod probes;
 pub(crate) mod report;
+pub(crate) mod standing;
 pub(crate) mod takeover;
 
 /// The smallest number of voters that is a majority.

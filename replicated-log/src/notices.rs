@@ -70,6 +70,10 @@ impl Notices {
         self.lock().remove(&matter);
     }
 
+    pub(crate) fn has(&self, matter: Matter) -> bool {
+        self.lock().contains_key(&matter)
+    }
+
     /// All that hold now.
     pub(crate) fn texts(&self) -> Vec<String> {
         self.lock().values().map(|notice| notice.text.clone()).collect()

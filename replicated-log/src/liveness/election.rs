@@ -48,6 +48,7 @@ pub(super) struct Answer {
     last_log_id: Option<LogId>,
     wants_election: bool,
     can_lead: bool,
+    is_unfit: bool,
 }
 
 impl Answer {
@@ -58,6 +59,7 @@ impl Answer {
             last_log_id,
             wants_election: report.wants_election,
             can_lead: report.can_lead,
+            is_unfit: report.is_unfit,
         }
     }
 
@@ -91,7 +93,7 @@ fn nominee(answers: &[Answer], term: u64, voters: usize, is_dead: bool) -> Optio
         return None;
     }
     let candidates = answers.iter().filter(|answer| answer.can_lead);
-    let best = candidates.max_by_key(|answer| (answer.last_log_id, answer.node_id))?;
+    let best = candidates.max_by_key(|answer| (answer.last_log_id, !answer.is_unfit, answer.node_id))?;
     let supporters = answers.iter().filter(|answer| answer.last_log_id <= best.last_log_id);
     (supporters.count() >= majority(voters)).then_some(*best)
 }
@@ -345,6 +347,18 @@ mod tests {
             last_log_id: Some(log_id(1, last_index)),
             wants_election: true,
             can_lead: true,
+            is_unfit: false,
+        }
+    }
+
+    #[test]
+    fn an_unfit_voter_is_nominated_only_if_it_has_the_longest_log() {
+        for (last_index, expected) in [(5, 2), (6, 3)] {
+            let unfit = Answer {
+                is_unfit: true,
+                ..voter(3, last_index)
+            };
+            assert_eq!(nominee(&[voter(2, 5), unfit], 1, 3, true).unwrap().node_id, expected);
         }
     }
 

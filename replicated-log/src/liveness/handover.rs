@@ -18,6 +18,8 @@ use super::contact::election_time;
 use super::majority;
 use super::report::Report;
 use crate::NodeId;
+use crate::batcher::Pause;
+use crate::log::Raft;
 use crate::log::membership::transfer_leadership;
 use crate::network::Peers;
 use crate::network::server::Context;
@@ -135,12 +137,24 @@ impl Voters {
         )
     }
 
+    /// The eligible voter with the shortest commit time.
+    fn fastest(&self, is_eligible: impl Fn(NodeId, &Report) -> bool) -> Option<(Duration, NodeId)> {
+        let candidates = self
+            .reports
+            .iter()
+            .filter(|(id, report)| report.can_lead && is_eligible(**id, report));
+        candidates
+            .filter_map(|(id, _)| Some((self.commit_time(*id)?, *id)))
+            .min()
+    }
+
     /// Whom `leader` should hand over to, if to anybody. Differences below `noise` do not count.
     fn judge(&self, leader: NodeId, noise: Duration) -> Option<Verdict> {
         let commit_time = self.commit_time(leader)?;
-        let candidates = self.reports.iter().filter(|(_, report)| report.can_lead);
-        let times = candidates.filter_map(|(id, _)| Some((self.commit_time(*id)?, *id)));
-        let (best, successor) = times.min()?;
+        // An unfit member would hand the lead back, unless this one cannot take it.
+        let fit = self.fastest(|_, report| !report.is_unfit);
+        let is_stalled = self.reports.get(&leader)?.disk.is_stalled();
+        let (best, successor) = fit.or_else(|| self.fastest(|_, _| is_stalled))?;
         let handicap = self.reports.values().map(|report| report.handicap).max()?;
         let is_disk = commit_time == self.reports.get(&leader)?.disk.current();
         let cause = if is_disk {
@@ -201,15 +215,8 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
         reason = verdict.reason,
         "transferring leadership to a faster member"
     );
-    peers.endings().record(term, &verdict.reason);
     peers.handover().state().handicap = Some((verdict.commit_time, Instant::now() + HANDICAP_TIME));
-    let transfer = transfer_leadership(raft, pause, peers, status, Some(successor));
-    match timeout(TRANSFER_TIMEOUT + 2 * peers.step_time(), transfer).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(node_id, %error, "leadership transfer failed; followers will elect a leader"),
-        Err(_) => tracing::warn!(node_id, "leadership transfer is blocked; followers will elect a leader"),
-    }
-    resign(peers, term);
+    transfer(raft, pause, peers, status, successor, &verdict.reason).await;
     sleep(SETTLING_TIME).await;
     let now = context.status.peek().clone();
     let commit_time = now
@@ -218,6 +225,32 @@ async fn hand_over(context: &Context, status: &Status, verdict: Verdict) {
     if commit_time.is_some_and(|time| FACTOR * time < verdict.commit_time) {
         peers.handover().state().handicap = None;
     }
+}
+
+/// See [`ReplicatedLog::hand_over_to`](crate::ReplicatedLog::hand_over_to).
+pub(crate) fn fastest_of(candidates: &[NodeId], peers: &Peers, status: &Status) -> Option<NodeId> {
+    let fastest = Voters::survey(peers, status).fastest(|id, _| candidates.contains(&id));
+    fastest.map(|(_, successor)| successor)
+}
+
+/// Ends this leadership, even if the successor never hears of it.
+pub(crate) async fn transfer(
+    raft: &Raft,
+    pause: &Pause,
+    peers: &Peers,
+    status: &Status,
+    successor: NodeId,
+    reason: &str,
+) {
+    let (node_id, term) = (status.node_id, status.term);
+    peers.endings().record(term, reason);
+    let transfer = transfer_leadership(raft, pause, peers, status, Some(successor));
+    match timeout(TRANSFER_TIMEOUT + 2 * peers.step_time(), transfer).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(node_id, %error, "leadership transfer failed; followers will elect a leader"),
+        Err(_) => tracing::warn!(node_id, "leadership transfer is blocked; followers will elect a leader"),
+    }
+    resign(peers, term);
 }
 
 #[cfg(test)]
@@ -272,6 +305,15 @@ mod tests {
             reason(&voters(&[(80, 0), (1, 300), (2, 0), (1, 0), (2, 0)])).unwrap(),
             "its disk was slow: a commit took 80 ms, and would take 2 ms on member 3"
         );
+    }
+
+    #[test]
+    fn a_slow_leader_does_not_hand_over_to_an_unfit_member() {
+        let mut voters = voters(&[(80, 0), (1, 0), (2, 0)]);
+        voters.reports.get_mut(&2).unwrap().is_unfit = true;
+        assert!(reason(&voters).unwrap().ends_with("member 3"));
+        voters.reports.get_mut(&3).unwrap().is_unfit = true;
+        assert_eq!(reason(&voters), None);
     }
 
     #[test]

@@ -38,6 +38,8 @@ struct Link {
     error: Option<String>,
     /// `None` before the first reply, and for releases that send no reports.
     report: Option<Report>,
+    /// From the current probe stream; see `standing`.
+    evidence: String,
     sent_bytes: usize,
 }
 
@@ -66,6 +68,7 @@ impl Links {
             round_trips: Recent::default(),
             error: None,
             report: None,
+            evidence: String::new(),
             sent_bytes: 0,
         };
         self.links().insert(member, link);
@@ -94,7 +97,23 @@ impl Links {
     pub(super) fn failed(&self, member: NodeId, reason: String) {
         if let Some(link) = self.links().get_mut(&member) {
             link.error = Some(reason);
+            link.evidence.clear();
         }
+    }
+
+    pub(super) fn set_evidence(&self, member: NodeId, evidence: String) {
+        if let Some(link) = self.links().get_mut(&member) {
+            link.evidence = evidence;
+        }
+    }
+
+    /// The last evidence of each member that answers probes.
+    pub(crate) fn evidence(&self) -> BTreeMap<NodeId, String> {
+        let links = self.links();
+        let up = links
+            .iter()
+            .filter(|(_, link)| !self.is_down(link) && !link.evidence.is_empty());
+        up.map(|(member, link)| (*member, link.evidence.clone())).collect()
     }
 
     /// So many bytes of entries are being sent to the member.
@@ -139,7 +158,7 @@ impl Links {
     }
 
     /// The last report of each member that answers probes.
-    pub(super) fn reports(&self) -> BTreeMap<NodeId, Option<Report>> {
+    pub(crate) fn reports(&self) -> BTreeMap<NodeId, Option<Report>> {
         let links = self.links();
         let up = links.iter().filter(|(_, link)| !self.is_down(link));
         up.map(|(member, link)| (*member, link.report.clone())).collect()

@@ -190,6 +190,9 @@ impl Prober {
         for (term, reason) in reply.endings {
             self.peers.endings().record(term, &reason);
         }
+        if let Some(evidence) = reply.evidence {
+            self.peers.links().set_evidence(self.member, evidence);
+        }
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
         self.peers.links().probed(self.member, round_trip, Some(report));

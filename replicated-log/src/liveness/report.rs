@@ -21,6 +21,8 @@ pub(crate) struct Report {
     pub(crate) wants_election: bool,
     /// It votes, does not lead, reaches a majority, and its disk works.
     pub(crate) can_lead: bool,
+    /// The application would rather have another leader; see `standing`.
+    pub(crate) is_unfit: bool,
     pub(crate) disk: DiskSpeed,
     /// To each member that it reaches.
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
@@ -64,6 +66,7 @@ impl Report {
             leads,
             wants_election: !leads && is_silent,
             can_lead: is_voter && !status.is_leader() && !is_superseded && has_quorum && !disk.is_stalled(),
+            is_unfit: peers.standing().is_unfit(),
             disk,
             round_trips: peers.links().round_trips(),
             handicap: peers.handover().handicap(),
@@ -90,6 +93,7 @@ impl From<Report> for proto::Report {
             leads: report.leads,
             wants_election: report.wants_election,
             can_lead: report.can_lead,
+            is_unfit: report.is_unfit,
             sync_micros: report.disk.typical.map(micros),
             pending_sync_micros: micros(report.disk.pending),
             round_trip_micros: round_trips.map(|(member, time)| (member, micros(time))).collect(),
@@ -106,6 +110,7 @@ impl From<proto::Report> for Report {
             leads: report.leads,
             wants_election: report.wants_election,
             can_lead: report.can_lead,
+            is_unfit: report.is_unfit,
             disk: DiskSpeed {
                 typical: report.sync_micros.map(time),
                 pending: time(report.pending_sync_micros),

@@ -8,6 +8,7 @@ use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::NodeId;
+use crate::liveness::handover;
 use crate::liveness::report::Report;
 use crate::network::Peers;
 use crate::state_machine::StateMachine;
@@ -79,6 +80,38 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// at least two such round trips, and then sync a vote and an entry.
     pub fn shortest_step_time(&self) -> Duration {
         self.0.peers.links().shortest_step_time()
+    }
+
+    /// Shares what the application has observed with the other members. While `is_unfit`, elections and transfers prefer
+    /// another voter.
+    pub fn set_evidence(&self, evidence: String, is_unfit: bool) {
+        self.0.peers.standing().set(evidence, is_unfit);
+    }
+
+    /// What the other voters have shared, of those that respond.
+    pub fn evidence(&self) -> BTreeMap<NodeId, String> {
+        let mut evidence = self.0.peers.links().evidence();
+        evidence.retain(|member, _| self.0.status.peek().voters.contains_key(member));
+        evidence
+    }
+
+    /// Ends this leadership in favour of the candidate that would commit fastest, and records the reason. Returns false if this
+    /// replica does not lead, or no candidate can.
+    pub async fn hand_over_to(&self, candidates: &[NodeId], reason: &str) -> bool {
+        let (peers, status) = (&self.0.peers, self.0.status.peek().clone());
+        let Some(successor) = handover::fastest_of(candidates, peers, &status).filter(|_| status.is_leader()) else {
+            return false;
+        };
+        let Status { node_id, term, .. } = status;
+        tracing::warn!(
+            node_id,
+            term,
+            successor,
+            reason,
+            "transferring leadership to a healthier member"
+        );
+        handover::transfer(&self.0.raft, &self.0.pause, peers, &status, successor, reason).await;
+        true
     }
 
     /// Why the latest leaderships ended, by term, as far as a member has seen it.

@@ -355,12 +355,18 @@ pub(crate) async fn transfer_leadership(
     Ok(())
 }
 
-/// The other voter whose log reaches furthest, of those that answer if there are any; the lowest id among equals.
+/// The other voter whose log reaches furthest, of those that answer and are fit if there are any; the lowest id among equals.
 fn most_up_to_date(status: &Status, peers: &Peers) -> Option<NodeId> {
-    let reachable = peers.links().round_trips();
+    let (reachable, reports) = (peers.links().round_trips(), peers.links().reports());
+    let is_unfit = |id: &NodeId| reports.get(id).and_then(Option::as_ref).is_some_and(|it| it.is_unfit);
     let others = status.voters.keys().filter(|id| **id != status.node_id);
     others.copied().max_by_key(|id| {
         let matched = status.matched.get(id).copied().flatten();
-        (reachable.contains_key(id), matched, std::cmp::Reverse(*id))
+        (
+            reachable.contains_key(id),
+            !is_unfit(id),
+            matched,
+            std::cmp::Reverse(*id),
+        )
     })
 }

@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::counters::Event;
 use crate::log_store::{LogStore, StorageHealth};
 use crate::network::Peers;
+use crate::notices::Matter;
 use crate::removed::{REMOVED, members, removed_ids};
 use crate::status::{Role, Status, StoredVote};
 use crate::type_config::{LogId, TypeConfig, Vote, position};
@@ -95,6 +96,10 @@ pub(super) fn status_loop(
                 .then(|| leads_since.get_or_insert_with(Instant::now).elapsed());
             add_liveness(&mut status, &metrics.borrow_watched(), &peers, led_for);
             status.notices = peers.notices().texts();
+            // It may have learned that from the others, without receiving the entry.
+            status
+                .removed
+                .extend(peers.notices().has(Matter::Removed).then_some(node_id));
             steady = (status.silent.is_empty() && status.leader.is_some()).then_some(course);
             sender.send_if_modified(|published| {
                 report(node_id, published, &status);

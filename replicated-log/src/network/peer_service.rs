@@ -130,6 +130,8 @@ impl Peer for PeerService {
         let (peers, status) = (self.context.peers.clone(), self.context.status.clone());
         let mut endings = peers.endings().watch();
         endings.mark_changed();
+        let mut evidence = peers.standing().watch_evidence();
+        evidence.mark_changed();
         let replies = requests.map(move |request| {
             let proto::ProbeRequest {} = request?;
             let status = status.peek();
@@ -137,13 +139,20 @@ impl Peer for PeerService {
             // A replica that was removed while it was down has to miss its leader, or it never finds that out.
             report.leads &= caller.is_some_and(|caller| status.address_of(caller).is_some());
             let report = Some(report.into());
+            let evidence = Some(evidence.peek_and_update())
+                .filter(|it| it.has_changed())
+                .map(|it| it.clone());
             let endings = endings.peek_and_update();
             let endings = if endings.has_changed() {
                 endings.clone()
             } else {
                 BTreeMap::new()
             };
-            Ok(proto::ProbeReply { report, endings })
+            Ok(proto::ProbeReply {
+                report,
+                endings,
+                evidence,
+            })
         });
         Ok(Response::new(Box::pin(replies)))
     }

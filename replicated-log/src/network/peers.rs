@@ -28,6 +28,7 @@ use crate::liveness::contact::LeaderContact;
 use crate::liveness::endings::Endings;
 use crate::liveness::handover::Handover;
 use crate::liveness::links::Links;
+use crate::liveness::standing::Standing;
 use crate::log_store::{ClusterId, LogStore};
 use crate::notices::Notices;
 use crate::status::Status as ReplicaStatus;
@@ -61,6 +62,7 @@ struct Shared {
     connections: Connections,
     links: Links,
     handover: Handover,
+    standing: Standing,
     endings: Endings,
     head_start: HeadStart,
     awaited_commits: AwaitedCommits,
@@ -94,6 +96,7 @@ impl Peers {
             versions: Versions::new(config),
             links: Links::new(config.timers),
             handover: Handover::default(),
+            standing: Standing::default(),
             endings: Endings::default(),
             head_start: HeadStart::default(),
             awaited_commits: AwaitedCommits::default(),
@@ -134,6 +137,10 @@ impl Peers {
 
     pub(crate) fn handover(&self) -> &Handover {
         &self.0.handover
+    }
+
+    pub(crate) fn standing(&self) -> &Standing {
+        &self.0.standing
     }
 
     pub(crate) fn endings(&self) -> &Endings {
