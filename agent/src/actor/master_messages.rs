@@ -15,6 +15,7 @@ use proto::internal::{
 use recurring::Recurring;
 use tokio::time::Instant;
 
+use super::senders::is_prober;
 use super::{Actor, PING_TIMEOUT, SHUTDOWN_GRACE_MAX, SHUTDOWN_LIMIT};
 use crate::AgentError;
 use crate::decoding::message as decode;
@@ -149,7 +150,7 @@ impl Actor {
         if let Some(from) = &message.from {
             self.send(from, messages::PONG, self.condition());
         }
-        if self.is_registered {
+        if self.is_registered && !message.from.as_ref().is_some_and(is_prober) {
             self.ping_deadline = Some(Instant::now() + self.ping_timeout);
             if !ping.connected {
                 tracing::info!("the master considers this agent disconnected");

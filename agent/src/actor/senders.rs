@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use bytes::Bytes;
 use libprocess::{Message, Token, Upid};
 use proto::internal::{FrameworkToExecutorMessage, PingSlaveMessage};
 use serde_json::json;
@@ -12,10 +13,15 @@ use tokio::time::Instant;
 
 use super::Actor;
 use crate::decoding::message as decode;
-use crate::messages::from_master;
+use crate::messages::{self, from_master};
 
 /// Least time between two searches for the leader that unauthenticated pings cause.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Any master may ping under such a name, to find out whether it reaches this agent.
+pub(super) fn is_prober(sender: &Upid) -> bool {
+    sender.id.starts_with("agent-prober(")
+}
 
 impl Actor {
     /// Whether the message may be handled. If not, it has been dealt with.
@@ -25,6 +31,12 @@ impl Actor {
             return true;
         }
         if message.name == from_master::PING {
+            // Only the leader has a token. The pong reveals nothing, and cannot be directed at another host.
+            if let Some(from) = message.from.as_ref().filter(|it| is_prober(it))
+                && message.peer.ip() == IpAddr::from(*from.address.ip())
+            {
+                self.links.send(crate::ACTOR_ID, from, messages::PONG, Bytes::new());
+            }
             // A new leader has no token of this agent yet, and asks it to come back this way. Looking for the leader does no harm.
             if self.is_registered && decode::<PingSlaveMessage>(message).is_some_and(|ping| !ping.connected) {
                 self.recheck_at = Some(self.next_recheck.max(Instant::now()));

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
 use master_server::{Config, InitialState, InitialStateError, LogControl, Master, Options, RemovalRate};
-use seams::Seams;
+use seams::{Peek, Seams};
 use tracing::info;
 
 use self::authentication::AuthenticationFlags;
@@ -391,7 +391,8 @@ async fn serve(config: Config, seams: Seams, options: Options, access: AccessFla
         }
         never = hangups.handle(reload) => match never {},
         failure = master.failed() => {
-            output::complain(&format!("mesoraft master: the replicated log failed: {failure}"));
+            let cause = if master.status().peek().running { "" } else { "the replicated log failed: " };
+            output::complain(&format!("mesoraft master: {cause}{failure}"));
             Ok(ExitCode::FAILURE)
         }
     }

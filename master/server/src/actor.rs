@@ -17,12 +17,13 @@ use proto::v1::MasterInfo;
 use replicated_log::{ProposeError, Role, Status};
 use seams::{Peek, PeekAndUpdate};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 pub(crate) use self::context::Context;
 use crate::agreement;
 use crate::deadline::reached;
+use crate::health::service::PROGRESS_INTERVAL;
 use crate::in_doubt;
 use crate::initial_state::InitialState;
 use crate::leader;
@@ -136,7 +137,9 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     raft_changed(&context, &mut state, &mut retired, &first);
     let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
     let mut completions = Vec::with_capacity(INPUTS_PER_TURN);
+    let mut idle = pin!(sleep(PROGRESS_INTERVAL));
     loop {
+        context.service.note_progress();
         let leading = match &state {
             State::Leading(leadership) => leadership.next_deadline(),
             State::Refused { again } => Some(*again),
@@ -204,8 +207,10 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                 }
                 for (input, _ticket) in inputs.drain(..) {
                     handle(&mut state, input);
+                    context.service.note_progress();
                 }
             }
+            () = &mut idle => idle.as_mut().reset(Instant::now() + PROGRESS_INTERVAL),
         }
     }
 }
@@ -286,6 +291,7 @@ async fn dispel_doubt(
     );
     let mut confirmation = pin!(in_doubt::confirmation(&context.log));
     while let State::Leading(leadership) = state {
+        context.service.note_progress();
         tokio::select! {
             biased;
             led_at = &mut confirmation => {
@@ -300,6 +306,7 @@ async fn dispel_doubt(
                 raft_changed(context, state, retired, &now);
             }
             () = reached(retired.deadline()) => retired.give_up(),
+            () = sleep(PROGRESS_INTERVAL) => {}
         }
     }
     true

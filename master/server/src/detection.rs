@@ -92,6 +92,10 @@ impl Port {
         self.store.as_ref().map(|service| service.store.clone())
     }
 
+    pub(crate) fn number(&self) -> u16 {
+        self.server.local_addr().port()
+    }
+
     /// What it counts.
     pub(crate) fn statistics(&self) -> Arc<Statistics> {
         self.server.statistics().clone()

@@ -13,6 +13,7 @@ use master_core::Registry;
 use replicated_log::{Counters, LogPosition, ReplicatedLog, Status, Timers};
 use seams::{Peek, Seams};
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use zookeeper_server::Store;
@@ -25,7 +26,7 @@ use crate::backups::{BackupSettings, Backups};
 use crate::config::{Config, ConfigError};
 use crate::detection::{Detection, Port};
 use crate::event_log::{EVENT_BYTES_MAX, EventLog};
-use crate::health::{CertificateSource, Monitor};
+use crate::health::{CertificateSource, Monitor, service};
 use crate::http::Edge;
 use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
@@ -102,7 +103,7 @@ pub struct Master {
     detection: Option<Detection>,
     relay: Option<relay::Running>,
     actor: JoinHandle<()>,
-    /// Keeps spare connections to the agents, serves the members' relays, reads the whitelist and writes backups, until it is dropped.
+    /// Keeps spare connections to the agents, serves the members' relays, checks the service, reads the whitelist and writes backups, until it is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -258,6 +259,7 @@ impl Master {
             relay: relay.as_ref().map(|opened| opened.relay.clone()),
             logging_level: Arc::default(),
             health: Monitor::new(options.certificates.unwrap_or_else(|| Arc::new(Vec::new))),
+            service: service::Service::new(&seams, detection_port.as_ref().map(Port::number)),
             weak_peers: ArcSwap::default(),
             impaired_agents: ArcSwap::default(),
             backups,
@@ -355,10 +357,14 @@ impl Master {
         self.context.log.snapshot().await
     }
 
-    /// Resolves with the reason when this replica can no longer work (its disk failed, an invariant broke).
+    /// Resolves with the reason when this replica can no longer work (its disk failed, an invariant broke, it is stuck).
     pub async fn failed(&self) -> String {
         let mut status = self.context.log.status();
-        let broken = status.wait_for(|status| status.fatal.is_some()).await;
+        let broken = tokio::select! {
+            biased;
+            broken = status.wait_for(|status| status.fatal.is_some()) => broken,
+            reason = self.context.service.failure.wait() => return reason.clone(),
+        };
         match broken {
             Ok(status) => status.fatal.clone().unwrap_or_default(),
             Err(_) => "the replicated log stopped".to_owned(),
@@ -421,6 +427,8 @@ impl Master {
 fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     let mut tasks = JoinSet::from_iter([crate::spares::keep(context.clone())]);
     tasks.spawn(relay::upstream::serve(context.clone()));
+    let log_runtime = context.config.log_runtime.clone().unwrap_or_else(Handle::current);
+    tasks.spawn_on(service::run(context.clone()), &log_runtime);
     if let Some(file) = context.policy.whitelist.clone() {
         tasks.spawn(context.whitelist.clone().follow(file, context.seams.blocking));
     }

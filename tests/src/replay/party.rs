@@ -113,6 +113,10 @@ fn serve(mut socket: TcpStream, shared: &Shared) -> Result<()> {
             // A master that is gone needs no pong.
             pong(&mut pongs, shared.port, &name, &told.from).ok();
         }
+        // They come every second, and are no part of any exchange.
+        if told.from.starts_with("agent-prober(") {
+            continue;
+        }
         let sender = shared.told.lock().unwrap_or_else(PoisonError::into_inner);
         sender.send(told)?;
     }

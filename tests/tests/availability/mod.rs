@@ -3,6 +3,7 @@
 //!
 //! These tests mostly wait, and each has a network of its own, so `cargo xtask test` runs several of them at once.
 
+mod gray;
 mod limping;
 mod load;
 mod ordinary;

@@ -102,6 +102,10 @@ fn its_tasks_and_operations_survive_failovers() -> Result<()> {
     wait_until("a task is killed", PATIENCE, || {
         Ok(!process.is_alive() && framework.journal()?.states()[&task] == "TASK_KILLED")
     })?;
+    wait_until("it responds to a sender that it has not detected", PATIENCE, || {
+        let status = http::get(cluster.leader_port()?, "/raft/status", http::TIMEOUT)?.json()?;
+        Ok(status["health"]["service"]["agents"]["responding"] == 1)
+    })?;
     ensure!(cluster.agents[0].is_running(), "the agent has exited");
     cluster.passed()
 }

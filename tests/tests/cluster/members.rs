@@ -117,6 +117,9 @@ fn status_counts_those_that_vote_and_answer() -> Result<()> {
     ensure!(report["voters"] == json!(2), "{report:#}");
     let notes = report["notes"].to_string();
     ensure!(notes.contains("is not a member of the cluster"), "{report:#}");
+    wait_until("load balancers avoid it", PATIENCE, || {
+        Ok(cluster_tests::http::get(cluster.port(dead), "/health", PATIENCE)?.status == 503)
+    })?;
 
     cluster.masters[other].kill9()?;
     expect(&[&all], json!([2, "no_leader", 0]))?;

@@ -63,6 +63,7 @@ pub(crate) struct Context {
     pub(crate) relay: Option<Arc<crate::relay::Relay>>,
     pub(crate) logging_level: Arc<LoggingLevel>,
     pub(crate) health: crate::health::Monitor,
+    pub(crate) service: crate::health::service::Service,
     /// Empty unless this replica leads.
     pub(crate) weak_peers: ArcSwap<WeakPeers>,
     /// While this master leads: the connected agents that cannot start tasks, and why.

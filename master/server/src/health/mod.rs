@@ -1,4 +1,4 @@
-//! Whether the cluster would survive losing its leader now, and what would prevent that.
+//! Whether the cluster works and would survive losing its leader now, and what would prevent that.
 //!
 //! Each master describes itself in a [`Report`]. [`assess`] is the only place that turns reports into a verdict: `mesoraft status`,
 //! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
@@ -6,6 +6,7 @@
 mod monitor;
 mod report;
 pub(crate) mod samples;
+pub(crate) mod service;
 mod verdict;
 
 pub use monitor::CertificateSource;

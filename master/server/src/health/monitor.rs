@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use super::{Assessment, Certificates, Member, Port, Report, assess};
+use super::{Assessment, Certificates, Member, Port, Report, assess, service};
 use crate::actor::Context;
 use crate::exposure::Protection;
 
@@ -110,6 +110,7 @@ pub(crate) fn own_report(context: &Context) -> Report {
     for (node_id, reason) in context.health.rejections.load().iter() {
         report.unreachable.entry(*node_id).or_insert_with(|| reason.clone());
     }
+    report.service = context.service.evidence();
     report.certificates = (context.health.certificates)();
     report
 }
@@ -139,6 +140,11 @@ impl Responses {
         let limit = response_timeout(context);
         let (present, health) = join(context.log.roll_call(limit), context.log.health_of_members(limit)).await;
         let mut reports: BTreeMap<_, _> = health.into_iter().map(|(id, it)| (id, report_of(it))).collect();
+        for (node_id, evidence) in service::others(context).0 {
+            reports
+                .entry(node_id)
+                .and_modify(|report| report.service = Some(evidence));
+        }
         reports.insert(context.config.node_id, own_report(context));
         Responses { present, reports }
     }

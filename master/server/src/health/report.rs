@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::service::Evidence;
+
 /// One member, as far as an observer knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -58,6 +60,8 @@ pub struct Report {
     /// Why an observer could not read `certificates`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) service: Option<Evidence>,
 }
 
 /// A port of a master that can have TLS.

@@ -6,7 +6,7 @@ use super::{Kind, Port, own_report};
 use crate::actor::Context;
 
 /// Each kind of finding with its name in metrics.
-const KINDS: [(Kind, &str); 10] = [
+const KINDS: [(Kind, &str); 13] = [
     (Kind::NoFailover, "no_failover"),
     (Kind::EvenVoters, "even_voters"),
     (Kind::Down, "down"),
@@ -17,6 +17,9 @@ const KINDS: [(Kind, &str); 10] = [
     (Kind::Unreachable, "unreachable"),
     (Kind::CertificateDefect, "certificate_defect"),
     (Kind::CertificateWarning, "certificate_warning"),
+    (Kind::Stuck, "stuck"),
+    (Kind::PortUnreachable, "port_unreachable"),
+    (Kind::AgentsUnreachable, "agents_unreachable"),
 ];
 
 pub(crate) fn collect(context: &Context) -> Vec<Sample> {
@@ -39,6 +42,15 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
         if !report.unreachable.contains_key(peer) {
             push(format!("raft/peer/{peer}/reachable"), 1.0);
         }
+    }
+    // By peer, because a master whose port is unreachable cannot be scraped.
+    let unfit = [Kind::Stuck, Kind::PortUnreachable, Kind::AgentsUnreachable];
+    for peer in report.round_trip_micros.keys().chain([&context.config.node_id]) {
+        let mut findings = verdict.findings.iter().filter(|it| it.node_id == Some(*peer));
+        push(
+            format!("raft/peer/{peer}/unfit"),
+            flag(findings.any(|it| unfit.contains(&it.kind))),
+        );
     }
     for peer in report.unreachable.keys() {
         push(format!("raft/peer/{peer}/reachable"), 0.0);

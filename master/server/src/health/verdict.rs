@@ -1,6 +1,6 @@
 //! The verdict on the masters. Pure: it must never do I/O or read a clock.
 //!
-//! Slow links and disks are no findings, because elections adapt to them. Only what would stop an election is.
+//! Slow links and disks are no findings, because elections adapt to them. Only what would stop an election or the work is.
 
 #[cfg(test)]
 mod tests;
@@ -8,6 +8,7 @@ mod tests;
 use pages::text;
 
 use super::report::{Member, Port, Report};
+use super::service::{Defect, Voters};
 
 /// A follower this many log entries behind would take noticeable time to take part in a decision again.
 const LAG_MAX: u64 = 10_000;
@@ -39,6 +40,12 @@ pub enum Kind {
     CertificateDefect,
     /// A certificate still works, but needs attention.
     CertificateWarning,
+    /// A voter's event loop makes no progress.
+    Stuck,
+    /// The other voters cannot connect to a voter's HTTP or ZooKeeper port.
+    PortUnreachable,
+    /// A voter misses most agents while another does not, or the leader misses all.
+    AgentsUnreachable,
 }
 
 impl Kind {
@@ -51,6 +58,9 @@ impl Kind {
             Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes automatically.",
             Kind::DiskHangs => "Check the disk of its --work_dir.",
             Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
+            Kind::Stuck => "Check its load, and restart it if this lasts.",
+            Kind::PortUnreachable => "Check its firewall, its advertised address and its limit on open files.",
+            Kind::AgentsUnreachable => "Check that the agents run, and the network between them and its HTTP port.",
             Kind::Lag => "If it does not catch up, check its disk and its network.",
             Kind::CertificateDefect | Kind::CertificateWarning => {
                 "Replace the certificate files; they are reloaded without a restart."
@@ -121,6 +131,7 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
             text,
         }));
     }
+    findings.extend(service_findings(leader, &up));
 
     let needed = voters.len() / 2 + 1;
     let followers: Vec<&Member> = ready.iter().copied().filter(|it| Some(it.node_id) != leader).collect();
@@ -160,6 +171,36 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
         text,
     };
     no_failover.into_iter().chain(even).map(finding).collect()
+}
+
+/// What keeps voters from doing a leader's job.
+fn service_findings(leader: Option<u64>, up: &[&Member]) -> Vec<Finding> {
+    let evidence = |member: &&Member| Some((member.node_id, member.health.as_ref()?.service.clone()?));
+    let voters = Voters(up.iter().filter_map(evidence).collect());
+    let finding = |member: &&Member| {
+        let (node_id, name) = (member.node_id, &member.name);
+        let defect = voters.defect(node_id);
+        let text = match defect {
+            Some(defect) => format!("{name} is unfit to lead: {defect}"),
+            None if leader == Some(node_id) && voters.0.get(&node_id)?.reaches_no_agent() => format!(
+                "{name} leads and reaches no agent; if three or more vanish together, none is marked unreachable before \
+                 --agent_reregister_timeout"
+            ),
+            None => return None,
+        };
+        let kind = match defect {
+            Some(Defect::Stuck) => Kind::Stuck,
+            Some(Defect::Port(_)) => Kind::PortUnreachable,
+            Some(Defect::Agents) | None => Kind::AgentsUnreachable,
+        };
+        Some(Finding {
+            kind,
+            node_id: Some(node_id),
+            degrades: true,
+            text,
+        })
+    };
+    up.iter().filter_map(finding).collect()
 }
 
 /// Why a member takes no part in decisions. Only the first cause is named: the later ones follow from it.

@@ -264,6 +264,14 @@ pub(super) async fn status(
     json(&parameters, &answer)
 }
 
+/// `/health`, by which load balancers choose masters.
+pub(super) fn health(context: &Context) -> HttpResponse {
+    match context.log.status().peek().removed.contains(&context.config.node_id) {
+        true => HttpResponse::text(503, "This master was removed from its cluster"),
+        false => HttpResponse::new(200),
+    }
+}
+
 fn role(role: Role) -> &'static str {
     match role {
         Role::Learner => "learner",

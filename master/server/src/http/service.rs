@@ -212,7 +212,7 @@ impl Edge {
     /// up to a thousand.
     async fn answer(&self, route: Route, request: HttpRequest, caller: &Caller) -> HttpResponse {
         match route {
-            Route::Health => return HttpResponse::new(200),
+            Route::Health => return raft_status::health(&self.context),
             Route::Help => return self.routes.help(&request, |route| help::describe(*route)),
             Route::Version => return legacy::version(&request),
             Route::Flags => return legacy::flags(&self.context, &request),
@@ -427,6 +427,7 @@ impl Service for Edge {
     fn knows_actor(&self, id: &str) -> bool {
         // A session that is over answers nobody, which its peer cannot tell from a 404.
         names::is_master(id)
+            || self.context.service.agents.is_actor(id)
             || sessions::session_of(id).is_some()
             || (self.context.relay.is_some() && relay::is_actor(id))
     }
@@ -437,6 +438,9 @@ impl Service for Edge {
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if self.context.service.agents.is_actor(&message.to) {
+                return self.context.service.agents.receive(&message);
+            }
             let message = match &self.context.relay {
                 Some(relay) => Box::pin(relay.deliver(message)).await,
                 None => Some(message),

@@ -13,6 +13,7 @@ use proto::internal::{
 };
 use proto::limits::{Lease, Rejection};
 use proto::v1::scheduler::{Event, event};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Leadership;
@@ -35,8 +36,9 @@ impl Leadership {
         let name = message.name.strip_prefix("mesos.internal.").unwrap_or(&message.name);
         match name {
             "PongSlaveMessage" => {
-                if let Some(from) = &message.from {
+                if let Some(from) = message.from.as_ref().filter(|from| self.agents.at(from).is_some()) {
                     self.agents.pong(from);
+                    self.blackout.heard(Instant::now());
                 }
                 self.agent_condition(message);
             }

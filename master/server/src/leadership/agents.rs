@@ -30,6 +30,7 @@ impl Leadership {
             tracing::warn!(%agent_id, %other, %pid, "disconnecting another agent that was registered at this address");
             self.disconnect_agent(&other);
         }
+        self.blackout.heard(Instant::now());
         self.provider_reports.outdate(agent_id);
         if connected.is_new {
             self.add_agent_to_allocator(agent_id);
@@ -127,7 +128,7 @@ impl Leadership {
         self.send_encoded::<M>(self.names.known_to(pid), pid, message.encode_to_vec());
     }
 
-    pub(super) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
+    pub(crate) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
         let (links, token) = (&self.context.links, self.senders.token(pid));
         links.send_with_token(actor, pid, &M::full_name(), body.into(), token);
     }
@@ -143,7 +144,11 @@ impl Leadership {
         self.send_to_agent(agent_id, &PingSlaveMessage { connected });
         self.timers
             .at(now + interval, Timer::Ping(agent_id.clone(), generation));
-        if silent {
+        if silent
+            && !self
+                .blackout
+                .holds(&self.context.config, self.registry.agent_count(), now)
+        {
             // If that has to wait, the next ping asks again, unless the agent answers.
             self.mark_unreachable(agent_id, "health check timed out", now).ok();
         }
@@ -157,12 +162,24 @@ impl Leadership {
             .filter(|(_, agent)| agent.is_behind(exited.generation))
             .map(|(id, _)| id.clone())
             .collect();
+        let has_timed_out = self.context.links.take_timeout(exited);
         for agent_id in ids {
-            self.disconnect_agent(&agent_id);
+            // Silence does not show that the agent has exited, so its pings decide about its tasks.
+            match has_timed_out {
+                true => self.await_reregistration(&agent_id),
+                false => self.disconnect_agent(&agent_id),
+            }
         }
     }
 
     pub(super) fn disconnect_agent(&mut self, agent_id: &AgentId) {
+        if self.agents.contains(agent_id) {
+            self.await_reregistration(agent_id);
+            self.lose_tasks_without_checkpoint(agent_id);
+        }
+    }
+
+    fn await_reregistration(&mut self, agent_id: &AgentId) {
         let Some((disconnection, pid)) = self.agents.disconnect(agent_id) else {
             return;
         };
@@ -174,7 +191,6 @@ impl Leadership {
         let deadline = Instant::now() + self.context.config.agent_reregister_timeout;
         self.timers
             .at(deadline, Timer::ReregisterTimeout(agent_id.clone(), disconnection));
-        self.lose_tasks_without_checkpoint(agent_id);
         // The break may be on this side alone, and what was sent last is lost: an agent that lives comes back for it at once.
         if let Some(pid) = self.agents.own_pid(agent_id) {
             self.nudge(pid);

@@ -93,6 +93,7 @@ pub(crate) use proposals::{Completion, Pending, unavailable, unknown_outcome};
 pub(crate) use senders::is_agent;
 pub(crate) use soft_state::{SoftState, StreamStart};
 use state::agents::Agents;
+use state::blackout::Blackout;
 use state::frameworks::Frameworks;
 use state::inverse_offers::InverseOffers;
 use state::launches::Launches;
@@ -121,6 +122,7 @@ pub(crate) struct Leadership {
     applied_index: u64,
     frameworks: Frameworks,
     agents: Agents,
+    blackout: Blackout,
     /// Who of agents and v0 drivers has proved who it is, or is about to.
     sessions: Sessions,
     /// Where the messages of those who have proved it come from.
@@ -161,6 +163,7 @@ impl Leadership {
             applied_index: 0,
             frameworks: Frameworks::default(),
             agents: Agents::default(),
+            blackout: Blackout::default(),
             sessions: Sessions::default(),
             senders: Senders::default(),
             rejections: RecurringBy::default(),

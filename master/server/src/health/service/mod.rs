@@ -1,0 +1,192 @@
+//! Whether the leader does its job, and a handover to a voter that would do it better.
+//!
+//! Each voter checks its own actor and probes the others' ports. The leader also pings some agents, and so do the followers
+//! while it misses most of them. They exchange that [`Evidence`] over their Raft links.
+//!
+//! This runs on the log's runtime, so it continues while the HTTP runtime is stuck. Times are counted in ticks, so a pause of
+//! the observer is held against nobody.
+
+mod agents;
+mod evidence;
+mod handover;
+mod load;
+mod ports;
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use seams::{Peek, Seams};
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, sleep_until};
+
+use self::agents::AgentProbes;
+use self::evidence::ClientPort;
+pub(super) use self::evidence::{Defect, Evidence, Voters};
+use self::handover::{Action, Handover};
+use self::ports::PortProbes;
+use crate::actor::Context;
+
+/// Longer with slow links or long election timers.
+const TICK: Duration = Duration::from_millis(250);
+/// Between two rounds of probes.
+const ROUND_TICKS: u32 = 4;
+/// After so many without a response, a port, an agent or the actor has failed.
+const SILENT_TICKS: u32 = 12;
+/// How often an idle actor calls [`Service::note_progress`].
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What the checks share with the rest of the master.
+pub(crate) struct Service {
+    pub(crate) agents: AgentProbes,
+    /// Set when this master has to exit, with the reason.
+    pub(crate) failure: SetOnce<String>,
+    has_progressed: AtomicBool,
+    zookeeper_port: Option<u16>,
+    evidence: ArcSwapOption<Evidence>,
+}
+
+impl Service {
+    pub(crate) fn new(seams: &Seams, zookeeper_port: Option<u16>) -> Self {
+        Service {
+            agents: AgentProbes::new(seams),
+            failure: SetOnce::new(),
+            has_progressed: AtomicBool::new(true),
+            zookeeper_port,
+            evidence: ArcSwapOption::empty(),
+        }
+    }
+
+    /// The actor is not stuck.
+    pub(crate) fn note_progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn evidence(&self) -> Option<Evidence> {
+        self.evidence.load().as_deref().cloned()
+    }
+}
+
+/// The evidence of the other voters.
+pub(super) fn others(context: &Context) -> Voters {
+    let texts = context.log.evidence().into_iter();
+    Voters(
+        texts
+            .filter_map(|(id, text)| Some((id, serde_json::from_str(&text).ok()?)))
+            .collect(),
+    )
+}
+
+/// Runs until it is aborted, or the master has to exit.
+pub(crate) async fn run(context: Arc<Context>) {
+    let mut checks = Checks::default();
+    loop {
+        let next = Instant::now() + tick_length(&context);
+        let voters = checks.observe(&context);
+        if checks.act(&context, voters).await == Some(Action::Exit) {
+            let reason = "the event loop is still stuck after the leadership transfer";
+            return context.service.failure.set(reason.to_owned()).unwrap_or(());
+        }
+        sleep_until(next).await;
+    }
+}
+
+/// A round allows for a ping and a pong over new TLS connections, and a failure outlasts an election timeout.
+fn tick_length(context: &Context) -> Duration {
+    let round_trip = context.log.health().round_trips.into_values().min().unwrap_or_default();
+    let election_timeout = context.config.raft_election_min + context.config.raft_election_max;
+    TICK.max(election_timeout / (SILENT_TICKS - ROUND_TICKS))
+        .max(2 * round_trip)
+}
+
+#[derive(Default)]
+struct Checks {
+    /// Until the next round.
+    ticks_left: u32,
+    leader_misses_agents: bool,
+    ports: PortProbes,
+    ticks_without_progress: u32,
+    handover: Handover,
+    defect: Option<Defect>,
+    /// It has handed over for missing most agents, and keeps probing them to report that until it is repaired.
+    is_cut_off: bool,
+}
+
+impl Checks {
+    /// Returns the evidence of all voters, including this member's.
+    fn observe(&mut self, context: &Context) -> Voters {
+        let (service, mut voters) = (&context.service, others(context));
+        let leader = context.log.status().peek().leader.and_then(|id| voters.0.get(&id));
+        let misses_agents = leader.is_some_and(|it| it.agents.is_poor());
+        if std::mem::replace(&mut self.leader_misses_agents, misses_agents) != misses_agents || self.ticks_left == 0 {
+            self.ticks_left = ROUND_TICKS;
+            self.start_round(context, &voters);
+        }
+        self.ticks_left -= 1;
+        self.ticks_without_progress = match service.has_progressed.swap(false, Ordering::Relaxed) {
+            true => 0,
+            false => self.ticks_without_progress.saturating_add(1),
+        };
+        let http = context.pid.address;
+        let zookeeper =
+            (service.zookeeper_port).map(|port| (ClientPort::ZooKeeper, SocketAddrV4::new(*http.ip(), port)));
+        let own = Evidence {
+            addresses: zookeeper.into_iter().chain([(ClientPort::Http, http)]).collect(),
+            ports: self.ports.tick(),
+            agents: service.agents.reach(),
+            stuck: self.ticks_without_progress >= SILENT_TICKS,
+            resting: self.handover.is_resting(),
+        };
+        voters.0.insert(context.config.node_id, own);
+        voters
+    }
+
+    fn start_round(&mut self, context: &Context, others: &Voters) {
+        let (status, agents) = (context.log.status().peek().clone(), &context.service.agents);
+        if !status.voters.contains_key(&status.node_id) {
+            self.ports = PortProbes::default();
+            return agents.stop();
+        }
+        self.ports
+            .start_round(others, &context.seams, SILENT_TICKS * tick_length(context));
+        self.is_cut_off &= agents.reach().is_poor();
+        if status.is_leader() || self.is_cut_off || self.leader_misses_agents {
+            agents.start_round(context, context.leader.peek().is_here());
+        } else {
+            agents.stop();
+        }
+    }
+
+    async fn act(&mut self, context: &Context, voters: Voters) -> Option<Action> {
+        let node_id = context.config.node_id;
+        let (own, defect) = (&voters.0[&node_id], voters.defect(node_id));
+        if self.defect != defect || context.service.evidence.load().as_deref() != Some(own) {
+            context
+                .log
+                .set_evidence(serde_json::json!(own).to_string(), defect.is_some());
+            context.service.evidence.store(Some(Arc::new(own.clone())));
+        }
+        if std::mem::replace(&mut self.defect, defect) != defect {
+            match defect {
+                Some(reason) => tracing::warn!(node_id, %reason, "this master is unfit to lead"),
+                None => tracing::info!(node_id, "this master is fit to lead again"),
+            }
+        }
+        // A simulation has no runtime for the log, and must not depend on its host.
+        let is_busy = || context.config.log_runtime.is_some() && load::is_busy();
+        let leads = context.log.status().peek().is_leader();
+        let action = self.handover.tick(leads, defect, is_busy)?;
+        if let Action::HandOver(defect) = action {
+            let successors = voters.successors(node_id, defect);
+            if context.log.hand_over_to(&successors, &defect.to_string()).await {
+                self.handover.handed_over();
+                self.is_cut_off = defect == Defect::Agents;
+            }
+        }
+        Some(action)
+    }
+}

@@ -1,0 +1,65 @@
+//! Three masters in this process, so that a test can block an actor.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::health::Kind;
+use crate::{Config, Master, actor};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "timed out until {what}");
+        sleep(TICK).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_actor_is_stuck_hands_over_is_reported_and_fails() {
+    let ports = BTreeMap::from([1, 2, 3].map(|id| (id, test_ports::free_port())));
+    let start = async |node_id| {
+        let config = Config {
+            node_id,
+            port: 0,
+            raft_port: ports[&node_id],
+            initial_cluster: ports
+                .iter()
+                .map(|(id, port)| (*id, format!("127.0.0.1:{port}")))
+                .collect(),
+            // On a busy host, an ordinary election must not come first.
+            raft_heartbeat: Duration::from_millis(250),
+            raft_election_min: Duration::from_secs(1),
+            raft_election_max: Duration::from_secs(2),
+            ..Config::default()
+        };
+        Master::start(config, Seams::real()).await.unwrap()
+    };
+    let masters = join_all([1, 2, 3].map(start)).await;
+    let leading = || masters.iter().filter(|it| it.context().leader.peek().is_here());
+    let old = until("a master leads", || leading().next()).await;
+    let (context, term) = (old.context().clone(), old.status().peek().term);
+    let (release, blocked) = std::sync::mpsc::sync_channel::<()>(0);
+    tokio::spawn(async move { actor::ask(&context, move |_| seams::block_in_place(|| blocked.recv())).await });
+
+    let new = until("another leads", || {
+        leading().find(|it| it.local_addr() != old.local_addr())
+    })
+    .await;
+    let finding = until("the stuck master is reported", || {
+        let assessment = new.context().health.assessment.load();
+        assessment.findings.iter().find(|it| it.kind == Kind::Stuck).cloned()
+    });
+    assert_eq!(finding.await.node_id, Some(old.context().config.node_id));
+    assert!(timeout(LIMIT, old.failed()).await.unwrap().contains("stuck"));
+    assert_eq!(new.context().log.leadership_endings()[&term], "its event loop is stuck");
+    drop(release);
+    join_all(masters.into_iter().map(|master| master.shutdown(false))).await;
+}

@@ -1,0 +1,189 @@
+//! Machines that are only partly broken. The masters have long election timers, so that only a handover changes the leader.
+
+use std::io::Write;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::cluster::{Builder, Cluster, binary};
+use cluster_tests::containers::{Stage, shell_task};
+use cluster_tests::subscriber::{Subscriber, framework_info};
+use cluster_tests::testbed::{Conditions, Host};
+use cluster_tests::wait::wait_for_slowly;
+use cluster_tests::{http, master};
+use serde_json::{Value, json};
+
+use crate::availability::scenario::LIMIT;
+
+fn fleet() -> Builder {
+    Cluster::builder().agents(3).under(Conditions::default())
+}
+
+/// Makes a master's host drop the incoming packets that match one of these nftables expressions, and no others.
+fn block(cluster: &Cluster, index: usize, matches: &[String]) -> Result<()> {
+    let rules: String = matches.iter().map(|it| format!("{it} drop\n")).collect();
+    let script =
+        format!("flush ruleset\ntable ip t {{\nchain c {{\ntype filter hook input priority 0\n{rules}}}\n}}\n");
+    let host = cluster.testbed().namespace(Host::member(index))?;
+    host.within(|| local_cluster::run("nft", &["--file=-"], &script))?
+        .map(drop)
+}
+
+fn from_agents() -> String {
+    format!("ip saddr {}", Host::Agents.ip())
+}
+
+/// Repeats a command until it exits with `code` and prints `words` to standard error.
+fn eventually(cluster: &Cluster, arguments: &[&str], code: i32, words: &str) -> Result<()> {
+    wait_for_slowly(
+        &format!("{arguments:?} exits with {code} and says {words:?}"),
+        LIMIT,
+        || {
+            let mut command = Command::new("timeout");
+            command.arg("60").arg(binary()?).args(arguments);
+            command.args(["--master", &cluster.addresses()]);
+            let output = command.args(cluster.pki().map(|pki| pki.flag("operator"))).output()?;
+            let says = String::from_utf8_lossy(&output.stderr).contains(words);
+            ensure!(output.status.code() == Some(code) && says, "{output:?}");
+            Ok(Some(()))
+        },
+    )
+}
+
+fn launches(cluster: &Cluster) -> Result<()> {
+    eventually(
+        cluster,
+        &["run", "--resources=cpus:0.1;mem:32", "--command=true"],
+        0,
+        "",
+    )
+}
+
+fn metrics(cluster: &Cluster, index: usize) -> Result<Value> {
+    http::get(cluster.port(index), "/metrics/snapshot", http::TIMEOUT)?.json()
+}
+
+fn until_metric(cluster: &Cluster, index: usize, name: &str, expected: f64) -> Result<()> {
+    wait_for_slowly(&format!("{name} is {expected}"), LIMIT, || {
+        Ok((metrics(cluster, index)?[name].as_f64() == Some(expected)).then_some(()))
+    })
+}
+
+/// Blocks packets to the leader, expects a handover that every surface explains with `reason`, and repairs the fault.
+fn hands_over(cluster: &mut Cluster, reason: &str, rule: impl Fn(&Cluster, usize) -> String) -> Result<()> {
+    let old = cluster.wait_for_leader()?;
+    block(cluster, old, &[rule(cluster, old)])?;
+    let new = wait_for_slowly("another master leads", LIMIT, || {
+        Ok((0..3).find(|it| *it != old && master::is_elected(cluster.port(*it)).unwrap_or(false)))
+    })?;
+    launches(cluster)?;
+    eventually(cluster, &["status"], 1, reason)?;
+    until_metric(cluster, new, &format!("raft/peer/{}/unfit", old + 1), 1.0)?;
+    for page in ["/ui/failovers", "/ui/masters"] {
+        wait_for_slowly(&format!("{page} says {reason:?}"), LIMIT, || {
+            Ok(http::get(cluster.port(new), page, LIMIT)?
+                .text()
+                .contains(reason)
+                .then_some(()))
+        })?;
+    }
+    block(cluster, old, &[])?;
+    eventually(cluster, &["status"], 0, "")?;
+    cluster.wait_for_agents(3)?;
+    until_metric(cluster, new, "master/slave_removals", 0.0)?;
+    ensure!(!cluster.masters[new].log_text().contains("unfit to lead"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn a_leader_hands_over_if_authenticated_agents_with_tls_cannot_send_to_it() -> Result<()> {
+    let mut secrets = tempfile::NamedTempFile::new()?;
+    writeln!(secrets, "agent secret")?;
+    let file = secrets.path().display();
+    let builder = fleet().tls().master_flag("--authenticate_agents");
+    let builder = builder.master_flag(&format!("--credentials={file}"));
+    let mut cluster = builder.agent_flag(&format!("--credential={file}")).start()?;
+    hands_over(
+        &mut cluster,
+        "cannot exchange messages with most agents",
+        |cluster, leader| format!("{} tcp dport {}", from_agents(), cluster.port(leader)),
+    )?;
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn a_leader_hands_over_if_its_http_port_accepts_no_new_connection() -> Result<()> {
+    let mut cluster = fleet().start()?;
+    hands_over(&mut cluster, "cannot connect to its HTTP port", |cluster, leader| {
+        format!("tcp dport {} tcp flags syn", cluster.port(leader))
+    })?;
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn a_leader_hands_over_if_its_zookeeper_port_is_unreachable() -> Result<()> {
+    let mut cluster = fleet().detection().start()?;
+    hands_over(
+        &mut cluster,
+        "cannot connect to its ZooKeeper port",
+        |cluster, leader| format!("tcp dport {}", cluster.zk_port(leader)),
+    )?;
+    cluster.passed()
+}
+
+/// The outage lasts until the links time out, which is five times the ping timeout.
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn agents_that_vanish_together_cause_no_handover_and_are_not_marked_unreachable() -> Result<()> {
+    let mut cluster = fleet().master_flag("--agent_ping_timeout=1secs").start()?;
+    let leader = cluster.wait_for_leader()?;
+    (0..3).try_for_each(|index| block(&cluster, index, &[from_agents()]))?;
+    eventually(&cluster, &["status"], 1, "leads and reaches no agent")?;
+    until_metric(&cluster, leader, "master/slaves_disconnected", 3.0)?;
+    until_metric(&cluster, leader, "master/slave_removals", 0.0)?;
+    (0..3).try_for_each(|index| block(&cluster, index, &[]))?;
+    cluster.wait_for_agents(3)?;
+    eventually(&cluster, &["status"], 0, "")?;
+    launches(&cluster)?;
+    let log = cluster.masters[leader].log_text();
+    ensure!(
+        log.contains("no agent responds") && !log.contains("a healthier member"),
+        "{log}"
+    );
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn forgotten_connections_are_replaced_and_cost_no_task_even_without_checkpointing() -> Result<()> {
+    let mut stage = Stage::new(fleet().masters(1).agents(1).start()?)?;
+    let mut info = framework_info("volatile");
+    info["checkpoint"] = json!(false);
+    stage.scheduler.close();
+    stage.scheduler = Subscriber::open_with_leader(&mut stage.cluster, &info)?;
+    stage.launch(&[shell_task("before", "exec sleep 1000")])?;
+    stage.until("before", "TASK_RUNNING")?;
+    stage.agent_id()?;
+    let vanishing = Subscriber::open_with_leader(&mut stage.cluster, &framework_info("vanishing"))?;
+    until_metric(&stage.cluster, 0, "master/frameworks_connected", 2.0)?;
+
+    let host = stage.cluster.testbed().namespace(Host::member(0))?;
+    let agents = Host::Agents.ip().to_string();
+    let sockets = host.within(|| local_cluster::run("ss", &["-Htn", "dst", &agents], ""))??;
+    let mut flows = vec![format!("tcp sport {}", vanishing.local_address()?.port())];
+    for line in sockets.lines() {
+        let mut ports = line.split_whitespace().filter_map(|word| Some(word.split_once(':')?.1));
+        let (ours, theirs) = ports.next().zip(ports.next()).context("a socket without ports")?;
+        flows.push(format!("tcp sport {theirs} tcp dport {ours}"));
+    }
+    block(&stage.cluster, 0, &flows)?;
+    stage.launch(&[shell_task("during", "true")])?;
+    until_metric(&stage.cluster, 0, "master/frameworks_connected", 1.0)?;
+    stage.until("during", "TASK_FINISHED")?;
+    ensure!(stage.cluster.masters[0].log_text().contains("agent disconnected"));
+    stage.kill("before")?;
+    stage.until("before", "TASK_KILLED")?;
+    stage.passed()
+}
