@@ -27,6 +27,17 @@ groups:
         labels: { severity: ticket }
         annotations: { summary: "Master {{ $labels.instance }} cannot reach {{ $value }} other members." }
 
+      - alert: MesoraftMasterUnfit
+        expr: max by (peer) (mesoraft_raft_peer_unfit) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations: { summary: "Master {{ $labels.peer }} is stuck, or cut off from clients or agents; run mesoraft status." }
+
+      - alert: MesoraftLogLinesDropped
+        expr: increase(mesoraft_logging_dropped_lines_total[10m]) > 0
+        labels: { severity: ticket }
+        annotations: { summary: "{{ $labels.instance }} drops log lines, because their reader has stalled." }
+
       - alert: MesoraftMasterDown
         expr: up{job="mesoraft"} == 0
         for: 2m
