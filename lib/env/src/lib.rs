@@ -5,11 +5,13 @@
 //! process, under a simulator that implements these traits on simulated time and a simulated network.
 //! Monotonic time needs no trait: it is `tokio::time`, which a simulator pauses and advances.
 //! This crate must never know a protocol above TCP; file access has its own seam, the log store of `replicated-log`.
-//! [`Peek`] is here because every crate that uses tokio already depends on this one.
+//! [`Peek`] and [`stalls`] are here because every crate that uses tokio already depends on this one.
 
 mod blocking;
+mod name_cache;
 mod peek;
 mod real;
+pub mod stalls;
 
 use std::fmt::Debug;
 use std::io;
@@ -20,8 +22,12 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use blocking::{Blocking, block_in_place};
+pub use name_cache::NameCache;
 pub use peek::{Peek, PeekAndUpdate, Peeked};
-pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors};
+pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors, keep_alive};
+
+/// Padding that makes a probe fill an Ethernet frame. A path with a wrong MTU passes smaller ones, but no real work.
+pub const PADDING_BYTES: usize = 1500;
 
 /// A connected byte stream, TCP in production.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -65,6 +71,11 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// `None` from a network without TLS.
     fn tls_statistics(&self) -> Option<TlsStatistics> {
         None
+    }
+
+    /// Whether this process can open neither a socket nor a file now.
+    fn lacks_descriptors(&self) -> bool {
+        std::fs::File::open("/dev/null").is_err_and(|error| is_out_of_descriptors(&error))
     }
 }
 

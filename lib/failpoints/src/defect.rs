@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use crate::{AgentBug, Bug, UnknownBug, ZkBug};
+use crate::{AgentBug, Bug, PartialBug, UnknownBug, ZkBug};
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub enum Defect {
     Zk(ZkBug),
     /// One in the agent.
     Agent(AgentBug),
+    /// One in the handling of partial failures.
+    Partial(PartialBug),
 }
 
 impl Defect {
@@ -26,6 +28,7 @@ impl Defect {
         bugs.chain([Defect::FixedTimers])
             .chain(ZkBug::ALL.iter().copied().map(Defect::Zk))
             .chain(AgentBug::ALL.iter().copied().map(Defect::Agent))
+            .chain(PartialBug::ALL.iter().copied().map(Defect::Partial))
     }
 
     /// As it is typed and reported.
@@ -35,6 +38,7 @@ impl Defect {
             Defect::FixedTimers => "fixed-timers",
             Defect::Zk(bug) => bug.name(),
             Defect::Agent(bug) => bug.name(),
+            Defect::Partial(bug) => bug.name(),
         }
     }
 
@@ -45,6 +49,7 @@ impl Defect {
             Defect::FixedTimers => Bug::ALL.len() as u32,
             Defect::Zk(bug) => Bug::ALL.len() as u32 + 1 + bug as u32,
             Defect::Agent(bug) => (Bug::ALL.len() + 1 + ZkBug::ALL.len()) as u32 + bug as u32,
+            Defect::Partial(bug) => (Bug::ALL.len() + 1 + ZkBug::ALL.len() + AgentBug::ALL.len()) as u32 + bug as u32,
         }
     }
 }

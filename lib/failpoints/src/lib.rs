@@ -132,6 +132,25 @@ impl AgentBug {
     }
 }
 
+bugs! {
+    /// A defect that shows only while a machine is partly broken.
+    #[non_exhaustive]
+    PartialBug:
+    LeaderStays = "partial-leader-stays", "a leader that cannot serve never hands over";
+    NoForwarding = "partial-no-forwarding", "followers redirect a framework that cannot reach the leader";
+    SmallProbes = "partial-small-probes", "the probes between masters fit into small packets";
+    BlindStatus = "partial-blind-status", "a cluster is healthy whenever its masters reach each other";
+    HastyHandover = "partial-hasty-handover", "a leader hands over although no other master reaches the agents";
+}
+
+impl PartialBug {
+    /// Whether this process is to behave as if it had this defect.
+    #[inline(always)]
+    pub fn is_injected(self) -> bool {
+        is_injected(Defect::Partial(self))
+    }
+}
+
 impl Display for Bug {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(self.name())

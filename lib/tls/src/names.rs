@@ -9,6 +9,8 @@ use openssl::x509::X509;
 use crate::stream::refusal;
 use crate::{NameCheck, Purpose, Settings};
 
+static HOST_NAMES: seams::NameCache<String> = seams::NameCache::new();
+
 /// Whom a certificate is for.
 #[derive(Default)]
 struct Names {
@@ -77,8 +79,9 @@ pub(crate) async fn check(settings: &Settings, certificate: Option<X509>, host: 
     };
     let expected = match host.parse::<IpAddr>() {
         Ok(_) if or_address && names.has(host) => return Ok(()),
-        Ok(address) => tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address))
-            .await?
+        Ok(address) => HOST_NAMES
+            .get_blocking(host, move || Ok(dns_lookup::lookup_addr(&address)?))
+            .await
             .map_err(|error| {
                 refusal(format!(
                     "{address} has no name to compare its certificate with: {error}"

@@ -127,6 +127,7 @@ fn watch(current: &Weak<Current>, loaded: u64) {
     loop {
         std::thread::sleep(INTERVAL);
         let Some(current) = current.upgrade() else { return };
+        let _waiting = seams::stalls::wait("reading the certificate files");
         let found = fingerprint(&current.settings);
         let mut rejected = None;
         if loaded != Some(found) {

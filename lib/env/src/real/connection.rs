@@ -12,7 +12,7 @@ use nix::sys::socket::getsockopt;
 use nix::{getsockopt_impl, libc, sockopt_impl};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, Sleep, sleep};
 
 const SILENCE_MAX: Duration = Duration::from_secs(25);
@@ -23,6 +23,12 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(10))
     .with_interval(Duration::from_secs(5))
     .with_retries(10);
+
+/// For ports outside the seams: their idle connections end a minute after the client's host has vanished.
+pub fn keep_alive(listener: TcpListener) -> io::Result<TcpListener> {
+    SockRef::from(&listener).set_tcp_keepalive(&KEEPALIVE)?;
+    Ok(listener)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Side {
@@ -155,7 +161,6 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
 
     use super::*;
 
