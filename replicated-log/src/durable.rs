@@ -3,10 +3,26 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
+
+const DESCRIPTOR_RETRY: Duration = Duration::from_millis(100);
+/// After a minute the replica fails instead, and its restart frees what has leaked.
+const DESCRIPTOR_RETRIES: u32 = 600;
+
+/// Retries `open` while the process has no file descriptor left. Blocks.
+pub(crate) fn with_descriptor<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    for _ in 0..DESCRIPTOR_RETRIES {
+        match open() {
+            Err(error) if seams::is_out_of_descriptors(&error) => std::thread::sleep(DESCRIPTOR_RETRY),
+            result => return result,
+        }
+    }
+    open()
+}
 
 /// Makes the names in a directory durable.
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
+    with_descriptor(|| File::open(directory))?.sync_all()
 }
 
 /// Makes a directory durable with everything below it.

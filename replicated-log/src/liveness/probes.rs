@@ -32,6 +32,8 @@ const LANE_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_LINK_BYTES_PER_SECOND: usize = 32 << 10;
 /// Pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a probe is padded. The first one always is.
+const PADDING_INTERVAL: Duration = Duration::from_secs(1);
 /// Unanswered probes to one member at most.
 const IN_FLIGHT_MAX: usize = 128;
 /// How often it is checked whether the disk has to be measured.
@@ -107,6 +109,16 @@ async fn guard_entries_lane(peers: &Peers, member: NodeId, address: &str) -> Inf
     }
 }
 
+fn request(padding_due: &mut Instant) -> proto::ProbeRequest {
+    let mut request = proto::ProbeRequest::default();
+    if *padding_due <= Instant::now() && !planted::PartialBug::SmallProbes.is_injected() {
+        *padding_due = Instant::now() + PADDING_INTERVAL;
+        // On a stream without vectored writes, h2 sends the first KiB of a frame separately.
+        request.padding = bytes::Bytes::from_static(&[0; 1024 + seams::PADDING_BYTES]);
+    }
+    request
+}
+
 struct Prober {
     peers: Peers,
     member: NodeId,
@@ -165,7 +177,7 @@ impl Prober {
         let opened = timeout(REPLY_TIMEOUT, opening).await;
         let mut replies = opened.map_err(|_| tonic::Status::deadline_exceeded("no reply to the first probe"))??;
         let mut in_flight = VecDeque::new();
-        let mut due = Instant::now();
+        let (mut due, mut padding_due) = (Instant::now(), Instant::now());
         loop {
             tokio::select! {
                 biased;
@@ -176,7 +188,7 @@ impl Prober {
                     self.record(sent.elapsed(), reply);
                 }
                 () = sleep_until(due) => {
-                    if in_flight.len() < IN_FLIGHT_MAX && requests.try_send(proto::ProbeRequest {}).is_ok() {
+                    if in_flight.len() < IN_FLIGHT_MAX && requests.try_send(request(&mut padding_due)).is_ok() {
                         in_flight.push_back(Instant::now());
                     }
                     due = Instant::now() + self.interval();

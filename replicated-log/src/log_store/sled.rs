@@ -76,7 +76,9 @@ impl Disk for SledDisk {
 
     fn has_space(&mut self) -> io::Result<bool> {
         let stat = nix::sys::statvfs::statvfs(&self.directory)?;
-        Ok(stat.blocks_available() as u64 * stat.fragment_size() as u64 >= FREE_BYTES_MIN)
+        // File systems without a fixed number of inodes report none at all.
+        let has_inodes = stat.files() == 0 || stat.files_available() > 0;
+        Ok(has_inodes && stat.blocks_available() as u64 * stat.fragment_size() as u64 >= FREE_BYTES_MIN)
     }
 
     /// sled writes and syncs when it is dropped, and panics if that fails. The process of a replica whose disk has failed ends, and

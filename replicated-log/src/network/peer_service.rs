@@ -133,7 +133,7 @@ impl Peer for PeerService {
         let mut evidence = peers.standing().watch_evidence();
         evidence.mark_changed();
         let replies = requests.map(move |request| {
-            let proto::ProbeRequest {} = request?;
+            request?;
             let status = status.peek();
             let mut report = Report::own(&peers, &status);
             // A replica that was removed while it was down has to miss its leader, or it never finds that out.

@@ -20,7 +20,7 @@ impl Place {
     /// The names of all files.
     pub(super) fn names(&self) -> io::Result<Vec<String>> {
         match self {
-            Place::Directory(directory) => fs::read_dir(directory)?
+            Place::Directory(directory) => durable::with_descriptor(|| fs::read_dir(directory))?
                 .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
                 .collect(),
             Place::Memory(mount) => Ok(mount.file_names()),
@@ -37,14 +37,18 @@ impl Place {
 
     pub(super) fn open(&self, name: &str) -> io::Result<Content> {
         Ok(match self {
-            Place::Directory(directory) => Content::File(Arc::new(File::open(directory.join(name))?)),
+            Place::Directory(directory) => {
+                Content::File(Arc::new(durable::with_descriptor(|| File::open(directory.join(name)))?))
+            }
             Place::Memory(mount) => Content::Memory(mount.read_file(name)?),
         })
     }
 
     pub(super) fn create(&self, name: &str) -> io::Result<Writing> {
         match self {
-            Place::Directory(directory) => Ok(Writing::File(File::create(directory.join(name))?)),
+            Place::Directory(directory) => Ok(Writing::File(durable::with_descriptor(|| {
+                File::create(directory.join(name))
+            })?)),
             Place::Memory(mount) => {
                 mount.create_file(name)?;
                 Ok(Writing::Memory(mount.clone(), name.to_owned()))

@@ -125,7 +125,7 @@ impl LargeValues {
 
     fn begin_file(&mut self) -> io::Result<Newest> {
         let number = self.known.last_key_value().map_or(1, |(last, _)| last + 1);
-        let file = File::create_new(self.directory.join(name(number)))?;
+        let file = durable::with_descriptor(|| File::create_new(self.directory.join(name(number))))?;
         durable::sync_directory(&self.directory)?;
         Ok(Newest {
             number,
