@@ -16,6 +16,14 @@ use crate::RunError;
 use crate::cluster::{Cluster, MANAGER, with_causes};
 use crate::names::{MANAGED_BY, NODE_LABEL};
 
+/// A watch resumes after this long. `kube` waits 5 s more before it takes the connection for dead.
+const WATCH_SECONDS: u32 = 20;
+
+/// The settings of every watch.
+pub(crate) fn watch_config() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS)
+}
+
 /// All objects of some kinds. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Copies {
@@ -30,7 +38,7 @@ pub(crate) struct Copies {
 impl Copies {
     /// Begins to watch; complete when this returns. The watches end with `watches`.
     pub(crate) async fn keep(cluster: &Cluster, watches: &mut JoinSet<()>) -> Result<Self, RunError> {
-        let all = watcher::Config::default;
+        let all = watch_config;
         let ours = format!("{MANAGED_BY}={MANAGER}");
         let copies = Copies {
             nodes: watched(cluster, all().labels(NODE_LABEL), watches),

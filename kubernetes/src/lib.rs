@@ -328,7 +328,7 @@ async fn lead(
         config.clone(),
     ));
     let pods: Api<Pod> = Api::all(cluster.client());
-    let pods = Box::pin(watcher(pods, watcher::Config::default()).default_backoff());
+    let pods = Box::pin(watcher(pods, copies::watch_config()).default_backoff());
     let scheduler_config = config.clone();
     let start = |framework_id| {
         let framework = framework_info(&scheduler_config, framework_id);
@@ -364,6 +364,8 @@ async fn connect(kubeconfig: Option<&std::path::Path>, retries: bool) -> Result<
         None => kube::Config::infer().await.map_err(|error| refuse(&error))?,
     };
     settings.default_retry = retries;
+    // For the list that begins a watch, which has no other bound. An API server ends a request after a minute.
+    settings.read_timeout = Some(std::time::Duration::from_secs(65));
     let url = settings.cluster_url.clone();
     let client = Client::try_from(settings).map_err(|error| refuse(&error))?;
     Ok(Cluster::new(client, &url))

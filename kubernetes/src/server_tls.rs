@@ -66,7 +66,10 @@ pub(crate) async fn listen_self_signed(address: SocketAddr) -> Result<(Listener,
 
 async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener, String> {
     let acceptor = TlsAcceptor::from(Arc::new(settings));
-    let listener = TcpListener::bind(address).await.map_err(|error| error.to_string())?;
+    let listener = TcpListener::bind(address)
+        .await
+        .and_then(seams::keep_alive)
+        .map_err(|error| error.to_string())?;
     let address = listener.local_addr().map_err(|error| error.to_string())?;
     let (sender, proved) = mpsc::channel(WAITING_MAX);
     tokio::spawn(async move {

@@ -21,7 +21,10 @@ pub(crate) async fn open(address: SocketAddr, metrics: Metrics) -> Result<impl F
         address,
         problem: error.to_string(),
     };
-    let listener = TcpListener::bind(address).await.map_err(refused)?;
+    let listener = TcpListener::bind(address)
+        .await
+        .and_then(seams::keep_alive)
+        .map_err(refused)?;
     let routes = Router::new()
         .route("/health", get(health))
         .route("/metrics", get(show))

@@ -22,7 +22,11 @@ use crate::{Error, Service, backup, validate};
 /// The size of the range of API ports.
 const CLUSTERS_MAX: u16 = 100;
 /// A backup fails rather than fill a disk that the masters may use too.
-const FREE_BYTES_MIN: u64 = 128 << 20;
+pub(crate) const FREE_BYTES_MIN: u64 = 128 << 20;
+
+pub(crate) fn free_bytes(file: &std::fs::File) -> nix::Result<u64> {
+    nix::sys::statvfs::fstatvfs(file).map(|disk| disk.blocks_available() * disk.fragment_size())
+}
 
 pub(crate) fn find<'a>(records: &'a [Record], name: &str) -> Result<&'a Record, Error> {
     let found = records.iter().find(|record| record.spec.name == name);
@@ -227,10 +231,8 @@ impl Service {
         let write = async {
             let mut writer = backup::Writer::new(file.reopen()?, &record, &self.shared.keys)?;
             let append = |part: &[u8]| {
-                let disk = nix::sys::statvfs::fstatvfs(file.as_file())?;
-                let free = disk.blocks_available() * disk.fragment_size();
                 anyhow::ensure!(
-                    free >= FREE_BYTES_MIN,
+                    free_bytes(file.as_file())? >= FREE_BYTES_MIN,
                     "less than {} MiB would be left free",
                     FREE_BYTES_MIN >> 20
                 );

@@ -13,6 +13,7 @@ use kubernetes_api::Backups;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::operations::{FREE_BYTES_MIN, free_bytes};
 use crate::record::Record;
 use crate::state::Operation;
 use crate::{Service, backup};
@@ -76,6 +77,28 @@ fn list(directory: &Path, extension: &str) -> Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
+/// Deletes the oldest of `files` after a backup has failed with `written` bytes and left `free` ones. Returns false instead if
+/// space was not the cause, or if even all but the newest would not make room. The newest always stays.
+fn make_room(
+    files: &mut Vec<(u64, PathBuf)>,
+    free: u64,
+    written: u64,
+    verify: impl FnOnce(File) -> Result<()>,
+) -> Result<bool> {
+    let Some(((_, newest), older)) = files.split_last().filter(|_| free < FREE_BYTES_MIN) else {
+        return Ok(false);
+    };
+    let reclaimable: Result<u64> = older.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum();
+    if free + reclaimable? < FREE_BYTES_MIN + newest.metadata()?.len().saturating_sub(written) {
+        return Ok(false);
+    }
+    verify(File::open(newest)?).with_context(|| format!("the disk is full, and {} is not valid", newest.display()))?;
+    let (_, oldest) = files.remove(0);
+    tracing::warn!(path = %oldest.display(), "deleting a backup early: the disk cannot hold --backups_kept");
+    fs::remove_file(oldest)?;
+    Ok(true)
+}
+
 impl Service {
     /// Takes the backups that are due whenever this manager is active. Runs until it is dropped.
     pub async fn keep_backups(&self, schedule: &BackupSchedule) {
@@ -119,7 +142,7 @@ impl Service {
         backups: &mut Backups,
     ) -> Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        let (earlier, now) = (list(directory, EXTENSION)?, crate::now());
+        let (mut earlier, now) = (list(directory, EXTENSION)?, crate::now());
         backups.newest = earlier.iter().map(|(at, _)| *at).rfind(|at| *at <= now);
         if backups.newest.is_some_and(|at| now < at + schedule.interval.as_secs()) {
             return Ok(());
@@ -127,10 +150,21 @@ impl Service {
         for (_, abandoned) in list(directory, PARTIAL)? {
             fs::remove_file(abandoned)?;
         }
-        let file = tempfile::Builder::new()
-            .suffix(&format!(".{PARTIAL}"))
-            .tempfile_in(directory)?;
-        let file = self.write_backup(&record.spec.name, file).await?;
+        let file = loop {
+            let file = tempfile::Builder::new()
+                .suffix(&format!(".{PARTIAL}"))
+                .tempfile_in(directory)?;
+            // Keeps the space of a failed attempt occupied until it is measured.
+            let attempt = file.reopen()?;
+            let error = match self.write_backup(&record.spec.name, file).await {
+                Ok(file) => break file,
+                Err(error) => error,
+            };
+            let verify = |file| backup::verify(file, &self.shared.keys).map(drop);
+            if !make_room(&mut earlier, free_bytes(&attempt)?, attempt.metadata()?.len(), verify)? {
+                return Err(error.into());
+            }
+        };
         let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
         let path = directory.join(format!("{}-{time}.{EXTENSION}", record.spec.name));
         let (keys, parent) = (self.shared.keys.clone(), File::open(directory)?);
@@ -147,5 +181,26 @@ impl Service {
         oldest
             .try_for_each(|(_, path)| fs::remove_file(path))
             .context("cannot remove an old backup")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_costs_the_oldest_backup_only_if_that_helps_and_the_newest_is_valid() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        for name in ["a.backup", "b.backup"] {
+            fs::write(directory.path().join(name), [0; 100])?;
+        }
+        let (mut files, short) = (list(directory.path(), EXTENSION)?, FREE_BYTES_MIN - 10);
+        assert!(!make_room(&mut files, FREE_BYTES_MIN, 50, |_| Ok(()))?);
+        assert!(!make_room(&mut files, 0, 0, |_| Ok(()))?);
+        assert!(make_room(&mut files, short, 50, |_| anyhow::bail!("damaged")).is_err());
+        assert!(make_room(&mut files, short, 50, |_| Ok(()))?);
+        assert!(!make_room(&mut files, short, 100, |_| Ok(()))?);
+        assert!(list(directory.path(), EXTENSION)? == files && files[0].1.ends_with("b.backup"));
+        Ok(())
     }
 }

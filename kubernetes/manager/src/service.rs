@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use client::{Encoding, Operator};
 use recurring::Recurring;
-use seams::{Peek, PeekAndUpdate};
+use seams::{Peek, PeekAndUpdate, stalls};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -119,12 +119,13 @@ impl Service {
     }
 
     async fn keep_session(&self, current: &mut Option<Arc<Store>>, records: &watch::Sender<Vec<Record>>) {
-        let mut trouble = Recurring::default();
+        let (mut trouble, progress) = (Recurring::default(), stalls::event_loop("the manager's session loop"));
         loop {
+            progress.renew();
             let began = Instant::now();
             let session = async {
                 let store = current.insert(Arc::new(Store::open(&self.shared.config, &self.shared.keys).await?));
-                self.serve(store, records).await
+                self.serve(store, records, &progress).await
             };
             if let Err(error) = session.await
                 && (trouble.is_due(began) || self.is_active())
@@ -137,11 +138,17 @@ impl Service {
     }
 
     /// Returns only with an error.
-    async fn serve(&self, store: &Arc<Store>, records: &watch::Sender<Vec<Record>>) -> Result<()> {
+    async fn serve(
+        &self,
+        store: &Arc<Store>,
+        records: &watch::Sender<Vec<Record>>,
+        progress: &stalls::Guard,
+    ) -> Result<()> {
         // A manager that cannot read the records must not keep another from leading.
         records.send_replace(store.records().await?);
         tracing::info!("standing by");
         while !store.campaign().await? {
+            progress.renew();
             sleep(POLL_INTERVAL).await;
             records.send_replace(store.records().await?);
         }
@@ -150,6 +157,7 @@ impl Service {
         tracing::info!("this manager is active");
         let (mut drivers, mut driven) = (JoinSet::new(), BTreeSet::new());
         loop {
+            progress.renew();
             let current = leadership.records().await;
             for record in current.iter().filter(|record| !driven.contains(&record.uid)) {
                 let driver = cluster::drive(Arc::clone(&self.shared), Arc::clone(&leadership), record.clone());

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use recurring::Recurring;
-use seams::{Peek, PeekAndUpdate};
-use tokio::io::{AsyncWriteExt, copy};
+use seams::{BoxStream, Network, Peek, PeekAndUpdate, TokioNetwork};
+use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -77,10 +77,9 @@ pub(crate) async fn serve_with(
 
 async fn forward(mut client: TcpStream, mut table: watch::Receiver<Table>) -> io::Result<()> {
     let candidates = table.peek().clone();
-    let (address, mut server) = connect(candidates).await?;
+    let (address, server) = connect(candidates).await?;
     client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), split(server));
     let requests = async {
         copy(&mut from_client, &mut to_server).await?;
         to_server.shutdown().await
@@ -97,12 +96,12 @@ async fn forward(mut client: TcpStream, mut table: watch::Receiver<Table>) -> io
     }
 }
 
-async fn connect(table: Table) -> io::Result<(SocketAddr, TcpStream)> {
+async fn connect(table: Table) -> io::Result<(SocketAddr, BoxStream)> {
     let (mut candidates, shuffle) = (Vec::from_iter(table), RandomState::new());
     candidates.sort_by_key(|(address, health)| (*health, shuffle.hash_one(address)));
     let mut failure = io::Error::other("no API server is known");
     for (address, _) in candidates {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TokioNetwork.connect(&address.to_string())).await {
             Ok(Ok(stream)) => return Ok((address, stream)),
             Ok(Err(error)) => failure = error,
             Err(elapsed) => failure = elapsed.into(),

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, with_causes};
 
 /// Yields each version of the settings with the nodes' generation, and continues after an error.
 pub(super) fn watch(cluster: &Cluster) -> BoxStream<'static, Result<(NodesConfig, u64), String>> {
-    let named = watcher::Config::default().fields(&format!("metadata.name={}", NodesConfig::NAME));
+    let named = crate::copies::watch_config().fields(&format!("metadata.name={}", NodesConfig::NAME));
     let versions = watcher(cluster.in_namespace(NodesConfig::NAMESPACE), named).applied_objects();
     let parsed = versions.map(|object| parse(&object.map_err(|error| with_causes(&error))?));
     parsed.boxed()

@@ -82,15 +82,15 @@ impl Kubelets {
         cluster: Cluster,
         beside: &mut JoinSet<()>,
     ) -> Result<Self, RunError> {
-        let nodes = watched(&cluster, watcher::Config::default(), beside);
-        let namespaces = watched(&cluster, watcher::Config::default(), beside);
+        let nodes = watched(&cluster, crate::copies::watch_config(), beside);
+        let namespaces = watched(&cluster, crate::copies::watch_config(), beside);
         tokio::try_join!(nodes.wait_until_ready(), namespaces.wait_until_ready()).map_err(|_| RunError::Watch)?;
         Ok(Kubelets {
             config: options.config,
             accounting: options.memory_accounting,
             is_managed: options.is_managed,
             // Not awaited: the ClusterRole of 0.2.0 does not allow it, and budgets only rank victims.
-            budgets: watched(&cluster, watcher::Config::default(), beside),
+            budgets: watched(&cluster, crate::copies::watch_config(), beside),
             extender,
             cluster,
             nodes,
@@ -154,7 +154,9 @@ impl Kubelets {
         );
         let (mut under_way, mut number, mut shown_at) = (JoinSet::new(), 0, None::<Instant>);
         let mut batch = Batch::default();
+        let progress = seams::stalls::event_loop("the framework's event loop");
         loop {
+            progress.renew();
             let mut inputs = Vec::new();
             tokio::select! {
                 _ = receiver.recv_many(&mut inputs, INPUTS_MAX) => {}
@@ -255,7 +257,7 @@ async fn heard(notice: Option<Notice>, identity: &mut Identity, metrics: &Metric
 
 /// Begins with each leadership, so that it has every pod that a former leader has launched a task for.
 async fn follow_pods(cluster: Cluster, container_megabytes: u64, inputs: mpsc::Sender<Input>) {
-    let mut events = watcher(Api::<Pod>::all(cluster.client()), watcher::Config::default())
+    let mut events = watcher(Api::<Pod>::all(cluster.client()), crate::copies::watch_config())
         .default_backoff()
         .boxed();
     let facts = |pod: Pod| Facts::of(&pod, container_megabytes);

@@ -100,7 +100,7 @@ async fn keep_watching(node: String, events: mpsc::Sender<Event<Pod>>) {
 /// Ends at the first error, so that the next attempt reads the certificate again, which the kubelet rotates.
 async fn watch(node: &str, events: &mpsc::Sender<Event<Pod>>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let cluster = crate::connect(Some(&Path::new(HOME).join("kubeconfig")), false).await?;
-    let here = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
+    let here = crate::copies::watch_config().fields(&format!("spec.nodeName={node}"));
     let mut stream = watcher::watcher(Api::<Pod>::all(cluster.client()), here).boxed();
     while let Some(event) = stream.try_next().await? {
         events.send(event).await?;

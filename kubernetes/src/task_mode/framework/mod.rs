@@ -169,7 +169,9 @@ pub(crate) async fn run(
     }
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let progress = seams::stalls::event_loop("the framework's event loop");
     loop {
+        progress.renew();
         tokio::select! {
             event = pods.next() => match event {
                 Some(Ok(event)) => framework.pod_event(event),

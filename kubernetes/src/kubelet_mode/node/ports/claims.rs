@@ -68,7 +68,7 @@ pub(super) async fn follow(ranges: Ranges, node_ip: String, claims: watch::Sende
 
 /// Ends at the first error, so that the next attempt reads the kubelet's certificate again.
 async fn watch_services(ranges: &Ranges, node_ip: &str, claims: &watch::Sender<Claims>) -> Result<(), Error> {
-    let mut events = watcher::watcher(Api::<Service>::all(connect().await?), watcher::Config::default()).boxed();
+    let mut events = watcher::watcher(Api::<Service>::all(connect().await?), crate::copies::watch_config()).boxed();
     let (mut known, mut is_complete) = (Claims::new(), false);
     while let Some(event) = events.try_next().await? {
         if let Event::Apply(service) | Event::Delete(service) = &event {
