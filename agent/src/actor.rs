@@ -183,8 +183,9 @@ pub(crate) struct Actor {
     next_heartbeat: Instant,
     next_garbage: Instant,
     disk: disk::DiskWatch,
-    /// As last reported to the leader.
-    runtime_outage: Option<String>,
+    /// Of containerd or of file descriptors, as last reported to the leader.
+    outage: Option<String>,
+    progress: seams::stalls::Guard,
     /// Processes whose status could not be read for lack of file descriptors, and whether their supervisor has ended.
     unread: BTreeMap<String, bool>,
     /// Effects that wait for a commit.
@@ -212,7 +213,8 @@ impl Actor {
         host.clear_cache();
         Actor {
             disk: disk::DiskWatch::new(now),
-            runtime_outage: None,
+            outage: None,
+            progress: seams::stalls::event_loop("the agent's event loop"),
             unread: BTreeMap::new(),
             unsettled: Vec::new(),
             host,
@@ -466,7 +468,7 @@ impl Actor {
         if self.next_sweep <= now {
             self.next_sweep = now + SWEEP_INTERVAL;
             self.sweep(now);
-            self.check_runtime();
+            self.check_outage();
         }
         if self.next_heartbeat <= now {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;

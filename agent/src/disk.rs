@@ -67,10 +67,14 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Containers are measured one at a time, so a hung mount in one would end the enforcement for all.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Bytes that these directories occupy, without following links. Missing ones count as empty.
 pub(crate) async fn usage(directories: &[PathBuf]) -> io::Result<u64> {
     let mut du = tokio::process::Command::new("du");
-    let output = du.arg("-skx").args(directories).kill_on_drop(true).output().await?;
+    let running = du.arg("-skx").args(directories).kill_on_drop(true).output();
+    let output = tokio::time::timeout(SCAN_TIMEOUT, running).await??;
     // The exit status is no guide: `du` fails whenever a task removes a file during the scan.
     let kilobytes = |line: &str| line.split('\t').next()?.parse::<u64>().ok();
     Ok(String::from_utf8_lossy(&output.stdout)

@@ -43,6 +43,11 @@ const EVENT_BYTES_MAX: usize = 256 << 20;
 /// Who leads is told to everybody; clients ask for it all the time, and need not show their secret with it.
 const OPEN_PATH: &str = "/redirect";
 
+/// Bypasses a relay. This client follows the leader itself, which is faster.
+pub(crate) const DIRECT: &str = "Mesoraft-Direct";
+/// Asks a follower to forward a request of the scheduler API.
+pub(crate) const FORWARD: &str = "Mesoraft-Forward";
+
 /// An HTTP client; clones share its idle connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
@@ -181,9 +186,7 @@ impl Http {
         encoding: Encoding,
         body: Bytes,
     ) -> Result<Response, HttpError> {
-        // This client follows the leader itself, which is faster than a relay.
-        let headers = [("Mesoraft-Direct", "true")];
-        self.post(address, path, encoding, &headers, body).await
+        self.post(address, path, encoding, &[(DIRECT, "true")], body).await
     }
 
     /// A call whose answer has no content; bounded by [`call_timeout`].

@@ -6,16 +6,27 @@ use super::Actor;
 use crate::messages;
 
 const DISK_FULL: &str = "the disk of its work directory is full";
+const NO_DESCRIPTORS: &str = "it has no file descriptors left";
+
+#[derive(prost::Message)]
+struct Condition {
+    /// Why this agent cannot start tasks.
+    #[prost(string, tag = "1")]
+    reason: String,
+    /// Any other fault of its host. Masters up to 0.4.0 skip it.
+    #[prost(string, tag = "2")]
+    warning: String,
+}
 
 impl Actor {
-    /// Why this agent cannot start tasks, as a `google.protobuf.StringValue`; empty if it can. Every pong has it too.
+    /// Empty if all is well. Every pong has it too.
     pub(super) fn condition(&self) -> Bytes {
-        let reason = self
-            .disk
-            .is_full
-            .then_some(DISK_FULL)
-            .or(self.runtime_outage.as_deref());
-        prost::Message::encode_to_vec(&reason.unwrap_or_default().to_owned()).into()
+        let reason = self.disk.is_full.then_some(DISK_FULL).or(self.outage.as_deref());
+        let condition = Condition {
+            reason: reason.unwrap_or_default().to_owned(),
+            warning: seams::stalls::warnings().join(", and "),
+        };
+        prost::Message::encode_to_vec(&condition).into()
     }
 
     pub(super) fn send_condition(&self) {
@@ -24,16 +35,19 @@ impl Actor {
         }
     }
 
-    pub(super) fn check_runtime(&mut self) {
-        let outage = self.host.runtime_outage();
-        if outage == self.runtime_outage {
+    pub(super) fn check_outage(&mut self) {
+        let outage = match self.seams.network.lacks_descriptors() {
+            true => Some(NO_DESCRIPTORS.to_owned()),
+            false => self.host.runtime_outage(),
+        };
+        if outage == self.outage {
             return;
         }
         match &outage {
             Some(reason) => tracing::error!(reason, "asking the leader not to offer this agent"),
-            None => tracing::info!("containerd responds again"),
+            None => tracing::info!(outage = self.outage, "the outage is over"),
         }
-        self.runtime_outage = outage;
+        self.outage = outage;
         self.send_condition();
     }
 }

@@ -140,11 +140,17 @@ impl Actor {
 
     /// [`Actor::settle`], waiting for file descriptors, or for space if the reserve is used up. No input is processed meanwhile.
     pub(super) async fn settle_when_possible(&mut self) -> Result<(), AgentError> {
-        let (mut has_logged, mut shortage) = (false, Recurring::default());
+        let (mut has_logged, mut lacks_descriptors, mut shortage) = (false, false, Recurring::default());
         loop {
+            // A restart frees descriptors, but no space, so only the wait for space counts as progress.
+            if !lacks_descriptors {
+                self.progress.renew();
+            }
             let error = match self.settle() {
                 Err(AgentError::Store(error)) if error.is_disk_full() => error,
                 Err(AgentError::Store(error)) if error.is_out_of_descriptors() => {
+                    lacks_descriptors = true;
+                    self.check_outage();
                     if shortage.is_due(Instant::now()) {
                         tracing::error!(error = error.with_source(), "the agent waits for file descriptors");
                     }

@@ -25,6 +25,10 @@ impl Port {
         samples.extend(host::samples());
         samples.push(Sample::counter("logging/dropped_lines", log_file::dropped_lines()));
         samples.push(Sample::counter("audit/lost_lines", self.access.audit_log.lost_lines()));
+        samples.push(Sample::gauge(
+            "system/host_warnings",
+            seams::stalls::warnings().len() as f64,
+        ));
         samples.sort_by(|a, b| a.name.cmp(&b.name));
         Some(samples)
     }

@@ -66,6 +66,9 @@ pub enum StoreError {
     },
 }
 
+/// The operation of a [`StoreError`] that has an [unwritten file](StoreError::unwritten_file).
+const WRITE: &str = "write";
+
 impl StoreError {
     /// The message, followed by its cause.
     pub(crate) fn with_source(self) -> String {
@@ -87,9 +90,7 @@ impl StoreError {
     pub(crate) fn unwritten_file(&self) -> Option<&Path> {
         match self {
             StoreError::Io {
-                operation: "write",
-                path,
-                ..
+                operation: WRITE, path, ..
             } => Some(path),
             _ => None,
         }
@@ -157,7 +158,7 @@ impl Changes {
         self.make_way(files)?;
         while let Some(record) = self.writes.first_entry() {
             let path = record.key();
-            files.write(path, record.get()).map_err(StoreError::io("write", path))?;
+            files.write(path, record.get()).map_err(StoreError::io(WRITE, path))?;
             if let Some(synced) = path.parent() {
                 self.unsynced.remove(synced);
             }

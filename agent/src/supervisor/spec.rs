@@ -486,7 +486,7 @@ impl ProcessStatus {
 
     /// Reads the status file of a process directory; `None` when there is none yet.
     ///
-    /// Errors: an unreadable, undecodable or foreign file, as text.
+    /// Errors: an unreadable, undecodable or foreign file.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, StatusError> {
         let path = directory.join(names::STATUS);
         let text = match std::fs::read(&path) {

@@ -12,6 +12,7 @@
 mod announced;
 mod calls;
 pub mod operations;
+mod route;
 mod subscription;
 #[cfg(test)]
 mod tests;

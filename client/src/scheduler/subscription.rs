@@ -1,7 +1,7 @@
 //! The loop behind a [`Scheduler`](super::Scheduler): find the leader, subscribe, read events, start over.
 //!
 //! The stream is left when it breaks or ends, when `HEARTBEATS_MISSED_MAX` heartbeats stayed away, and when another
-//! master is found to lead: a paused leader keeps its connections open and says nothing.
+//! master is found to lead: a paused leader keeps its connections open and says nothing. It is also left for a better [`Route`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::announced::Announced;
+use super::route::Route;
 use super::{Notice, SCHEDULER_PATH, SchedulerConfig, Session};
 use crate::backoff::Backoff;
-use crate::http::{EventStream, Http, HttpError, error_text};
+use crate::http::{DIRECT, EventStream, FORWARD, Http, HttpError, error_text};
 use crate::leader::{LeaderFinder, Vigil};
 use crate::subscribing::{End, GOOD_STREAM, heartbeat_timeout, retry, subscribe_at_leader};
 
@@ -41,24 +42,28 @@ pub(super) struct Subscription {
     pub(super) subscribed_before: bool,
 }
 
+/// A change of the route.
+#[derive(Default)]
+struct Switch {
+    route: Option<Route>,
+    /// Open until the next subscription replaces it. If it still works, closing it would start the failover timeout.
+    former_stream: Option<EventStream>,
+}
+
 impl Subscription {
     /// Runs until the framework has ended or nobody reads the notices any more.
     pub(super) async fn run(mut self) {
         let mut backoff = Backoff::new(self.seams.clone());
-        let mut lost: Option<String> = None;
-        let mut next: Option<String> = None;
+        let mut route = Route::direct(self.finder.find(None).await);
+        let mut switch = Switch::default();
         // A retry without a framework id may register a second framework, so that is not done early.
         let mut limit = match self.config.framework.id {
             Some(_) => SUBSCRIBE_TIMEOUT_MIN,
             None => SUBSCRIBE_TIMEOUT_MAX,
         };
         loop {
-            let master = match next.take() {
-                Some(master) => master,
-                None => self.finder.find(lost.as_deref()).await,
-            };
             let started = Instant::now();
-            let (end, was_subscribed) = self.follow(&master, limit).await;
+            let (end, was_subscribed) = self.follow(&mut route, limit, &mut switch).await;
             if was_subscribed {
                 limit = SUBSCRIBE_TIMEOUT_MIN;
             } else if started.elapsed() >= limit {
@@ -70,8 +75,8 @@ impl Subscription {
                     self.notify(Notice::Ended { reason }).await;
                     return;
                 }
-                End::Retry { reason, next: named } => {
-                    info!(%master, %reason, "disconnected from the master");
+                End::Retry { reason, next } => {
+                    info!(master = %route.via, %reason, "disconnected from the master");
                     if !self.config.resubscribes {
                         self.notify(Notice::Ended { reason }).await;
                         return;
@@ -81,17 +86,41 @@ impl Subscription {
                     } else {
                         sleep(backoff.next_pause()).await;
                     }
-                    lost = Some(master);
-                    next = named;
+                    route = match switch.route.take().or(next.map(Route::direct)) {
+                        Some(route) => route,
+                        None => self.route_after(Route::direct(route.leader)).await,
+                    };
                 }
             }
         }
     }
 
-    /// Subscribes at `master` and reads its stream to the end; also says whether it was subscribed.
-    async fn follow(&mut self, master: &str, limit: Duration) -> (End, bool) {
+    async fn route_after(&self, lost: Route) -> Route {
+        tokio::select! {
+            biased;
+            leader = self.finder.find(Some(&lost.leader)) => Route::direct(leader),
+            route = lost.better(&self.finder, &self.http) => route,
+        }
+    }
+
+    /// Waits until there is a `better` route.
+    async fn reroute(&self, route: &Route, better: &mut Option<Route>) -> End {
+        if !self.config.resubscribes {
+            return std::future::pending().await;
+        }
+        let Route { via, .. } = better.insert(route.better(&self.finder, &self.http).await);
+        retry(format!("the leader is better reached at {via}"))
+    }
+
+    /// Subscribes and reads the stream to its end; also says whether it was subscribed.
+    async fn follow(&mut self, route: &mut Route, limit: Duration, switch: &mut Switch) -> (End, bool) {
         let version = self.announced.version();
-        let (master, response) = match self.subscribe(master, limit).await {
+        let subscribed = tokio::select! {
+            biased;
+            subscribed = self.subscribe(route, limit) => subscribed,
+            end = self.reroute(route, &mut switch.route) => Err(end),
+        };
+        let (master, response) = match subscribed {
             Ok(subscribed) => subscribed,
             Err(end) => return (end, false),
         };
@@ -106,12 +135,24 @@ impl Subscription {
             return (retry("the framework was updated while it subscribed"), false);
         }
         events.set_idle_timeout(heartbeat_timeout(subscribed.heartbeat_interval_seconds));
-        let doubt = self.enter(&master, stream_id, subscribed).await;
-        let end = self.read_events(&master, &mut events, &doubt).await;
+        match &subscribed.master_info {
+            _ if route.is_direct() => *route = Route::direct(master),
+            // The follower may have forwarded it to the next leader.
+            Some(info) => route.leader = format!("{}:{}", info.hostname(), info.port),
+            None => {}
+        }
+        switch.former_stream = None;
+        let doubt = self.enter(&route.via, stream_id, subscribed).await;
+        let end = tokio::select! {
+            biased;
+            end = self.read_events(&route.leader, &mut events, &doubt) => end,
+            end = self.reroute(route, &mut switch.route) => end,
+        };
+        switch.former_stream = switch.route.is_some().then_some(events);
         self.session.send_replace(None);
         if let End::Retry { reason, .. } = &end {
             self.notify(Notice::Disconnected {
-                master,
+                master: route.via.clone(),
                 reason: reason.clone(),
             })
             .await;
@@ -119,10 +160,18 @@ impl Subscription {
         (end, true)
     }
 
-    /// Posts SUBSCRIBE to whoever leads, `master` first.
-    async fn subscribe(&self, master: &str, limit: Duration) -> Result<(String, Response), End> {
-        let post = |master: String| async move { self.post_subscribe(&master).await };
-        let (master, response) = subscribe_at_leader(&self.finder, master, limit, post).await?;
+    /// Posts SUBSCRIBE on this route, and follows redirects.
+    async fn subscribe(&self, route: &Route, limit: Duration) -> Result<(String, Response), End> {
+        let post = |master: String| async move {
+            match route.is_direct() {
+                true => self.post_subscribe(&master, &[(DIRECT, "true")]).await,
+                false => {
+                    self.post_subscribe(&route.via, &[(DIRECT, "true"), (FORWARD, "true")])
+                        .await
+                }
+            }
+        };
+        let (master, response) = subscribe_at_leader(&self.finder, &route.leader, limit, post).await?;
         match response.status {
             200 => Ok((master, response)),
             status @ (400 | 401 | 403 | 406 | 415) => Err(End::Final(format!(
@@ -136,7 +185,7 @@ impl Subscription {
         }
     }
 
-    async fn post_subscribe(&self, master: &str) -> Result<Response, HttpError> {
+    async fn post_subscribe(&self, master: &str, headers: &[(&'static str, &str)]) -> Result<Response, HttpError> {
         let encoding = self.config.encoding;
         let announced = self.announced.get();
         let call_id = announced.framework.id.clone();
@@ -152,7 +201,7 @@ impl Subscription {
             ..Call::default()
         };
         let body = encoding.encode(&call);
-        self.http.subscribe(master, SCHEDULER_PATH, encoding, body).await
+        self.http.post(master, SCHEDULER_PATH, encoding, headers, body).await
     }
 
     /// The SUBSCRIBED event every good stream begins with.

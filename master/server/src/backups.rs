@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use master_core::Registry;
 use metrics::Sample;
-use seams::Seams;
+use seams::{Seams, stalls};
 
 use crate::actor::Context;
 use crate::config::ConfigError;
@@ -21,6 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const QUORUM_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Twice what the log needs, with which the backups may share a disk.
 const FREE_BYTES_MIN: u64 = 128 << 20;
+const STALLED: &str = "writing to --backup_dir";
+const WRITE_TIME_MAX: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Where and how often a master writes backups.
@@ -132,8 +134,11 @@ impl Backups {
         let BackupSettings {
             directory, interval, ..
         } = &self.settings;
+        let listing = stalls::wait(STALLED);
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let mut files = list(directory, prefix)?;
+        drop(listing);
+        let _writing = stalls::long_wait(STALLED, WRITE_TIME_MAX);
         let now = UNIX_EPOCH + Duration::from_micros(head.taken_at);
         if let Some(newest) = files.last()
             && let Ok(age) = now.duration_since(newest.metadata()?.modified()?)

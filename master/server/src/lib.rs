@@ -5,6 +5,7 @@
 //! is decided by `replicated-log`. This crate never changes replicated state except by proposing a command.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod access;
 mod actor;
 mod agreement;
 mod allocation_runs;
@@ -42,6 +43,7 @@ mod sums;
 mod version;
 mod whitelist;
 
+pub use access::Access;
 pub use backups::BackupSettings;
 pub use config::{Config, ConfigError, DetectionConfig, FollowerMode, RemovalRate};
 pub use exposure::{Encryption, Protection};

@@ -19,6 +19,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use zookeeper_server::Store;
 
 use crate::StoreSettings;
+use crate::access::Access;
 use crate::actor::{self, Context, Inbox, MAILBOX};
 use crate::agreement::Description;
 use crate::authentication::Authentication;
@@ -236,6 +237,7 @@ impl Master {
         let (mailbox_sender, mailbox) = Mailbox::new(MAILBOX);
         let context = Arc::new(Context {
             links: Links::new(seams.clone(), pid.address, exited_sender),
+            service: service::Service::new(&seams, pid.address, detection_port.as_ref().map(Port::number)),
             log,
             authentication,
             pid,
@@ -259,7 +261,6 @@ impl Master {
             relay: relay.as_ref().map(|opened| opened.relay.clone()),
             logging_level: Arc::default(),
             health: Monitor::new(options.certificates.unwrap_or_else(|| Arc::new(Vec::new))),
-            service: service::Service::new(&seams, detection_port.as_ref().map(Port::number)),
             weak_peers: ArcSwap::default(),
             impaired_agents: ArcSwap::default(),
             backups,
@@ -291,30 +292,20 @@ impl Master {
         })
     }
 
-    /// Reads the credentials file again, if there is one.
-    ///
-    /// Errors: the file is unusable; the previous credentials stay in use.
-    pub fn reload_credentials(&self) -> Result<(), credentials::CredentialsError> {
-        let file = self.context.config.credentials.as_ref();
-        file.map_or(Ok(()), |file| self.context.authentication.load(file))
+    /// A handle for reloads.
+    pub fn access(&self) -> Access {
+        let context = self.context.clone();
+        Access { context }
     }
 
-    /// Replaces the ACLs. Open streams of operator events end, because they were filtered by the previous ones.
+    /// See [`Access::reload_credentials`].
+    pub fn reload_credentials(&self) -> Result<(), credentials::CredentialsError> {
+        self.access().reload_credentials()
+    }
+
+    /// See [`Access::set_acls`].
     pub fn set_acls(&self, acls: Arc<Acls>) {
-        let context = &self.context;
-        let previous = context.acls.swap(Some(acls.clone()));
-        if previous.is_some_and(|previous| previous.checksum() == acls.checksum()) {
-            return;
-        }
-        let config = Config {
-            acls: Some(acls),
-            ..context.config.clone()
-        };
-        let store = context.store.as_ref().map(Store::settings);
-        context
-            .log
-            .set_settings(shared_settings(&config, &context.policy, store));
-        context.event_streams.interrupt_all();
+        self.access().set_acls(acls);
     }
 
     /// The address really bound for HTTP and libprocess messages.
@@ -515,7 +506,7 @@ async fn start_log(
 }
 
 /// The words by which the members compare the flags that keep somebody out.
-fn shared_settings(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> String {
+pub(crate) fn shared_settings(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> String {
     let mut words = config.support().settings.unwrap_or_default();
     words.extend(store.map(|store| store::shared_settings(config, store)));
     words.extend(policy.restrictions().map(|word| format!(" {word}")));

@@ -34,7 +34,7 @@ impl Whitelist {
     pub(crate) async fn follow(self: Arc<Self>, file: PathBuf, blocking: Blocking) {
         loop {
             tokio::time::sleep(READ_INTERVAL).await;
-            let path = file.clone();
+            let (path, _waiting) = (file.clone(), seams::stalls::wait("reading --whitelist"));
             let text = blocking.run(|| user_file::read(path, user_file::Kind::FlagValue)).await;
             self.update(&file, text.and_then(|text| text));
         }

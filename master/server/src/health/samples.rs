@@ -6,7 +6,7 @@ use super::{Kind, Port, own_report};
 use crate::actor::Context;
 
 /// Each kind of finding with its name in metrics.
-const KINDS: [(Kind, &str); 13] = [
+const KINDS: [(Kind, &str); 16] = [
     (Kind::NoFailover, "no_failover"),
     (Kind::EvenVoters, "even_voters"),
     (Kind::Down, "down"),
@@ -20,6 +20,9 @@ const KINDS: [(Kind, &str); 13] = [
     (Kind::Stuck, "stuck"),
     (Kind::PortUnreachable, "port_unreachable"),
     (Kind::AgentsUnreachable, "agents_unreachable"),
+    (Kind::DriversUnreachable, "drivers_unreachable"),
+    (Kind::AgentsImpaired, "agents_impaired"),
+    (Kind::HostWarning, "host_warning"),
 ];
 
 pub(crate) fn collect(context: &Context) -> Vec<Sample> {
@@ -44,7 +47,12 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
         }
     }
     // By peer, because a master whose port is unreachable cannot be scraped.
-    let unfit = [Kind::Stuck, Kind::PortUnreachable, Kind::AgentsUnreachable];
+    let unfit = [
+        Kind::Stuck,
+        Kind::PortUnreachable,
+        Kind::AgentsUnreachable,
+        Kind::DriversUnreachable,
+    ];
     for peer in report.round_trip_micros.keys().chain([&context.config.node_id]) {
         let mut findings = verdict.findings.iter().filter(|it| it.node_id == Some(*peer));
         push(
@@ -52,6 +60,8 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
             flag(findings.any(|it| unfit.contains(&it.kind))),
         );
     }
+    let warnings = report.service.as_ref().map_or(0, |it| it.warnings.len());
+    push("system/host_warnings".to_owned(), warnings as f64);
     for peer in report.unreachable.keys() {
         push(format!("raft/peer/{peer}/reachable"), 0.0);
     }

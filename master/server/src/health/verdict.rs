@@ -46,6 +46,12 @@ pub enum Kind {
     PortUnreachable,
     /// A voter misses most agents while another does not, or the leader misses all.
     AgentsUnreachable,
+    /// A voter misses most scheduler drivers while another does not.
+    DriversUnreachable,
+    /// No agent can start tasks.
+    AgentsImpaired,
+    /// A master, an agent or a framework works around a fault of its host, such as a silent name server.
+    HostWarning,
 }
 
 impl Kind {
@@ -60,7 +66,12 @@ impl Kind {
             Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
             Kind::Stuck => "Check its load, and restart it if this lasts.",
             Kind::PortUnreachable => "Check its firewall, its advertised address and its limit on open files.",
-            Kind::AgentsUnreachable => "Check that the agents run, and the network between them and its HTTP port.",
+            Kind::AgentsUnreachable => {
+                "Check that the agents run, and the firewall and MTU between them and this master."
+            }
+            Kind::DriversUnreachable => "Check the network between this master and the frameworks.",
+            Kind::AgentsImpaired => "Run `mesoraft explain` for each agent's reason.",
+            Kind::HostWarning => "Check that host. The warning clears within a minute of the repair.",
             Kind::Lag => "If it does not catch up, check its disk and its network.",
             Kind::CertificateDefect | Kind::CertificateWarning => {
                 "Replace the certificate files; they are reloaded without a restart."
@@ -117,11 +128,11 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
             }
         }
         let all = outage.into_iter().chain(certificates).chain(broken_links(member, &up));
-        findings.extend(all.map(|(kind, text)| Finding {
+        findings.extend(all.chain(reported(member)).map(|(kind, text)| Finding {
             kind,
             node_id: Some(member.node_id),
             degrades: match kind {
-                Kind::CertificateWarning => false,
+                Kind::CertificateWarning | Kind::HostWarning => false,
                 // A single master has no election to lose.
                 Kind::CertificateDefect => members.len() > 1,
                 // A learner may be announced before it runs.
@@ -131,7 +142,9 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
             text,
         }));
     }
-    findings.extend(service_findings(leader, &up));
+    if !planted::PartialBug::BlindStatus.is_injected() {
+        findings.extend(service_findings(leader, &up));
+    }
 
     let needed = voters.len() / 2 + 1;
     let followers: Vec<&Member> = ready.iter().copied().filter(|it| Some(it.node_id) != leader).collect();
@@ -173,6 +186,20 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
     no_failover.into_iter().chain(even).map(finding).collect()
 }
 
+/// What a member reports without a comparison to the others.
+fn reported(member: &Member) -> Vec<(Kind, String)> {
+    let (name, Some(evidence)) = (&member.name, member.health.as_ref().and_then(|it| it.service.as_ref())) else {
+        return Vec::new();
+    };
+    let impaired =
+        (evidence.all_agents_impaired).then(|| (Kind::AgentsImpaired, "no agent can start tasks".to_owned()));
+    let warning = |text| (Kind::HostWarning, format!("{name} reports: {text}"));
+    impaired
+        .into_iter()
+        .chain(evidence.warnings.iter().map(warning))
+        .collect()
+}
+
 /// What keeps voters from doing a leader's job.
 fn service_findings(leader: Option<u64>, up: &[&Member]) -> Vec<Finding> {
     let evidence = |member: &&Member| Some((member.node_id, member.health.as_ref()?.service.clone()?));
@@ -191,6 +218,7 @@ fn service_findings(leader: Option<u64>, up: &[&Member]) -> Vec<Finding> {
         let kind = match defect {
             Some(Defect::Stuck) => Kind::Stuck,
             Some(Defect::Port(_)) => Kind::PortUnreachable,
+            Some(Defect::Drivers) => Kind::DriversUnreachable,
             Some(Defect::Agents) | None => Kind::AgentsUnreachable,
         };
         Some(Finding {

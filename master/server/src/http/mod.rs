@@ -4,6 +4,7 @@
 
 mod answer;
 mod caller;
+pub(crate) mod detours;
 mod endpoint_format;
 pub(crate) mod event_streams;
 mod files;

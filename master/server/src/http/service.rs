@@ -125,17 +125,14 @@ pub(crate) struct Edge {
     pub(super) context: Arc<Context>,
     routes: Routes<Route>,
     /// Hands requests to the leader, where they are not redirected.
-    forwarder: Option<Forwarder>,
+    forwarder: Forwarder,
     snapshots: Snapshots,
     web: Arc<Web>,
 }
 
 impl Edge {
     pub(crate) fn new(context: Arc<Context>) -> Edge {
-        let forwarder = match context.config.follower_mode {
-            FollowerMode::Redirect => None,
-            FollowerMode::Proxy => Some(Forwarder::new(context.config.node_id, context.seams.clone())),
-        };
+        let forwarder = Forwarder::new(context.config.node_id, context.seams.clone());
         Edge {
             web: Web::start(context.clone()),
             context,
@@ -272,7 +269,7 @@ impl Edge {
         let deadline = Instant::now() + patience;
         let forwarder = match route {
             Route::Page | Route::PageAction => Some(&self.web.forwarder),
-            _ => self.forwarder.as_ref(),
+            _ => (self.context.config.follower_mode == FollowerMode::Proxy).then_some(&self.forwarder),
         };
         let mut leader = self.context.leader.subscribe();
         loop {
@@ -290,7 +287,12 @@ impl Edge {
                 }
                 _ if is_forwarded => {}
                 (LeaderView::Unknown, _) => return HttpResponse::text(503, "No leader elected"),
-                (LeaderView::Elsewhere { address, .. }, None) => {
+                (LeaderView::Elsewhere { address, term }, None) => {
+                    if route == Route::Scheduler
+                        && let Some(response) = Box::pin(self.detour(&request, address, *term)).await
+                    {
+                        return response;
+                    }
                     return redirect::to(address, &self.routes.rewrite(&request.path), request.query.as_deref());
                 }
                 (LeaderView::Elsewhere { address, .. }, Some(forwarder)) => {
@@ -311,8 +313,21 @@ impl Edge {
         }
     }
 
+    /// `None` if nothing was carried out, and the client is to be redirected.
+    async fn detour(&self, request: &HttpRequest, leader: &str, term: u64) -> Option<HttpResponse> {
+        let (detours, view) = (&self.context.service.detours, self.context.leader.subscribe());
+        let response = self
+            .forwarder
+            .forward(leader, &detours.outbound(request, term)?, view)
+            .await?;
+        detours.forwarded(request, term, &response).then_some(response)
+    }
+
     async fn lead(&self, route: Route, request: HttpRequest, caller: &Caller) -> Answer {
         match route {
+            Route::Scheduler if let Some(response) = self.context.service.detours.reject_needless(&request) => {
+                response.into()
+            }
             Route::Scheduler => scheduler::call(&self.context, request, caller, None).await,
             _ => Box::pin(self.answer_operator(route, request, caller)).await,
         }

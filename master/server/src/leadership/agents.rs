@@ -128,7 +128,11 @@ impl Leadership {
         self.send_encoded::<M>(self.names.known_to(pid), pid, message.encode_to_vec());
     }
 
-    pub(crate) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
+    pub(crate) fn token_of(&self, pid: &Upid) -> Option<libprocess::Token> {
+        self.senders.token(pid)
+    }
+
+    pub(super) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
         let (links, token) = (&self.context.links, self.senders.token(pid));
         links.send_with_token(actor, pid, &M::full_name(), body.into(), token);
     }
@@ -184,7 +188,7 @@ impl Leadership {
             return;
         };
         tracing::info!(%agent_id, %pid, "agent disconnected");
-        self.set_impairment(agent_id, None);
+        self.forget_condition(agent_id);
         self.rescind_offers_of_agent(agent_id);
         self.rescind_inverse_offers(agent_id);
         self.allocator.deactivate_agent(agent_id);
@@ -275,7 +279,7 @@ impl Leadership {
     pub(super) fn forget_agent(&mut self, agent_id: &AgentId) {
         self.rescind_offers_of_agent(agent_id);
         self.rescind_inverse_offers(agent_id);
-        self.set_impairment(agent_id, None);
+        self.forget_condition(agent_id);
         self.provider_reports.forget(agent_id);
         self.timers.cancel(&Owner::Agent(agent_id.clone()));
         let is_there = self.agents.own_pid(agent_id).is_some();

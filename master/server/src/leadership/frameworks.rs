@@ -75,6 +75,14 @@ impl Leadership {
         driver.map_or_else(|| NO_PID.to_owned(), Upid::to_string)
     }
 
+    /// Where the drivers of frameworks with tasks are, or last were.
+    pub(crate) fn drivers_with_tasks(&self) -> impl Iterator<Item = SocketAddrV4> {
+        self.frameworks.iter().filter_map(|(id, connection)| {
+            let address = connection.driver()?.address;
+            self.registry.tasks_of_framework(id).next().map(|_| address)
+        })
+    }
+
     /// Sends an event; a framework that does not read is disconnected. Returns whether it was queued.
     pub(super) fn send_event(&mut self, framework_id: &FrameworkId, event: &Event) -> bool {
         let Some(subscriber) = self.frameworks.subscriber_mut(framework_id) else {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use libprocess::Message;
 use master_core::ids::AgentId;
 use pages::text::printable;
@@ -12,12 +13,25 @@ use pages::text::printable;
 use super::Leadership;
 use crate::actor::Context;
 
-/// Its body is a `google.protobuf.StringValue`, which is empty if the agent has recovered.
+/// Its body is a [`Condition`].
 pub(super) const CONDITION: &str = "mesoraft.AgentCondition";
 
 const REASON_CHARS_MAX: usize = 200;
+/// A name server can fail a whole fleet at once, and each change copies the map.
+const WARNINGS_MAX: usize = 101;
 
 pub(crate) type Reasons = BTreeMap<AgentId, Arc<str>>;
+
+/// Empty if all is well.
+#[derive(prost::Message)]
+struct Condition {
+    /// Why the agent cannot start tasks.
+    #[prost(string, tag = "1")]
+    reason: String,
+    /// Any other fault of its host.
+    #[prost(string, tag = "2")]
+    warning: String,
+}
 
 impl Leadership {
     pub(super) fn agent_condition(&mut self, message: &Message) {
@@ -25,9 +39,13 @@ impl Leadership {
         let Some(agent_id) = agent_id.filter(|id| self.agents.is_connected(id)).cloned() else {
             return;
         };
-        let reason = <String as prost::Message>::decode(message.body.clone()).unwrap_or_default();
-        let reason = (!reason.is_empty()).then(|| printable(&reason, REASON_CHARS_MAX));
-        if !self.set_impairment(&agent_id, reason.as_deref()) {
+        let Condition { reason, warning } = prost::Message::decode(message.body.clone()).unwrap_or_default();
+        let [reason, warning] = [reason, warning].map(|it| (!it.is_empty()).then(|| printable(&it, REASON_CHARS_MAX)));
+        let warnings = &self.context.service.agent_warnings;
+        if warning.is_none() || warnings.load().len() < WARNINGS_MAX {
+            set(warnings, &agent_id, warning.as_deref());
+        }
+        if !set(&self.context.impaired_agents, &agent_id, reason.as_deref()) {
             return;
         }
         self.offer_if_used(&agent_id);
@@ -43,30 +61,50 @@ impl Leadership {
         self.context.impaired_agents.load().contains_key(agent_id)
     }
 
-    /// Returns whether that is a change.
-    pub(super) fn set_impairment(&self, agent_id: &AgentId, reason: Option<&str>) -> bool {
-        let current = self.context.impaired_agents.load();
-        if current.get(agent_id).map(|known| &**known) == reason {
-            return false;
-        }
-        let mut reasons = Reasons::clone(&current);
-        match reason {
-            Some(reason) => reasons.insert(agent_id.clone(), reason.into()),
-            None => reasons.remove(agent_id),
-        };
-        self.context.impaired_agents.store(Arc::new(reasons));
-        true
+    pub(super) fn forget_condition(&self, agent_id: &AgentId) {
+        set(&self.context.impaired_agents, agent_id, None);
+        set(&self.context.service.agent_warnings, agent_id, None);
     }
+}
+
+/// Returns whether that is a change.
+fn set(shared: &ArcSwap<Reasons>, agent_id: &AgentId, reason: Option<&str>) -> bool {
+    let current = shared.load();
+    if current.get(agent_id).map(|known| &**known) == reason {
+        return false;
+    }
+    let mut reasons = Reasons::clone(&current);
+    match reason {
+        Some(reason) => reasons.insert(agent_id.clone(), reason.into()),
+        None => reasons.remove(agent_id),
+    };
+    shared.store(Arc::new(reasons));
+    true
+}
+
+/// The name and reason of the first agent, and the number of the others.
+fn first(context: &Context, reasons: &Reasons) -> Option<(String, Arc<str>, usize)> {
+    let (agent_id, reason) = reasons.iter().next()?;
+    let host = printable(
+        context.published.load().registry.agent(agent_id)?.hostname(),
+        REASON_CHARS_MAX,
+    );
+    Some((format!("agent {host} ({agent_id})"), reason.clone(), reasons.len() - 1))
 }
 
 /// For `mesoraft status`.
 pub(crate) fn warning(context: &Context) -> Option<String> {
-    let (reasons, published) = (context.impaired_agents.load(), context.published.load());
-    let (agent_id, reason) = reasons.first_key_value()?;
-    let host = printable(published.registry.agent(agent_id)?.hostname(), REASON_CHARS_MAX);
-    let text = format!("agent {host} ({agent_id}) cannot start tasks and is not offered: {reason}");
-    Some(match reasons.len() - 1 {
+    let (agent, reason, others) = first(context, &context.impaired_agents.load())?;
+    let text = format!("{agent} cannot start tasks and is not offered: {reason}");
+    Some(match others {
         0 => text,
-        others => format!("{text}; {others} more cannot either, see `mesoraft explain`"),
+        _ => format!("{text}; {others} more cannot either, see `mesoraft explain`"),
+    })
+}
+
+pub(crate) fn host_warning(context: &Context) -> Option<String> {
+    Some(match first(context, &context.service.agent_warnings.load())? {
+        (agent, warning, 0) => format!("on {agent}, {warning}"),
+        (agent, warning, others) => format!("on {agent}, {warning}; other agents with warnings: at least {others}"),
     })
 }

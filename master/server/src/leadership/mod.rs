@@ -389,6 +389,7 @@ impl Drop for Leadership {
         self.context.metrics.allocation_runs.set_requests(0);
         self.context.weak_peers.store(Arc::default());
         self.context.impaired_agents.store(Arc::default());
+        self.context.service.agent_warnings.store(Arc::default());
         self.context.starved_frameworks.store(Arc::default());
         // Whoever leads next keeps its own connections; messages already queued are still sent.
         for address in self.linked_addresses() {

@@ -2,7 +2,7 @@
 //!
 //! A member has a defect only if another one does better. A dead rack, or a firewall in front of every master, is nobody's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddrV4;
 
@@ -30,12 +30,21 @@ pub(crate) struct Evidence {
     /// Whether the ports of the other voters accept its connections.
     pub(super) ports: BTreeMap<u64, BTreeMap<ClientPort, bool>>,
     pub(super) agents: Reach,
+    pub(super) drivers: Reach,
+    /// The drivers that the leader probes.
+    pub(super) driver_addresses: BTreeSet<SocketAddrV4>,
+    /// There is nothing to sample, because every agent is marked unreachable.
+    pub(super) all_agents_unreachable: bool,
+    /// Every agent has told this leader that it cannot start tasks.
+    pub(crate) all_agents_impaired: bool,
+    /// Faults that do not keep it from leading, a sentence each.
+    pub(crate) warnings: Vec<String>,
     pub(super) stuck: bool,
-    /// It has given up the lead lately, and is no successor yet.
+    /// It has handed over lately, and is no successor yet.
     pub(super) resting: bool,
 }
 
-/// The responses of a sample of the agents. All 0 while a member does not probe them.
+/// The responses of a sample of the agents or drivers. All 0 while a member does not probe them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reach {
@@ -44,8 +53,6 @@ pub(super) struct Reach {
     pub(super) silent: u8,
     /// Most have been late for this member too. After an outage of the agents, it may just be the first to notice its end.
     pub(super) recovering: bool,
-    /// There is nothing to sample, because every agent is marked unreachable.
-    pub(super) all_unreachable: bool,
 }
 
 impl Reach {
@@ -53,17 +60,31 @@ impl Reach {
         self.silent > self.sampled / 2
     }
 
-    fn is_better_than(self, other: Reach) -> bool {
+    fn is_better_than(self, other: Reach, gained_min: u8) -> bool {
         let gained = self
             .responding
             .saturating_sub(other.sampled.saturating_sub(other.silent));
-        other.is_poor() && !self.recovering && self.responding > self.sampled / 2 && gained >= AGENTS_GAINED_MIN
+        other.is_poor() && !self.recovering && self.responding > self.sampled / 2 && gained >= gained_min
     }
 }
 
 impl Evidence {
+    fn reaches_more_agents(&self, other: &Evidence) -> bool {
+        self.agents.is_better_than(other.agents, AGENTS_GAINED_MIN)
+    }
+
+    /// Many clusters have only one framework.
+    fn reaches_more_drivers(&self, other: &Evidence) -> bool {
+        self.drivers.is_better_than(other.drivers, 1)
+    }
+
+    /// Whether most agents are silent, and whether most drivers are.
+    pub(super) fn misses(&self) -> (bool, bool) {
+        (self.agents.is_poor(), self.drivers.is_poor())
+    }
+
     pub(crate) fn reaches_no_agent(&self) -> bool {
-        self.agents.all_unreachable || (self.agents.is_poor() && self.agents.silent == self.agents.sampled)
+        self.all_agents_unreachable || (self.agents.is_poor() && self.agents.silent == self.agents.sampled)
     }
 }
 
@@ -73,6 +94,7 @@ pub(crate) enum Defect {
     Stuck,
     Port(ClientPort),
     Agents,
+    Drivers,
 }
 
 impl fmt::Display for Defect {
@@ -82,6 +104,7 @@ impl fmt::Display for Defect {
             Defect::Port(ClientPort::Http) => "the other masters cannot connect to its HTTP port",
             Defect::Port(ClientPort::ZooKeeper) => "the other masters cannot connect to its ZooKeeper port",
             Defect::Agents => "it cannot exchange messages with most agents, and another master can",
+            Defect::Drivers => "it cannot connect to most scheduler drivers, and another master can",
         })
     }
 }
@@ -95,10 +118,11 @@ impl Voters {
     pub(crate) fn defect(&self, member: u64) -> Option<Defect> {
         let own = self.0.get(&member)?;
         let port = || own.addresses.keys().find(|port| self.is_closed(member, **port));
-        let is_cut_off = self.0.values().any(|other| other.agents.is_better_than(own.agents));
+        let another = |is_better: fn(&Evidence, &Evidence) -> bool| self.0.values().any(|other| is_better(other, own));
         (own.stuck.then_some(Defect::Stuck))
             .or_else(|| port().copied().map(Defect::Port))
-            .or(is_cut_off.then_some(Defect::Agents))
+            .or(another(Evidence::reaches_more_agents).then_some(Defect::Agents))
+            .or(another(Evidence::reaches_more_drivers).then_some(Defect::Drivers))
     }
 
     /// The voters that are known to do better than a leader with this defect.
@@ -106,7 +130,8 @@ impl Voters {
         let is_better = |id: u64, it: &Evidence| match defect {
             Defect::Stuck => true,
             Defect::Port(port) => self.observers(id, port, true).next().is_some(),
-            Defect::Agents => it.agents.is_better_than(self.0[&leader].agents),
+            Defect::Agents => it.reaches_more_agents(&self.0[&leader]),
+            Defect::Drivers => it.reaches_more_drivers(&self.0[&leader]),
         };
         let able = self
             .0

@@ -12,6 +12,8 @@ const BUSY_PERSISTENCE_TICKS: u32 = 120;
 const REST_TICKS: u32 = 2400;
 /// A defect that lasts this long after the handover does not come from leading, and the rest ends with it.
 const SETTLING_TICKS: u32 = 32;
+/// Neither does one that the successor has not had for 30 s.
+const PROVING_TICKS: u32 = 120;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
@@ -28,6 +30,8 @@ pub(super) struct Handover {
     idle_ticks: u32,
     leads: bool,
     rest_ticks: u32,
+    /// Ticks in a row in which another member has led well.
+    proving_ticks: u32,
 }
 
 impl Handover {
@@ -46,7 +50,7 @@ impl Handover {
         self.idle_ticks = self.idle_ticks.saturating_add(u32::from(!is_busy()));
         let needed = match defect {
             _ if !leads => SETTLING_TICKS,
-            Defect::Agents => AGENTS_PERSISTENCE_TICKS,
+            Defect::Agents | Defect::Drivers => AGENTS_PERSISTENCE_TICKS,
             Defect::Stuck | Defect::Port(_) => PERSISTENCE_TICKS,
         };
         if self.idle_ticks < needed && self.ticks < BUSY_PERSISTENCE_TICKS {
@@ -57,6 +61,17 @@ impl Handover {
         }
         self.rest_ticks = 0;
         (defect == Defect::Stuck).then_some(Action::Exit)
+    }
+
+    pub(super) fn observe_leader(&mut self, is_well: bool) {
+        self.proving_ticks = if is_well {
+            self.proving_ticks.saturating_add(1)
+        } else {
+            0
+        };
+        if self.proving_ticks >= PROVING_TICKS && self.ticks == 0 {
+            self.rest_ticks = 0;
+        }
     }
 
     pub(super) fn handed_over(&mut self) {
@@ -97,6 +112,16 @@ mod tests {
             assert_eq!(run(&mut handover, false, defect, false), None);
             assert_eq!(handover.is_resting(), rests);
         }
+    }
+
+    #[test]
+    fn a_rest_ends_once_the_successor_has_led_well_without_a_break() {
+        let mut handover = Handover::default();
+        handover.handed_over();
+        (1..2 * PROVING_TICKS).for_each(|tick| handover.observe_leader(tick != PROVING_TICKS));
+        assert!(handover.is_resting());
+        handover.observe_leader(true);
+        assert!(!handover.is_resting());
     }
 
     #[test]

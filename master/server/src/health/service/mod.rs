@@ -1,16 +1,18 @@
 //! Whether the leader does its job, and a handover to a voter that would do it better.
 //!
-//! Each voter checks its own actor and probes the others' ports. The leader also pings some agents, and so do the followers
-//! while it misses most of them. They exchange that [`Evidence`] over their Raft links.
+//! Each voter checks its own actor and probes the others' ports. The leader also probes some agents and drivers, and so do the
+//! followers while it misses most of them. They exchange that [`Evidence`] over their Raft links.
 //!
 //! This runs on the log's runtime, so it continues while the HTTP runtime is stuck. Times are counted in ticks, so a pause of
 //! the observer is held against nobody.
 
 mod agents;
+mod drivers;
 mod evidence;
 mod handover;
 mod load;
 mod ports;
+mod sample;
 #[cfg(test)]
 mod tests;
 
@@ -19,17 +21,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
-use seams::{Peek, Seams};
+use arc_swap::{ArcSwap, ArcSwapOption};
+use planted::PartialBug;
+use seams::{Peek, Seams, stalls};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep_until};
 
 use self::agents::AgentProbes;
+use self::drivers::DriverProbes;
 use self::evidence::ClientPort;
 pub(super) use self::evidence::{Defect, Evidence, Voters};
 use self::handover::{Action, Handover};
 use self::ports::PortProbes;
 use crate::actor::Context;
+use crate::http::detours::Detours;
+use crate::leadership::impaired_agents::{self, Reasons};
 
 /// Longer with slow links or long election timers.
 const TICK: Duration = Duration::from_millis(250);
@@ -43,6 +49,9 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// What the checks share with the rest of the master.
 pub(crate) struct Service {
     pub(crate) agents: AgentProbes,
+    pub(crate) detours: Detours,
+    /// While this master leads: the faults of connected agents that can still start tasks.
+    pub(crate) agent_warnings: ArcSwap<Reasons>,
     /// Set when this master has to exit, with the reason.
     pub(crate) failure: SetOnce<String>,
     has_progressed: AtomicBool,
@@ -51,9 +60,11 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(seams: &Seams, zookeeper_port: Option<u16>) -> Self {
+    pub(crate) fn new(seams: &Seams, address: SocketAddrV4, zookeeper_port: Option<u16>) -> Self {
         Service {
-            agents: AgentProbes::new(seams),
+            agents: AgentProbes::new(seams, address),
+            detours: Detours::default(),
+            agent_warnings: ArcSwap::default(),
             failure: SetOnce::new(),
             has_progressed: AtomicBool::new(true),
             zookeeper_port,
@@ -83,10 +94,13 @@ pub(super) fn others(context: &Context) -> Voters {
 
 /// Runs until it is aborted, or the master has to exit.
 pub(crate) async fn run(context: Arc<Context>) {
-    let mut checks = Checks::default();
+    let (mut checks, progress) = (Checks::default(), stalls::event_loop("the master's event loop"));
     loop {
         let next = Instant::now() + tick_length(&context);
         let voters = checks.observe(&context);
+        if checks.ticks_without_progress == 0 {
+            progress.renew();
+        }
         if checks.act(&context, voters).await == Some(Action::Exit) {
             let reason = "the event loop is still stuck after the leadership transfer";
             return context.service.failure.set(reason.to_owned()).unwrap_or(());
@@ -103,27 +117,43 @@ fn tick_length(context: &Context) -> Duration {
         .max(2 * round_trip)
 }
 
+fn warnings(context: &Context) -> Vec<String> {
+    let mut warnings = stalls::warnings();
+    if context.seams.network.lacks_descriptors() {
+        warnings.push("it has no file descriptors left".to_owned());
+    }
+    warnings.extend(context.service.detours.warning());
+    warnings.extend(impaired_agents::host_warning(context));
+    warnings
+}
+
 #[derive(Default)]
 struct Checks {
     /// Until the next round.
     ticks_left: u32,
-    leader_misses_agents: bool,
+    /// See [`Evidence::misses`].
+    leader_misses: (bool, bool),
+    drivers: DriverProbes,
+    warnings: Vec<String>,
     ports: PortProbes,
     ticks_without_progress: u32,
     handover: Handover,
     defect: Option<Defect>,
-    /// It has handed over for missing most agents, and keeps probing them to report that until it is repaired.
-    is_cut_off: bool,
+    /// Why it has handed over. It keeps probing, to report that until it is repaired.
+    unrepaired: Option<Defect>,
 }
 
 impl Checks {
     /// Returns the evidence of all voters, including this member's.
     fn observe(&mut self, context: &Context) -> Voters {
         let (service, mut voters) = (&context.service, others(context));
-        let leader = context.log.status().peek().leader.and_then(|id| voters.0.get(&id));
-        let misses_agents = leader.is_some_and(|it| it.agents.is_poor());
-        if std::mem::replace(&mut self.leader_misses_agents, misses_agents) != misses_agents || self.ticks_left == 0 {
+        let leader_id = context.log.status().peek().leader;
+        let leader = leader_id.and_then(|id| voters.0.get(&id));
+        let (misses, follows) = (leader.map(Evidence::misses).unwrap_or_default(), leader.is_some());
+        if std::mem::replace(&mut self.leader_misses, misses) != misses || self.ticks_left == 0 {
             self.ticks_left = ROUND_TICKS;
+            self.warnings = warnings(context);
+            self.drivers.choose(context, leader.map(|it| &it.driver_addresses));
             self.start_round(context, &voters);
         }
         self.ticks_left -= 1;
@@ -134,14 +164,22 @@ impl Checks {
         let http = context.pid.address;
         let zookeeper =
             (service.zookeeper_port).map(|port| (ClientPort::ZooKeeper, SocketAddrV4::new(*http.ip(), port)));
+        let registry = &context.published.load().registry;
         let own = Evidence {
             addresses: zookeeper.into_iter().chain([(ClientPort::Http, http)]).collect(),
             ports: self.ports.tick(),
             agents: service.agents.reach(),
+            drivers: self.drivers.reach(),
+            driver_addresses: self.drivers.addresses.clone(),
+            all_agents_unreachable: registry.agent_count() == 0 && registry.unreachable_agents().next().is_some(),
+            all_agents_impaired: context.impaired_agents.load().len() >= registry.agent_count().max(1),
+            warnings: self.warnings.clone(),
             stuck: self.ticks_without_progress >= SILENT_TICKS,
             resting: self.handover.is_resting(),
         };
         voters.0.insert(context.config.node_id, own);
+        let is_well = follows && leader_id.and_then(|id| voters.defect(id)).is_none();
+        self.handover.observe_leader(is_well);
         voters
     }
 
@@ -149,15 +187,19 @@ impl Checks {
         let (status, agents) = (context.log.status().peek().clone(), &context.service.agents);
         if !status.voters.contains_key(&status.node_id) {
             self.ports = PortProbes::default();
+            self.drivers.stop();
             return agents.stop();
         }
-        self.ports
-            .start_round(others, &context.seams, SILENT_TICKS * tick_length(context));
-        self.is_cut_off &= agents.reach().is_poor();
-        if status.is_leader() || self.is_cut_off || self.leader_misses_agents {
-            agents.start_round(context, context.leader.peek().is_here());
-        } else {
-            agents.stop();
+        let limit = SILENT_TICKS * tick_length(context);
+        self.ports.start_round(others, &context.seams, limit);
+        let probes = |defect, is_poor| status.is_leader() || (is_poor && self.unrepaired == Some(defect));
+        match self.leader_misses.0 || probes(Defect::Agents, agents.reach().is_poor()) {
+            true => agents.start_round(context, status.is_leader()),
+            false => agents.stop(),
+        }
+        match self.leader_misses.1 || probes(Defect::Drivers, self.drivers.reach().is_poor()) {
+            true => self.drivers.start_round(context, limit),
+            false => self.drivers.stop(),
         }
     }
 
@@ -179,12 +221,17 @@ impl Checks {
         // A simulation has no runtime for the log, and must not depend on its host.
         let is_busy = || context.config.log_runtime.is_some() && load::is_busy();
         let leads = context.log.status().peek().is_leader();
+        if PartialBug::HastyHandover.is_injected() && own.agents.is_poor() {
+            let all = Vec::from_iter(voters.0.keys().copied());
+            context.log.hand_over_to(&all, &Defect::Agents.to_string()).await;
+        }
+        let defect = defect.filter(|_| !PartialBug::LeaderStays.is_injected());
         let action = self.handover.tick(leads, defect, is_busy)?;
         if let Action::HandOver(defect) = action {
             let successors = voters.successors(node_id, defect);
             if context.log.hand_over_to(&successors, &defect.to_string()).await {
                 self.handover.handed_over();
-                self.is_cut_off = defect == Defect::Agents;
+                self.unrepaired = Some(defect);
             }
         }
         Some(action)

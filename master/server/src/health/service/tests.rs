@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use tokio::runtime::{Builder, Handle};
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -22,13 +23,13 @@ async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_actor_is_stuck_hands_over_is_reported_and_fails() {
+async fn three_masters(log_runtime: Option<Handle>) -> Vec<Master> {
     let ports = BTreeMap::from([1, 2, 3].map(|id| (id, test_ports::free_port())));
     let start = async |node_id| {
         let config = Config {
             node_id,
             port: 0,
+            log_runtime: log_runtime.clone(),
             raft_port: ports[&node_id],
             initial_cluster: ports
                 .iter()
@@ -42,7 +43,12 @@ async fn a_leader_whose_actor_is_stuck_hands_over_is_reported_and_fails() {
         };
         Master::start(config, Seams::real()).await.unwrap()
     };
-    let masters = join_all([1, 2, 3].map(start)).await;
+    join_all([1, 2, 3].map(start)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_actor_is_stuck_hands_over_is_reported_and_fails() {
+    let masters = three_masters(None).await;
     let leading = || masters.iter().filter(|it| it.context().leader.peek().is_here());
     let old = until("a master leads", || leading().next()).await;
     let (context, term) = (old.context().clone(), old.status().peek().term);
@@ -62,4 +68,30 @@ async fn a_leader_whose_actor_is_stuck_hands_over_is_reported_and_fails() {
     assert_eq!(new.context().log.leadership_endings()[&term], "its event loop is stuck");
     drop(release);
     join_all(masters.into_iter().map(|master| master.shutdown(false))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_actor_is_only_busy_keeps_leading() {
+    let log_runtime = Builder::new_multi_thread()
+        .thread_name("log")
+        .enable_all()
+        .build()
+        .unwrap();
+    let masters = three_masters(Some(log_runtime.handle().clone())).await;
+    let leader = until("a master leads", || {
+        masters.iter().find(|it| it.context().leader.peek().is_here())
+    })
+    .await;
+    let (context, term) = (leader.context().clone(), leader.status().peek().term);
+    let work = move || {
+        while !context.service.evidence().is_some_and(|it| it.stuck) {}
+        // Several times as long as a blocked actor would get.
+        let end = Instant::now() + SILENT_TICKS * tick_length(&context);
+        while Instant::now() < end {}
+    };
+    let working = actor::ask(leader.context(), |_| seams::block_in_place(work));
+    assert_eq!(timeout(LIMIT, working).await, Ok(Some(())));
+    assert_eq!(leader.status().peek().term, term);
+    join_all(masters.into_iter().map(|master| master.shutdown(false))).await;
+    log_runtime.shutdown_background();
 }

@@ -166,7 +166,7 @@ fn impaired_agents(web: &Web) -> Vec<Problem> {
     Vec::from_iter((count > 0).then(|| Problem {
         severity: Severity::Warning,
         text: are(count, "agent", "unable to start tasks, and not offered"),
-        advice: "Free space in the work directory. Offers resume automatically.".to_owned(),
+        advice: "Check their free space, open files and containerd. Offers resume automatically.".to_owned(),
         page: path::WHY_NOT.to_owned(),
     }))
 }
