@@ -1,6 +1,5 @@
 //! SIGHUP, which makes a service reopen its log files and reload its certificates, credentials and ACLs.
 
-use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -9,6 +8,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use nix::fcntl::OFlag;
 use nix::unistd::{dup2_stderr, dup2_stdout};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// SIGHUP, caught from the moment this is created.
@@ -27,23 +27,27 @@ impl Hangups {
         })
     }
 
-    /// Handles signals until it is dropped. The audit log needs none: its writer notices a rotation by itself.
-    pub(crate) async fn handle(mut self, reload: impl Fn() -> anyhow::Result<()>) -> Infallible {
-        while self.signal.recv().await.is_some() {
-            for file in &self.log_files {
-                if let Err(error) = file.reopen() {
-                    tracing::error!(%error, file = %file.path.display(), "cannot reopen the log file");
+    /// Handles signals on a thread of its own, because a file may hang. The audit log needs none: its writer notices a
+    /// rotation by itself.
+    pub(crate) fn handle(mut self, reload: impl Fn() -> anyhow::Result<()> + Send + 'static) {
+        let runtime = Handle::current();
+        tokio::task::spawn_blocking(move || {
+            while runtime.block_on(self.signal.recv()).is_some() {
+                let _waiting = seams::stalls::wait("reloading files after SIGHUP");
+                for file in &self.log_files {
+                    if let Err(error) = file.reopen() {
+                        tracing::error!(%error, file = %file.path.display(), "cannot reopen the log file");
+                    }
+                }
+                tls::request_reload();
+                match reload() {
+                    Ok(()) => tracing::info!("SIGHUP handled"),
+                    Err(error) => {
+                        tracing::error!("cannot reload the credentials or ACLs; keeping the previous ones: {error:#}")
+                    }
                 }
             }
-            tls::request_reload();
-            match reload() {
-                Ok(()) => tracing::info!("SIGHUP handled"),
-                Err(error) => {
-                    tracing::error!("cannot reload the credentials or ACLs; keeping the previous ones: {error:#}")
-                }
-            }
-        }
-        std::future::pending().await
+        });
     }
 }
 

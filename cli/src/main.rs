@@ -24,6 +24,7 @@ mod question;
 mod removal;
 mod shutdown;
 mod size;
+mod systemd;
 mod terminal;
 mod tls_flags;
 mod views;

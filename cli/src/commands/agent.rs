@@ -382,7 +382,8 @@ async fn serve(
     }
     info!(pid = %agent.pid(), "agent started");
     let credentials = agent.credentials();
-    tokio::spawn(hangups.handle(move || files.reload(&credentials)));
+    hangups.handle(move || files.reload(&credentials));
+    crate::systemd::notify_ready();
     let leave = agent.leave();
     tokio::spawn(async move {
         departures.recv().await;

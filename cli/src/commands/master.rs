@@ -378,18 +378,19 @@ async fn serve(config: Config, seams: Seams, options: Options, access: AccessFla
         .await
         .context("cannot start the master")?;
     info!(node_id, address = %master.local_addr(), "master started");
-    let reload = || {
-        let acls = access.reload(|acls| master.set_acls(acls));
-        master.reload_credentials()?;
+    let handle = master.access();
+    hangups.handle(move || {
+        let acls = access.reload(|acls| handle.set_acls(acls));
+        handle.reload_credentials()?;
         acls
-    };
+    });
+    crate::systemd::notify_ready();
     tokio::select! {
         signal = stop.next() => {
             info!(node_id, signal, "stopping; transferring leadership first if this master leads");
             master.shutdown(true).await;
             Ok(ExitCode::SUCCESS)
         }
-        never = hangups.handle(reload) => match never {},
         failure = master.failed() => {
             let cause = if master.status().peek().running { "" } else { "the replicated log failed: " };
             output::complain(&format!("mesoraft master: {cause}{failure}"));

@@ -59,9 +59,11 @@ impl Queue {
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         while let Some(line) = state.lines.pop_front() {
             drop(state);
+            let waiting = seams::stalls::wait("writing the log to standard error");
             if output.write_all(&line).is_err() {
                 log_file::count_dropped_line();
             }
+            drop(waiting);
             state = self.state();
             state.bytes -= line.len();
         }

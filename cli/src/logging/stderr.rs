@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use nix::sys::statfs::{self, FsType};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -13,12 +14,23 @@ use super::queue::Queue;
 const ERROR_TIMEOUT: Duration = Duration::from_millis(50);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// nix has no constant for it with musl.
+const XFS: FsType = FsType(0x5846_5342);
+const LOCAL_FILE_SYSTEMS: [FsType; 5] = [
+    statfs::EXT4_SUPER_MAGIC,
+    XFS,
+    statfs::BTRFS_SUPER_MAGIC,
+    statfs::TMPFS_MAGIC,
+    statfs::OVERLAYFS_SUPER_MAGIC,
+];
+
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 
-/// From now on, a stalled reader cannot block this process. A regular file has no reader to wait for, and is still written
+/// From now on, a stalled reader or file server cannot block this process. A local file has neither, and is still written
 /// directly, so that a crash loses nothing.
 pub(super) fn make_nonblocking() -> io::Result<()> {
-    if std::fs::metadata("/proc/self/fd/2").is_ok_and(|target| target.is_file()) {
+    let is_file = std::fs::metadata("/proc/self/fd/2").is_ok_and(|target| target.is_file());
+    if is_file && statfs::fstatfs(io::stderr()).is_ok_and(|it| LOCAL_FILE_SYSTEMS.contains(&it.filesystem_type())) {
         return Ok(());
     }
     std::thread::Builder::new().name("log".to_owned()).spawn(|| {

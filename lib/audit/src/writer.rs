@@ -97,6 +97,7 @@ impl Writer {
     }
 
     fn append(&mut self, text: &[u8]) -> io::Result<()> {
+        let _waiting = seams::stalls::wait("writing --audit_log");
         let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
         let is_rotated = self.path.metadata().map(identity).ok() != Some(identity(self.file.metadata()?));
         if is_rotated || self.is_failing {

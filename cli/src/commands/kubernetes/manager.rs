@@ -287,12 +287,15 @@ pub(super) fn main(flags: ManagerFlags) -> Result<ExitCode> {
 async fn serve(config: Config, verifies_clients: bool, backups: Option<BackupSchedule>) -> Result<ExitCode> {
     let mut signals = StopSignals::catch()?;
     // The manager keeps its credential for as long as it runs.
-    tokio::spawn(Hangups::catch()?.handle(|| Ok(())));
+    Hangups::catch()?.handle(|| Ok(()));
     let service = Service::start(config).await?;
     let server = kubernetes_manager::serve(service.clone(), verifies_clients).await?;
     tracing::info!(address = %server.local_addr(), "the Kubernetes manager is listening");
+    crate::systemd::notify_ready();
     if let Some((schedule, service)) = backups.map(|schedule| (schedule, service.clone())) {
-        tokio::spawn(async move { service.keep_backups(&schedule).await });
+        // The directory may hang, and must not take a thread of the runtime with it.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::spawn(move || runtime.block_on(service.keep_backups(&schedule)));
     }
     let stop = async {
         let signal = signals.next().await;

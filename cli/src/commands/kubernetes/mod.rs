@@ -212,7 +212,9 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
     super::run_to_end(async {
         let mut signals = StopSignals::catch()?;
         // The framework keeps its credential for as long as it runs.
-        tokio::spawn(Hangups::catch()?.handle(|| Ok(())));
+        Hangups::catch()?.handle(|| Ok(()));
+        // It may have to wait for the API server or for its turn, and neither must hold up a boot.
+        crate::systemd::notify_ready();
         let stop = async {
             let signal = signals.next().await;
             info!(signal, "stopping; pods keep running");
