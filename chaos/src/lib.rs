@@ -13,6 +13,7 @@ pub mod history;
 pub mod hollow;
 pub mod launcher;
 pub mod lifecycle;
+pub mod partial;
 pub mod probe;
 pub mod report;
 pub mod run;

@@ -69,6 +69,9 @@ pub(crate) struct Machine {
     stop: Arc<Notify>,
     pub(crate) config: Config,
     is_relay: bool,
+    has_store: bool,
+    /// Whether the other members know it by name.
+    is_named: bool,
     seams: Seams,
 }
 
@@ -126,7 +129,9 @@ fn config(plan: &Plan) -> Config {
 impl Cluster {
     /// Machines at the first addresses of the network; the first `plan.masters` are members.
     pub(crate) fn new(plan: &Plan, addresses: &[IpAddr], names: &[String], net: &Net) -> Result<Cluster> {
-        let detection = Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?)).filter(|_| !plan.zk_workloads.is_empty());
+        let has_store = !plan.zk_workloads.is_empty();
+        let detection =
+            Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?)).filter(|_| has_store || plan.partial.is_some());
         let mut machines = Vec::new();
         for (host, (address, name)) in addresses.iter().zip(names).enumerate() {
             let IpAddr::V4(address) = *address else {
@@ -152,6 +157,8 @@ impl Cluster {
                 ended: None,
                 master: None,
                 stop: Arc::new(Notify::new()),
+                has_store,
+                is_named: plan.partial.is_some(),
                 is_relay: plan.lifecycle.as_ref().is_some_and(|it| it.settings.has_relays),
                 config: Config {
                     node_id: node,
@@ -202,7 +209,7 @@ impl Cluster {
         let mut settings = StoreSettings::default();
         settings.session_timeout_min = ZK_SESSION_TIMEOUT;
         let mut options = Options::default();
-        options.store = config.detection.is_some().then_some(settings);
+        options.store = shared.lock().has_store.then_some(settings);
         options.relay = shared.lock().is_relay.then(RelaySettings::default);
         let ended = match Master::start_with(config, seams, options).await {
             Err(error) => Ended::Refused(format!("{:#}", anyhow::Error::new(error))),
@@ -248,7 +255,12 @@ impl Machine {
 
     /// Node id and Raft address.
     pub(crate) fn raft_address(&self) -> (u64, String) {
-        (self.node, format!("{}:{RAFT_PORT}", self.address))
+        let host = if self.is_named {
+            self.name.clone()
+        } else {
+            self.address.to_string()
+        };
+        (self.node, format!("{host}:{RAFT_PORT}"))
     }
 
     /// HTTP address.

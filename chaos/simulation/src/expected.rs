@@ -6,8 +6,8 @@ use chaos::check::RULES;
 use chaos::fault::FaultKind;
 use chaos::lifecycle::{Check, Operation};
 
-use crate::lifecycle;
 use crate::plan::injectable;
+use crate::{lifecycle, partial};
 
 /// Things to be reached besides the faults.
 const EVENTS: &[&str] = &[
@@ -60,10 +60,14 @@ pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> 
         let events = operations.chain(["agent/interrupted-commit".to_owned()]);
         names.extend(events.map(|name| format!("{}{name}", lifecycle::COUNTERS)));
         names.extend(Check::ALL.iter().map(|check| format!("check/{}", check.name())));
+    }
+    if has(partial::COUNTERS) {
+        names.extend(partial::KINDS.map(|(kind, _)| format!("{}{}", partial::COUNTERS, kind.name())));
+        names.extend(chaos::partial::CHECKS.map(|check| format!("check/{check}")));
+    }
+    if !names.is_empty() && !has("workload/") {
         names.retain(|name| !reached(name));
-        if !has("workload/") {
-            return names;
-        }
+        return names;
     }
     let faults = injectable();
     let faults = if kinds.is_empty() { faults.as_slice() } else { kinds };

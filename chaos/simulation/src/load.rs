@@ -36,7 +36,7 @@ pub(crate) struct Load {
     world: World,
     agents_world: World,
     jobs: Jobs,
-    agents_jobs: Jobs,
+    pub(crate) agents_jobs: Jobs,
     agents_ip: Ipv4Addr,
     agents: usize,
     scale: f64,

@@ -16,6 +16,7 @@ mod lifecycle;
 mod load;
 mod network;
 mod oracle;
+mod partial;
 mod plan;
 mod random;
 mod run;

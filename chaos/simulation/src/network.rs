@@ -7,6 +7,7 @@
 //!
 //! Must never know what the bytes mean.
 
+mod firewall;
 mod listener;
 mod seam;
 mod shaping;
@@ -18,6 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use seams::NameCache;
+
+use self::firewall::Firewall;
 pub(crate) use self::seam::{WallClock, seams};
 pub(crate) use self::shaping::{Effect, Shape};
 use crate::coverage::Counters;
@@ -45,6 +49,7 @@ struct State {
     closed: BTreeMap<(HostId, HostId), Closed>,
     /// Distance, loss and bandwidth, by the number of their fault.
     shapes: BTreeMap<u64, Shape>,
+    firewall: Option<Firewall>,
     ends: BTreeMap<u64, End>,
     next_end: u64,
     /// The port whose connections are kept to be said again, while that is asked for.
@@ -61,6 +66,8 @@ struct Host {
     frozen: bool,
     /// No process listens there, and its kernel says so to whoever connects. (turmoil would leave that one waiting.)
     refuses: bool,
+    /// Of its present process.
+    names: Arc<NameCache<IpAddr>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,10 +77,17 @@ struct Closed {
 }
 
 /// One end of a connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct End {
     me: HostId,
     peer: HostId,
+    /// The own one and the peer's.
+    ports: (u16, u16),
+    is_client: bool,
+    /// Under a partial failure.
+    has_sent: bool,
+    silent_since: Option<u64>,
+    has_timed_out: bool,
     broken: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -106,6 +120,7 @@ impl Net {
             .map(|_| Host {
                 frozen: false,
                 refuses: false,
+                names: Arc::new(NameCache::new()),
             })
             .collect();
         Net(Arc::new(Mutex::new(State {
@@ -113,6 +128,7 @@ impl Net {
             ids,
             closed: BTreeMap::new(),
             shapes: BTreeMap::new(),
+            firewall: None,
             ends: BTreeMap::new(),
             next_end: 0,
             recorded_port: None,
@@ -129,7 +145,9 @@ impl Net {
 
     /// Tells the time, in microseconds since the run began.
     pub(crate) fn tick(&self, now: u64) {
-        self.state().now = now;
+        let mut state = self.state();
+        state.now = now;
+        state.time_out_connections();
     }
 
     /// Closes the direction from one host to another; counted, so that faults may overlap.
@@ -183,7 +201,8 @@ impl Net {
 
     /// Whether connections to a host are refused, because no process runs there.
     pub(crate) fn refuse(&self, host: HostId, refuses: bool) {
-        self.state().hosts[host].refuses = refuses;
+        let host = &mut self.state().hosts[host];
+        (host.refuses, host.names) = (refuses, Arc::new(NameCache::new()));
     }
 
     /// Resets every connection between hosts for which `which` holds; returns how many ends there were.
@@ -229,6 +248,12 @@ impl State {
         let now = crate::time::now_micros();
         let shapes = self.shapes.values_mut();
         shapes.map(|shape| shape.lateness((from, to), bytes, now)).sum()
+    }
+
+    /// Whether nothing arrives at this end.
+    fn is_deaf(&self, end: &End) -> bool {
+        let (own, peer) = end.sockets();
+        self.is_closed(end.peer, end.me) || self.drops(peer, own)
     }
 
     /// Whether `me` cannot open or accept connections with `peer` just now.

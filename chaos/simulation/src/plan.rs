@@ -12,6 +12,7 @@ use chaos::workload::{Workload, ZkWorkload};
 use serde::{Deserialize, Serialize};
 
 use crate::lifecycle::{self, LifecyclePlan};
+use crate::partial;
 use crate::random::Random;
 
 /// How many times faster than in a real cluster agents and clients wait and repeat.
@@ -79,6 +80,7 @@ const LIFECYCLE_TIMERS: Timers = Timers {
 };
 /// Faults of one lifecycle seed, beside the operator's actions.
 const LIFECYCLE_FAULTS_MAX: u64 = 6;
+const PARTIAL_FIVE_MASTERS_PERCENT: u64 = 10;
 
 /// Faults that this simulator injects. All that [`FaultKind::in_simulation`] names, or a test fails.
 pub(crate) fn injectable() -> Vec<FaultKind> {
@@ -173,6 +175,8 @@ pub(crate) struct Plan {
     pub(crate) faults: Vec<Fault>,
     /// Present if real agents and an operator replace the hollow agents and the workloads.
     pub(crate) lifecycle: Option<LifecyclePlan>,
+    /// Present if partial failures replace the faults and that operator.
+    pub(crate) partial: Option<chaos::partial::Settings>,
 }
 
 impl Plan {
@@ -204,7 +208,12 @@ impl Plan {
             fault_phase: *random.one_of(&FAULT_PHASES),
             faults: Vec::new(),
             lifecycle: None,
+            partial: None,
         };
+        if seed >= partial::FIRST_SEED {
+            plan.make_partial(&mut random, masters);
+            return plan;
+        }
         if seed >= lifecycle::FIRST_SEED {
             plan.make_lifecycle(&mut random, masters, kinds);
             return plan;
@@ -245,6 +254,19 @@ impl Plan {
             self.faults = (0..random.between(0, LIFECYCLE_FAULTS_MAX)).map(fault).collect();
             self.faults.sort_by_key(|fault| (fault.at, fault.number));
         }
+    }
+
+    /// Makes it a partial run: the machines of a lifecycle run, with default timeouts for agents.
+    fn make_partial(&mut self, random: &mut Random, masters: Option<usize>) {
+        let masters = masters.unwrap_or(if random.percent(PARTIAL_FIVE_MASTERS_PERCENT) {
+            5
+        } else {
+            3
+        });
+        self.make_lifecycle(random, Some(masters), &[]);
+        self.lifecycle.iter_mut().for_each(|it| it.has_default_timeouts = true);
+        self.agents = *random.one_of(&[3, 3, 3, 4]);
+        self.partial = Some(partial::settings(self.seed, masters, self.agents));
     }
 
     /// Makes it a long run: conditions from the start, then one or two faults that last.

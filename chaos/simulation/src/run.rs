@@ -240,7 +240,11 @@ fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
         .tcp_capacity(TCP_CAPACITY)
         .enable_random_order()
         .build();
-    let spares = if plan.masters > 1 { SPARES } else { 0 };
+    let spares = if plan.masters > 1 && plan.partial.is_none() {
+        SPARES
+    } else {
+        0
+    };
     let machines = (plan.masters + spares).min(MACHINES_MAX);
     let mut names: Vec<String> = (1..=machines).map(|number| format!("m{number}")).collect();
     names.extend(["agents", "clients"].map(str::to_owned));

@@ -16,8 +16,8 @@ mod heals;
 mod kills_arrive;
 mod launch_once;
 mod leaderships_in_order;
-pub(crate) mod lifecycle;
 mod linearizable;
+pub(crate) mod live;
 pub(crate) mod liveness;
 mod offers;
 mod out_of_use;
@@ -101,7 +101,7 @@ pub fn check(history: &History) -> Vec<Verdict> {
             _ => (rule.judge)(&facts),
         },
     };
-    RULES.iter().map(judge).chain(lifecycle::verdicts(history)).collect()
+    RULES.iter().map(judge).chain(live::verdicts(history)).collect()
 }
 
 fn cut_off(missing: u64) -> Finding {

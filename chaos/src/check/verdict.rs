@@ -168,7 +168,7 @@ impl Verdicts {
             not_valid.push("no check had any data".to_owned());
         }
         let mut defects = history.remarks(RemarkKind::Defect);
-        defects.retain(|text| !super::lifecycle::is_violation(text));
+        defects.retain(|text| !super::live::is_violation(text));
         Verdicts {
             verdicts,
             acknowledged,

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use nix::mount::{MsFlags, mount};
@@ -60,6 +61,13 @@ pub fn enter_name_spaces(network: NetworkKind) -> Result<Home> {
     Ok(Home(Some(home)))
 }
 
+static HAS_OWN_MOUNTS: AtomicBool = AtomicBool::new(false);
+
+/// Whether what this process mounts is hidden from the host.
+pub(super) fn has_own_mounts() -> bool {
+    HAS_OWN_MOUNTS.load(Ordering::Relaxed)
+}
+
 /// Only for root: without it nothing is mounted that would need it.
 fn enter_mounts() {
     if !nix::unistd::geteuid().is_root() {
@@ -68,6 +76,7 @@ fn enter_mounts() {
     let none: Option<&str> = None;
     let entered = unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none));
+    HAS_OWN_MOUNTS.store(entered.is_ok(), Ordering::Relaxed);
     if let Err(error) = entered {
         // In a container without the right to: what is mounted is unmounted at the end as well.
         tracing::info!(%error, "cannot create a mount namespace");

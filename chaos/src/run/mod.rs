@@ -26,6 +26,7 @@ mod machine;
 mod machines;
 mod nemesis;
 mod network;
+mod partial;
 mod preparation;
 mod reached;
 mod sampler;
@@ -38,6 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use futures_util::future::OptionFuture;
 use seams::Peek;
 use tokio::sync::{RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep};
@@ -55,6 +57,8 @@ use self::machines::{Operating, RealFleet};
 use self::nemesis::{Nemesis, Tally};
 pub use self::network::NetworkKind;
 use self::network::Switchboard;
+use self::partial::Hosts;
+pub use self::partial::validate_partial;
 use self::sampler::Sampler;
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
@@ -62,7 +66,7 @@ use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
 use crate::lifecycle::{FleetError, Report};
-use crate::workload::{Workload, WorkloadKind};
+use crate::workload::{Workload, WorkloadKind, ZkWorkload};
 
 /// A cluster on one machine elects within a second; this bounds a start on a machine that is busy with other things.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -188,6 +192,35 @@ pub async fn run_with(
     stop: watch::Receiver<bool>,
     tell: impl Fn(Progress),
 ) -> Result<Outcome> {
+    execute(config, workloads, lifecycle, None, stop, tell).await
+}
+
+/// Like [`run`], with these [partial failures](crate::partial), or all, in place of the faults. The workloads beside their
+/// framework take no offers.
+///
+/// # Errors
+/// The harness failed: nothing is known about the cluster.
+pub async fn run_partial(
+    config: Config,
+    kinds: &[crate::partial::Kind],
+    stop: watch::Receiver<bool>,
+) -> Result<Outcome> {
+    validate_partial(&config)?;
+    let workloads = [
+        WorkloadKind::Mesos(Workload::Registers),
+        WorkloadKind::ZooKeeper(ZkWorkload::Registers),
+    ];
+    execute(config, &workloads, None, Some(kinds), stop, |_| {}).await
+}
+
+async fn execute(
+    config: Config,
+    workloads: &[WorkloadKind],
+    lifecycle: Option<&Lifecycle>,
+    partial: Option<&[crate::partial::Kind]>,
+    stop: watch::Receiver<bool>,
+    tell: impl Fn(Progress),
+) -> Result<Outcome> {
     let has_default_load = workloads.is_empty() && config.workloads.is_empty() && lifecycle.is_none();
     let mut workloads = config.chosen_workloads(workloads);
     if let Some(lifecycle) = lifecycle {
@@ -196,7 +229,8 @@ pub async fn run_with(
     }
     let has_store = workloads.iter().any(WorkloadKind::needs_store);
     let config = Arc::new(config);
-    let kinds = faults_of(&config)?.kinds;
+    let mut kinds = faults_of(&config)?.kinds;
+    kinds.retain(|_| partial.is_none());
     fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
     let recorder = recorder(&config)?;
     recorder.record(Record::Run(describe(&config, &kinds, &workloads)));
@@ -207,6 +241,8 @@ pub async fn run_with(
     let mut cluster =
         Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment, has_store).await?;
     let operated = lifecycle.map(|lifecycle| (lifecycle, std::mem::take(&mut cluster.agents)));
+    let hosts = OptionFuture::from(partial.map(|kinds| Hosts::prepare(&config, &mut cluster, kinds)));
+    let hosts = hosts.await.transpose()?;
     let disks = preparation::disks(&config, &kinds, &around).await?;
     let arena = Arena::new(Arc::clone(&config), cluster, switchboard, wires, disks, recorder)?;
     let arena = Arc::new(arena);
@@ -214,7 +250,7 @@ pub async fn run_with(
     let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
-        phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), stop) => phases,
+        phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), hosts.as_ref(), stop) => phases,
         () = sampler.run() => unreachable!("the sampler goes on for ever"),
         () = arena.cluster.keep() => unreachable!("the keeper goes on for ever"),
         error = arena.enforce() => Err(error),
@@ -228,6 +264,7 @@ pub async fn run_with(
     for disk in &arena.disks {
         ended = ended.and(disk.end().await);
     }
+    ended = ended.and(hosts.iter().try_for_each(Hosts::end));
     let (tally, mut not_valid) = phases?;
     ended?;
     let mut counted = sampler.coverage();
@@ -277,10 +314,11 @@ fn recorder(config: &Config) -> Result<Recorder> {
 }
 
 fn describe(config: &Config, kinds: &[FaultKind], workloads: &[WorkloadKind]) -> Run {
-    // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown.
-    let machine = match config.cluster {
-        Some(_) => machine::describe(),
-        None => Conditions::default()
+    // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown, and partial
+    // failures have their own bounds.
+    let machine = match config.cluster.is_some() || kinds.is_empty() {
+        true => machine::describe(),
+        false => Conditions::default()
             .fixed_timers(config.has_explicit_timers())
             .append_to(&machine::describe()),
     };
@@ -308,6 +346,7 @@ async fn phases(
     kinds: Vec<FaultKind>,
     workloads: &[WorkloadKind],
     fleet: Option<&Arc<RealFleet>>,
+    hosts: Option<&Hosts>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(Tally, Vec<String>)> {
     let mut not_valid = Vec::new();
@@ -320,7 +359,7 @@ async fn phases(
     let mut load = Load::start(arena, workloads).await?;
     let operating = fleet.map(|fleet| (fleet, fleet.start()));
     let (mut tally, calm) = tokio::select! {
-        healed = hurt_and_heal(arena, kinds.clone(), &mut stop) => healed,
+        healed = hurt_and_heal(arena, kinds.clone(), hosts, &mut stop) => healed?,
         error = load.failed() => return Err(error),
     };
     begin_phase(arena, Phase::End);
@@ -369,12 +408,19 @@ async fn restore_and_check(
 async fn hurt_and_heal<'a>(
     arena: &'a Arc<Arena>,
     kinds: Vec<FaultKind>,
+    hosts: Option<&Hosts>,
     stop: &mut watch::Receiver<bool>,
-) -> (Tally, RwLockWriteGuard<'a, ()>) {
+) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
     pause(CALM, stop).await;
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
-    let mut tally = nemesis.run(arena.config.duration, stop).await;
+    let mut tally = match hosts {
+        None => nemesis.run(arena.config.duration, stop).await,
+        Some(hosts) => tokio::select! {
+            done = hosts.run(arena) => done.map(|()| Tally::default())?,
+            _ = stop.wait_for(|stop| *stop) => bail!("interrupted"),
+        },
+    };
     arena.switchboard.heal();
     let calm = arena.calm.write().await;
     begin_phase(arena, Phase::Healed);
@@ -383,7 +429,7 @@ async fn hurt_and_heal<'a>(
         let sentence = format!("the replicas have not converged {EQUAL_LIMIT:?} after all faults ended");
         tally.defects.push(sentence);
     }
-    (tally, calm)
+    Ok((tally, calm))
 }
 
 fn begin_phase(arena: &Arena, phase: Phase) {

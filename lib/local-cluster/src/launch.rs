@@ -2,10 +2,12 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, PipeWriter, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 
@@ -25,6 +27,8 @@ pub struct Launch {
     pub environment: Vec<(String, String)>,
     /// Its output is appended to this file, which only its owner can read.
     pub log: PathBuf,
+    /// Gets the output instead of `log`.
+    pub output: Option<Arc<PipeWriter>>,
     /// Its network namespace, unless that is the caller's.
     pub namespace: Option<Namespace>,
 }
@@ -38,13 +42,22 @@ impl Launch {
             arguments,
             environment: Vec::new(),
             log,
+            output: None,
             namespace: None,
         }
     }
 
     /// Passes the prepared command to `spawn`, which decides on the process group and on the type of the child.
     pub fn spawn<T>(&self, spawn: impl FnOnce(Command) -> io::Result<T>) -> Result<T> {
-        let log = File::options().create(true).append(true).mode(0o600).open(&self.log);
+        let log = match &self.output {
+            Some(pipe) => pipe.try_clone().map(OwnedFd::from),
+            None => File::options()
+                .create(true)
+                .append(true)
+                .mode(0o600)
+                .open(&self.log)
+                .map(OwnedFd::from),
+        };
         let log = log.with_context(|| format!("cannot open {}", self.log.display()))?;
         let mut command = command(&self.program);
         command

@@ -90,6 +90,7 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     };
     let first = match bug {
         Defect::Agent(_) => arguments.seed.max(lifecycle::FIRST_SEED),
+        Defect::Partial(_) => arguments.seed.max(crate::partial::FIRST_SEED),
         _ => arguments.seed,
     };
     let mut left = (first..).filter(is_useful).take(usize::try_from(arguments.seeds_max)?);

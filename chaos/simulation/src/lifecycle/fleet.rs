@@ -17,7 +17,7 @@ use super::actions::{Action, Job};
 use super::lock;
 use super::machine::{AGENT_PORT, AgentMachine, AgentState, EXECUTOR};
 
-pub(super) struct SimulatedFleet {
+pub(crate) struct SimulatedFleet {
     machines: Vec<AgentMachine>,
     api: Operator,
     backup: Mutex<Option<Arc<InitialState>>>,

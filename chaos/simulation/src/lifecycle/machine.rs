@@ -59,7 +59,7 @@ pub(crate) struct AgentMachine {
     pub(crate) host: HostId,
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
-    pub(super) simulated: simulated::Machine,
+    pub(crate) simulated: simulated::Machine,
     masters: Vec<String>,
     seams: Seams,
     state: Arc<Mutex<State>>,

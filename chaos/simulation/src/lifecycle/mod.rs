@@ -29,7 +29,7 @@ pub(crate) const COUNTERS: &str = "lifecycle/";
 /// The part of a run that only lifecycle seeds have.
 pub(crate) struct Lifecycle {
     pub(crate) machines: Vec<AgentMachine>,
-    fleet: Arc<SimulatedFleet>,
+    pub(crate) fleet: Arc<SimulatedFleet>,
     /// Actions that have begun or wait for their turn.
     jobs: Vec<Job>,
     faults_end: CancellationToken,

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use chaos::partial::Kind;
 use futures_util::future::BoxFuture;
 use seams::{BoxStream, Listener};
 use turmoil::net::{TcpListener, TcpStream};
@@ -13,6 +14,8 @@ use super::{HostId, Net};
 
 /// Pause between two looks at a gate by who waits for a connection.
 pub(super) const LOOK: Duration = Duration::from_millis(5);
+/// "Too many open files".
+pub(super) const EMFILE: i32 = 24;
 
 #[derive(Debug)]
 pub(super) struct Gated {
@@ -56,6 +59,9 @@ impl Listener for Gated {
             }
             while self.net.state().hosts[self.me].frozen {
                 tokio::time::sleep(LOOK).await;
+            }
+            if self.net.state().suffers(self.me, Kind::Descriptors) {
+                return Err(io::Error::from_raw_os_error(EMFILE));
             }
             match self.accepted.take() {
                 Some((stream, peer)) => {

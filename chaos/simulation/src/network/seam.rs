@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use chaos::partial::Kind;
 use futures_util::future::BoxFuture;
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
 use turmoil::net::TcpStream;
 
-use super::listener::{Gated, LOOK};
+use super::listener::{EMFILE, Gated, LOOK};
 use super::stream::Wire;
 use super::{HostId, Net};
 use crate::random::Random;
@@ -18,6 +19,10 @@ use crate::time::now_micros;
 
 /// Simulated time begins here: 2026-01-01, in microseconds.
 const EPOCH_MICROS: i64 = 1_767_225_600_000_000;
+/// Until the first retransmission.
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The resolver's, for each name server. It tries each of them twice.
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Seams for the host `me`, whose wall clock is `clock`.
 pub(crate) fn seams(net: &Net, me: HostId, clock: &Arc<WallClock>, random: Random) -> Seams {
@@ -36,6 +41,35 @@ struct HostNetwork {
 }
 
 impl HostNetwork {
+    async fn resolve(&self, address: &str) -> io::Result<SocketAddr> {
+        if let Ok(literal) = address.parse() {
+            return Ok(literal);
+        }
+        let parts = address
+            .split_once(':')
+            .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, address))?;
+        let (found, names) = (turmoil::lookup(host), self.net.state().hosts[self.me].names.clone());
+        let [is_slow, fails] =
+            [Kind::FirstNameServer, Kind::AllNameServers].map(|it| self.net.state().suffers(self.me, it));
+        let lookup = async move {
+            tokio::time::sleep(NAME_SERVER_TIMEOUT * if fails { 4 } else { is_slow.into() }).await;
+            (!fails)
+                .then_some(found)
+                .ok_or_else(|| io::Error::other("the name servers are silent"))
+        };
+        Ok(SocketAddr::new(names.get(host, lookup).await?, port))
+    }
+
+    fn drops_handshake(&self, address: SocketAddr) -> bool {
+        let state = self.net.state();
+        let (own, peer) = (
+            (self.me, 0),
+            (*state.ids.get(&address.ip()).unwrap_or(&self.me), address.port()),
+        );
+        state.drops(own, peer) || state.drops(peer, own)
+    }
+
     fn is_refused(&self, address: SocketAddr) -> bool {
         let state = self.net.state();
         state
@@ -59,6 +93,10 @@ impl HostNetwork {
 }
 
 impl Network for HostNetwork {
+    fn lacks_descriptors(&self) -> bool {
+        self.net.state().suffers(self.me, Kind::Descriptors)
+    }
+
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = Gated::bind(self.net.clone(), self.me, address).await?;
@@ -68,9 +106,15 @@ impl Network for HostNetwork {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
-            let parsed = address.parse::<SocketAddr>();
-            let address =
-                parsed.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{address}: {error}")))?;
+            if self.lacks_descriptors() {
+                return Err(io::Error::from_raw_os_error(EMFILE));
+            }
+            let address = self.resolve(address).await?;
+            let mut backoff = SYN_TIMEOUT;
+            while self.drops_handshake(address) {
+                tokio::time::sleep(backoff).await;
+                backoff *= 2;
+            }
             let handshake = self.handshake(address);
             if !handshake.is_zero() {
                 tokio::time::sleep(handshake).await;

@@ -41,10 +41,6 @@ fn keep(place: &mut Option<Waker>, context: &Context<'_>) {
     }
 }
 
-fn reset() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer")
-}
-
 impl Wire {
     /// The end of `inner` at the host `me`; `opened` if that host opened it.
     pub(super) fn new(inner: TcpStream, net: Net, me: HostId, peer: SocketAddr, opened: bool) -> io::Result<Wire> {
@@ -65,10 +61,10 @@ impl Wire {
         let end = End {
             me,
             peer: other,
-            broken: false,
-            reader: None,
-            writer: None,
+            ports: (local.port(), peer.port()),
+            is_client: opened,
             recording,
+            ..End::default()
         };
         state.ends.insert(id, end);
         let numbers = [id, me as u64, other as u64, peer.port().into(), local.port().into()];
@@ -93,7 +89,7 @@ impl Wire {
         if end.broken {
             return Gate::Broken;
         }
-        let shut = state.hosts[end.me].frozen || state.is_closed(end.peer, end.me);
+        let shut = state.hosts[end.me].frozen || state.is_deaf(end);
         // Kept also while the gate is open: a reset has to be noticed by who waits for bytes.
         if let Some(end) = state.ends.get_mut(&self.id) {
             keep(&mut end.reader, context);
@@ -120,7 +116,15 @@ impl Wire {
     fn is_deaf(&self) -> bool {
         let state = self.net.state();
         let end = state.ends.get(&self.id);
-        end.is_some_and(|end| state.is_closed(end.peer, end.me))
+        end.is_some_and(|end| state.is_deaf(end))
+    }
+
+    /// Why it is broken.
+    fn failure(&self) -> io::Error {
+        match self.net.state().ends.get(&self.id).is_some_and(|end| end.has_timed_out) {
+            true => io::ErrorKind::TimedOut.into(),
+            false => io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer"),
+        }
     }
 
     fn is_shaped(&self) -> bool {
@@ -149,6 +153,7 @@ impl Wire {
 
     fn note_written(&self, bytes: &[u8]) {
         let mut state = self.net.state();
+        state.sent(self.id, bytes.len());
         let Some(place) = state.ends.get(&self.id).and_then(|end| end.recording) else {
             return;
         };
@@ -166,7 +171,7 @@ impl AsyncRead for Wire {
         let this = self.get_mut();
         match this.read_gate(context) {
             Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(reset())),
+            Gate::Broken => return Poll::Ready(Err(this.failure())),
             Gate::Open => {}
         }
         let before = buffer.filled().len();
@@ -186,7 +191,7 @@ impl AsyncWrite for Wire {
         let this = self.get_mut();
         match this.write_gate(context) {
             Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(reset())),
+            Gate::Broken => return Poll::Ready(Err(this.failure())),
             Gate::Open => {}
         }
         if this.gone && this.is_deaf() {
@@ -214,7 +219,7 @@ impl AsyncWrite for Wire {
         let this = self.get_mut();
         match this.write_gate(context) {
             Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(reset())),
+            Gate::Broken => return Poll::Ready(Err(this.failure())),
             Gate::Open => {}
         }
         Pin::new(&mut this.inner).poll_shutdown(context)

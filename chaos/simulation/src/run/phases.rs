@@ -41,6 +41,9 @@ impl Run<'_> {
             }
             self.step()?;
         }
+        if let Some(settings) = self.plan.partial.clone() {
+            return self.partial_failures(settings);
+        }
         match self.lifecycle {
             Some(_) => self.start_operator()?,
             None => self.load.start()?,

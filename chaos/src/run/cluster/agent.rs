@@ -98,6 +98,10 @@ impl Agent {
         self.switchboard.identities.ended(process.pid());
     }
 
+    pub(crate) async fn pid(&self) -> Option<i32> {
+        self.process.lock().await.as_ref().map(Process::pid)
+    }
+
     /// Whether it was started, and neither killed nor found to have ended.
     pub(crate) async fn is_started(&self) -> bool {
         self.process.lock().await.is_some()

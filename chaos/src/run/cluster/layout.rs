@@ -87,6 +87,8 @@ pub(super) fn inner(network: u8, place: usize) -> Ipv4Addr {
 pub(crate) enum Entry<'a> {
     /// With these members, by node id from 1.
     Founding(&'a [MasterAddress]),
+    /// With this `--initial_cluster`, and with default timers: a run with partial failures.
+    Named(&'a str),
     /// By asking any of these members.
     Joining(&'a [SocketAddr]),
 }
@@ -102,6 +104,7 @@ pub(super) fn master_arguments(
     arguments.push(format!("--advertise_ip={}", address.http.ip()));
     arguments.push(match entry {
         Entry::Joining(members) => format!("--join={}", arguments::list(members)),
+        Entry::Named(members) => format!("--initial_cluster={members}"),
         Entry::Founding(members) => arguments::initial_cluster(members.iter().map(|member| member.raft)),
     });
     if let Some(zk) = address.zk {
@@ -110,7 +113,10 @@ pub(super) fn master_arguments(
     let timers = arguments::SHARED_HOST_TIMERS
         .iter()
         .filter(|_| config.has_explicit_timers());
-    let defaults = timers.chain(&SNAPSHOTS).chain(&PINGS);
+    let defaults = timers
+        .chain(&PINGS)
+        .filter(|_| !matches!(entry, Entry::Named(_)))
+        .chain(&SNAPSHOTS);
     let is_given = |flag: &str| {
         let name = flag.split('=').next().unwrap_or(flag);
         config

@@ -29,6 +29,8 @@ pub(crate) struct Master {
     pub(crate) address: MasterAddress,
     /// The disk; everything a power cut or a wipe is about is below it.
     pub(crate) disk: PathBuf,
+    /// See [`Launch::output`].
+    pub(crate) output: Option<Arc<std::io::PipeWriter>>,
     switchboard: Arc<Switchboard>,
     /// In front of its ports; none where it has an address of its own.
     proxies: Arc<[Proxy]>,
@@ -55,6 +57,7 @@ impl Master {
             place,
             address,
             disk,
+            output: None,
             switchboard,
             proxies,
             node_id: AtomicU64::new(0),

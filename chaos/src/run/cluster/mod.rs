@@ -65,6 +65,8 @@ pub(crate) struct Cluster {
     pub(crate) masters: Vec<Master>,
     pub(crate) agents: Vec<Agent>,
     founders: Vec<MasterAddress>,
+    /// See [`Entry::Named`].
+    pub(crate) named_founders: Option<String>,
     next_node_id: AtomicU64,
     /// Which of the two programs each place runs.
     programs: Mutex<Vec<PathBuf>>,
@@ -126,6 +128,7 @@ impl Cluster {
             masters,
             agents,
             founders,
+            named_founders: None,
             config,
             programs: Mutex::new(programs),
             deaths: Mutex::default(),
@@ -214,7 +217,10 @@ impl Cluster {
         let others = self.members().filter(|other| other.place != master.place);
         let others: Vec<SocketAddr> = others.map(|other| other.address.raft).collect();
         let entry = match node_id <= self.founders.len() as u64 {
-            true => Entry::Founding(&self.founders),
+            true => self
+                .named_founders
+                .as_deref()
+                .map_or(Entry::Founding(&self.founders), Entry::Named),
             false => Entry::Joining(&others),
         };
         let mut arguments = layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry);
@@ -224,6 +230,7 @@ impl Cluster {
         let extra = self.extra_environment.get(master.place).into_iter().flatten();
         launch.environment = self.config.environment.iter().chain(extra).cloned().collect();
         launch.namespace = namespace(self.wires.as_deref(), Host::Master(master.place))?;
+        launch.output.clone_from(&master.output);
         master.start(&launch).await
     }
 
@@ -236,6 +243,11 @@ impl Cluster {
 
     /// Runs a command of the program under test.
     pub(crate) async fn command(&self, arguments: &[&str]) -> Result<Said> {
+        self.command_in(None, arguments).await
+    }
+
+    /// The same on another host.
+    pub(crate) async fn command_in(&self, host: Option<Namespace>, arguments: &[&str]) -> Result<Said> {
         let name = format!("'mesoraft {}'", arguments.join(" "));
         let mut command = process::command(&self.config.program);
         command
@@ -243,8 +255,11 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let running = command
-            .spawn()
+        let child = match host {
+            Some(host) => host.within(|| command.spawn())?,
+            None => command.spawn(),
+        };
+        let running = child
             .with_context(|| format!("cannot start {name}"))?
             .wait_with_output();
         let Ok(output) = timeout(COMMAND_LIMIT, running).await else {

@@ -170,14 +170,14 @@ impl Host {
     }
 
     /// Stops all processes, and those that they start meanwhile: a child cannot be recognised once its parent is dead.
-    fn freeze(&self) -> Result<BTreeSet<i32>> {
+    fn freeze(&self, deadline: Instant) -> Result<BTreeSet<i32>> {
         let mut stopped = BTreeSet::new();
         loop {
             let mut pids: BTreeSet<i32> = self.processes()?.into_keys().collect();
             // A container that was created but not started has neither the environment nor a supervisor as its parent.
             pids.extend(self.cgroup_roots().iter().flat_map(|root| members(root)));
-            if pids.is_subset(&stopped) {
-                return Ok(stopped);
+            if pids.is_subset(&stopped) || Instant::now() > deadline {
+                return Ok(&stopped | &pids);
             }
             signal_all(&pids, Signal::SIGSTOP)?;
             stopped.extend(pids);
@@ -189,7 +189,7 @@ impl Host {
         let deadline = Instant::now() + KILL_LIMIT;
         loop {
             // All are stopped first, so that no supervisor records the death of its task.
-            let pids = self.freeze()?;
+            let pids = self.freeze(deadline)?;
             signal_all(&pids, Signal::SIGKILL)?;
             let removed = self.cgroup_roots().iter().try_for_each(|root| remove_cgroup(root));
             if pids.is_empty() && removed.is_ok() {

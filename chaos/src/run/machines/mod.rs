@@ -22,7 +22,7 @@ use super::arena::Arena;
 use super::cluster::agent::Agent;
 use super::config::{Config, UsageError};
 use super::network::{Host, NetworkKind};
-use crate::check::lifecycle::{EXAMINED, remark};
+use crate::check::live::{EXAMINED, remark};
 use crate::history::{Coverage, Record, Remark, RemarkKind};
 use crate::lifecycle::{
     self, Check, Fleet, FleetError, FleetResult, Machine, MachineAction, MasterAction, Operation, Process, Report,
@@ -219,7 +219,7 @@ impl RealFleet {
         for violation in &report.violations {
             recorder.record(Record::Remark(Remark {
                 kind: RemarkKind::Defect,
-                text: remark(violation.check, &report.explain(violation)),
+                text: remark(violation.check.name(), &report.explain(violation)),
             }));
         }
         let names = self.settings.operations.iter().map(|it| it.name());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use local_cluster::network::{self, Namespace, Network};
+use local_cluster::network::{self, Filter, Namespace, Network};
 use local_cluster::run;
 use tokio::task::spawn_blocking;
 
@@ -19,7 +19,7 @@ use super::Host;
 use super::switchboard::Switchboard;
 
 /// Where this process observes the masters from. No rule applies to it.
-const OBSERVER: Ipv4Addr = network::address(1);
+pub(crate) const OBSERVER: Ipv4Addr = network::address(1);
 /// The hosts that are part of this process.
 const OWN: [Host; 2] = [Host::Hollow, Host::Clients];
 /// A connection that was killed reports it at once.
@@ -57,6 +57,10 @@ impl Wires {
 
     pub(crate) fn namespace(&self, host: Host) -> Result<Namespace> {
         self.network.namespace(address(host))
+    }
+
+    pub(crate) fn set_filter(&self, filter: Option<Filter>) {
+        self.network.set_filter(filter);
     }
 
     fn everybody(&self) -> impl Iterator<Item = Host> {

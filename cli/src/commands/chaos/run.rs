@@ -9,6 +9,7 @@ use chaos::check::Conclusion;
 use chaos::fault::FaultKind;
 use chaos::history::{History, Progress, Record};
 use chaos::lifecycle::Operation;
+use chaos::partial::Kind;
 use chaos::run::{Config, Deck, Lifecycle, NetworkKind, UsageError};
 use chaos::workload::WorkloadKind;
 use client::{Encoding, MasterList, Operator};
@@ -26,7 +27,7 @@ use crate::shutdown::StopSignals;
 /// Time in which a cluster that is there must name a leader.
 const CLUSTER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Default of `--real_agents` with `--lifecycle`.
+/// Default of `--real_agents` with `--lifecycle` or `--partial`.
 const OPERATED_AGENTS: usize = 3;
 
 /// Flags of `chaos run`.
@@ -37,10 +38,10 @@ pub(super) struct Args {
     masters: usize,
 
     /// Number of hollow agents, which simulate the agent protocol and run no processes
-    #[arg(long = "agents", value_name = "N", default_value_t = 10)]
+    #[arg(long = "agents", value_name = "N", default_value_t = 10, conflicts_with = "partial")]
     agents: usize,
 
-    /// Number of real agent processes [default: 0, or 3 with --lifecycle]
+    /// Number of real agent processes [default: 0, or 3 with --lifecycle or --partial]
     #[arg(long = "real_agents", value_name = "N")]
     real_agents: Option<usize>,
 
@@ -66,6 +67,12 @@ pub(super) struct Args {
     #[arg(long = "settle_seconds", value_name = "S", default_value_t = 180, requires = "lifecycle",
         value_parser = clap::value_parser!(u64).range(1..=86_400))]
     settle_seconds: u64,
+
+    /// Instead of the usual faults, inject partial failures one at a time, and check that launches resume while they last.
+    /// Takes comma-separated kinds, such as one-port,forgotten [default: all]; needs root
+    #[arg(long = "partial", value_name = "NAMES", value_delimiter = ',', num_args = 0..,
+        conflicts_with_all = ["lifecycle", "cluster", "network", "faults", "workloads", "faults_per_minute", "leader_kills", "other_binary"])]
+    partial: Option<Vec<Kind>>,
 
     /// Network between masters and agents: 'proxies' (in-process proxies) or 'namespaces' (a network namespace and
     /// address per host, whose packets are delayed and dropped; needs root)
@@ -154,7 +161,7 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let porcupine = args.porcupine.clone();
     let report = args.report.clone();
     let is_directory_named = args.work_dir.is_some();
-    let workloads = args.workloads.clone();
+    let (workloads, partial) = (args.workloads.clone(), args.partial.clone());
     let bound = Duration::from_secs(args.settle_seconds);
     let has_containers = args.image.is_some();
     let lifecycle = args.lifecycle.then(|| {
@@ -168,7 +175,10 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let deck = chaos::run::faults_of(&config).map_err(bad)?;
     let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, &workloads));
     let left_out = left_out.transpose().map_err(bad)?;
-    announce(&config, &deck);
+    if partial.is_some() {
+        chaos::run::validate_partial(&config).map_err(bad)?;
+    }
+    announce(&config, partial.is_none().then_some(&deck));
     for (operation, reason) in left_out.into_iter().flatten() {
         say(&format!("without the operation {}: {reason}", operation.name()));
     }
@@ -180,7 +190,12 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let home = (!has_containers).then(|| chaos::run::enter_name_spaces(config.network));
     let home = home.transpose()?;
     let runtime = crate::commands::runtime()?;
-    let ended = runtime.block_on(run_until_stopped(config, &workloads, lifecycle.as_ref()));
+    let ended = runtime.block_on(run_until_stopped(
+        config,
+        &workloads,
+        lifecycle.as_ref(),
+        partial.as_deref(),
+    ));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
     home.map(|home| home.come_back()).transpose()?;
@@ -190,10 +205,14 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
         .faults
         .iter()
         .map(|(kind, count)| format!("{kind} {count}"))
+        .chain(counts(&outcome.history, "partial/"))
         .collect();
     say(&format!("faults: {}", faults.join(", ")));
     if lifecycle.is_some() {
-        say(&format!("operations: {}", operations(&outcome.history).join(", ")));
+        say(&format!(
+            "operations: {}",
+            counts(&outcome.history, "lifecycle/done/").join(", ")
+        ));
     }
     verdict::print(&verdicts);
     if let Some(folder) = &report {
@@ -209,10 +228,10 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::from(conclusion.exit_code()))
 }
 
-/// The completed operations, each with its count.
-fn operations(history: &History) -> Vec<String> {
+/// The names below `prefix`, each with its count.
+fn counts(history: &History, prefix: &str) -> Vec<String> {
     let counted = |record: &Record| match record {
-        Record::Coverage(it) => Some(format!("{} {}", it.name.strip_prefix("lifecycle/done/")?, it.count)),
+        Record::Coverage(it) => Some(format!("{} {}", it.name.strip_prefix(prefix)?, it.count)),
         _ => None,
     };
     history.records.iter().filter_map(counted).collect()
@@ -235,7 +254,7 @@ fn clear(directory: &Path, history: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn announce(config: &Config, deck: &Deck) {
+fn announce(config: &Config, deck: Option<&Deck>) {
     match &config.cluster {
         Some(cluster) => say(&format!(
             "cluster {}, seed {}",
@@ -251,6 +270,12 @@ fn announce(config: &Config, deck: &Deck) {
             config.seed
         )),
     }
+    let Some(deck) = deck else {
+        let seconds = config.duration.as_secs();
+        return say(&format!(
+            "partial failures for {seconds} s, and at least one of each kind"
+        ));
+    };
     for (kind, reason) in &deck.left_out {
         say(&format!("without {kind}: {reason}"));
     }
@@ -280,6 +305,7 @@ async fn run_until_stopped(
     config: Config,
     workloads: &[WorkloadKind],
     lifecycle: Option<&Lifecycle>,
+    partial: Option<&[Kind]>,
 ) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
@@ -295,7 +321,12 @@ async fn run_until_stopped(
         }
     }
     let (stop, stopped) = watch::channel(false);
-    let mut running = std::pin::pin!(chaos::run::run_with(config, workloads, lifecycle, stopped, tell));
+    let mut running = std::pin::pin!(async {
+        match partial {
+            Some(kinds) => chaos::run::run_partial(config, kinds, stopped).await,
+            None => chaos::run::run_with(config, workloads, lifecycle, stopped, tell).await,
+        }
+    });
     loop {
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
@@ -341,6 +372,7 @@ impl Args {
             (Some(seconds), _) => Duration::from_secs(seconds),
             (None, minutes) => Duration::from_secs(minutes.unwrap_or(2).saturating_mul(60)),
         };
+        let is_partial = self.partial.is_some();
         Ok(Config {
             version: version_of(&program),
             harness,
@@ -349,11 +381,17 @@ impl Args {
             environment: vec![(LOCAL_PID_VARIABLE.to_owned(), std::process::id().to_string())],
             masters: self.masters,
             master_flags: self.master_flags,
-            hollow_agents: self.agents,
-            real_agents: self
-                .real_agents
-                .unwrap_or(if self.lifecycle { OPERATED_AGENTS } else { 0 }),
-            network: self.network,
+            hollow_agents: if is_partial { 0 } else { self.agents },
+            real_agents: self.real_agents.unwrap_or(if self.lifecycle || is_partial {
+                OPERATED_AGENTS
+            } else {
+                0
+            }),
+            network: if is_partial {
+                NetworkKind::NameSpaces
+            } else {
+                self.network
+            },
             duration,
             leader_kills: self.leader_kills,
             seed: self.seed.unwrap_or_else(|| Seams::real().random_u64() >> 16),

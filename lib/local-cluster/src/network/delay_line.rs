@@ -13,6 +13,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, ppoll};
 use tappers::Tun;
 
+use super::filter::{Filter, Packet};
 use super::link::{Link, Wire};
 
 /// The devices have the MTU of Ethernet.
@@ -31,6 +32,7 @@ pub(super) struct DelayLine {
 #[derive(Debug, Default)]
 struct Wires {
     by_ends: HashMap<(Ipv4Addr, Ipv4Addr), Wire>,
+    filter: Option<Filter>,
     dropped: u64,
     /// Why the thread has stopped.
     failure: Option<anyhow::Error>,
@@ -59,6 +61,10 @@ impl DelayLine {
 
     pub(super) fn set(&self, from: Ipv4Addr, to: Ipv4Addr, link: Link) {
         lock(&self.wires).by_ends.entry((from, to)).or_default().link = link;
+    }
+
+    pub(super) fn set_filter(&self, filter: Option<Filter>) {
+        lock(&self.wires).filter = filter;
     }
 
     pub(super) fn dropped(&self) -> Result<u64> {
@@ -125,11 +131,16 @@ impl Carrier {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error).context("cannot read a packet"),
             };
-            let Some((from, to)) = ends(packet) else { continue };
+            let Some(head) = Packet::parse(packet) else { continue };
+            let (from, to) = (*head.from.ip(), *head.to.ip());
             let Some(receiver) = self.devices.iter().position(|(own, _)| own.contains(&to)) else {
                 continue;
             };
             let mut wires = lock(&self.wires);
+            if wires.filter.as_mut().is_some_and(|Filter(drops)| drops(&head)) {
+                wires.dropped += 1;
+                continue;
+            }
             let wire = wires.by_ends.entry((from, to)).or_default();
             match wire.send(Instant::now(), packet.len(), &mut rand::rng()) {
                 Some(arrival) => {
@@ -141,11 +152,4 @@ impl Carrier {
         }
         Ok(())
     }
-}
-
-/// The source and destination of an IPv4 packet. Hosts also send IPv6, to look for routers. Source: RFC 791, 3.1.
-fn ends(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
-    let address = |at: usize| Some(Ipv4Addr::from(*packet.get(at..)?.first_chunk::<4>()?));
-    let ends = (address(12)?, address(16)?);
-    (packet[0] >> 4 == 4).then_some(ends)
 }

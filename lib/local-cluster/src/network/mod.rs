@@ -10,6 +10,7 @@
 //! delay. No packet can leave the namespaces. They have no names, so they end with their last process.
 
 mod delay_line;
+mod filter;
 mod link;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use tappers::{Interface, Tun};
 
 use self::delay_line::DelayLine;
+pub use self::filter::{Filter, Packet};
 pub use self::link::Link;
 use crate::run;
 
@@ -108,6 +110,11 @@ impl Network {
     /// Replaces one direction of one link. Packets in flight arrive as they would have.
     pub fn set_link(&self, from: Ipv4Addr, to: Ipv4Addr, link: Link) {
         self.line.set(from, to, link);
+    }
+
+    /// Replaces the firewall.
+    pub fn set_filter(&self, filter: Option<Filter>) {
+        self.line.set_filter(filter);
     }
 
     /// How many packets the links have dropped. Fails if the delay line has stopped.

@@ -1,5 +1,5 @@
-//! The verdicts of the [lifecycle checks](crate::lifecycle). These look at the live cluster, so a history holds only
-//! their results: the number of items examined as coverage, and each violation as a remark.
+//! The verdicts of the checks of [`crate::lifecycle`] and [`crate::partial`]. These look at the live cluster, so a history
+//! holds only their results: the number of items examined as coverage, and each violation as a remark.
 
 use super::verdict::{Finding, Findings, Verdict};
 use crate::history::{History, Record};
@@ -9,25 +9,30 @@ use crate::lifecycle::Check;
 pub(crate) const EXAMINED: &str = "examined/";
 
 /// The text of the remark for a violation.
-pub(crate) fn remark(check: Check, what: &str) -> String {
-    format!("{}: {what}", check.name())
+pub(crate) fn remark(check: &str, what: &str) -> String {
+    format!("{check}: {what}")
+}
+
+fn checks() -> impl Iterator<Item = &'static str> {
+    Check::ALL
+        .iter()
+        .map(|check| check.name())
+        .chain(crate::partial::CHECKS)
 }
 
 /// Whether a remark is reported through one of these verdicts.
 pub(super) fn is_violation(text: &str) -> bool {
-    Check::ALL.iter().any(|check| text.starts_with(&remark(*check, "")))
+    checks().any(|check| text.starts_with(&remark(check, "")))
 }
 
-/// None for a run without the operator.
+/// Only of the checks that the run had.
 pub(super) fn verdicts(history: &History) -> impl Iterator<Item = Verdict> {
-    Check::ALL.iter().filter_map(|check| {
+    checks().filter_map(|check| {
         let (mut examined, mut findings) = (None, Findings::default());
-        let prefix = remark(*check, "");
+        let prefix = remark(check, "");
         for (index, record) in history.records.iter().enumerate() {
             match record {
-                Record::Coverage(it) if it.name.strip_prefix(EXAMINED) == Some(check.name()) => {
-                    examined = Some(it.count)
-                }
+                Record::Coverage(it) if it.name.strip_prefix(EXAMINED) == Some(check) => examined = Some(it.count),
                 Record::Remark(it) => {
                     if let Some(what) = it.text.strip_prefix(&prefix) {
                         findings.violated(what.to_owned(), [index + 1]);
@@ -41,7 +46,7 @@ pub(super) fn verdicts(history: &History) -> impl Iterator<Item = Verdict> {
             (finding, _) => finding,
         };
         Some(Verdict {
-            check: check.name().to_owned(),
+            check: check.to_owned(),
             finding,
         })
     })
