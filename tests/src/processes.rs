@@ -9,6 +9,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::cluster::PATIENCE;
+use crate::node::Node;
+use crate::wait::wait_until;
+
 /// Raises this process's limit of open files, often 1024, to the hard limit and returns that.
 pub fn raise_open_files() -> Result<u64> {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
@@ -23,6 +27,25 @@ const TICKS_PER_SECOND: f64 = 100.0;
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     let raw = i32::try_from(pid).with_context(|| format!("{pid} is not a process id"))?;
     kill(Pid::from_raw(raw), signal).with_context(|| format!("cannot send {signal} to process {pid}"))
+}
+
+/// Holds the threads whose names begin with `prefix` in their next system call, until the result is dropped.
+pub fn freeze_threads(node: &Node, prefix: &str) -> Result<Node> {
+    let mut arguments = vec!["--inject=all:delay_enter=600s".to_owned()];
+    let mut threads = 0;
+    for thread in std::fs::read_dir(format!("/proc/{}/task", node.pid().context("it has exited")?))?.flatten() {
+        if std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.starts_with(prefix)) {
+            arguments.push(format!("--attach={}", thread.file_name().display()));
+            threads += 1;
+        }
+    }
+    let mut tracer = Node::new("strace", "strace", arguments, node.log().with_extension("strace"));
+    tracer.start()?;
+    // It reports each thread, also one that has exited meanwhile.
+    wait_until("the threads are held", PATIENCE, || {
+        Ok(tracer.log_text().matches("attach").count() >= threads.max(1))
+    })?;
+    Ok(tracer)
 }
 
 /// Whether the process exists and is not merely waiting to be reaped.

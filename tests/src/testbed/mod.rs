@@ -134,6 +134,15 @@ impl Testbed {
         self.disks[member].set_sync_time(time);
     }
 
+    /// Makes a host drop the incoming packets that match one of these nftables expressions, and no others.
+    pub fn set_firewall(&self, host: Host, matches: &[String]) -> Result<()> {
+        let rules: String = matches.iter().map(|it| format!("{it} drop\n")).collect();
+        let script =
+            format!("flush ruleset\ntable ip t {{\nchain c {{\ntype filter hook input priority 0\n{rules}}}\n}}\n");
+        let apply = || local_cluster::run("nft", &["--file=-"], &script).map(drop);
+        self.namespace(host)?.within(apply)?
+    }
+
     /// How many packets the links have dropped.
     pub fn dropped_packets(&self) -> Result<u64> {
         self.network.dropped_packets()

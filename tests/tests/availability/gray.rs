@@ -2,11 +2,13 @@
 
 use std::io::Write;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Builder, Cluster, binary};
 use cluster_tests::containers::{Stage, shell_task};
-use cluster_tests::subscriber::{Subscriber, framework_info};
+use cluster_tests::framework::{Framework, Library};
+use cluster_tests::subscriber::{Subscriber, framework_info, subscribe_call};
 use cluster_tests::testbed::{Conditions, Host};
 use cluster_tests::wait::wait_for_slowly;
 use cluster_tests::{http, master};
@@ -18,14 +20,8 @@ fn fleet() -> Builder {
     Cluster::builder().agents(3).under(Conditions::default())
 }
 
-/// Makes a master's host drop the incoming packets that match one of these nftables expressions, and no others.
 fn block(cluster: &Cluster, index: usize, matches: &[String]) -> Result<()> {
-    let rules: String = matches.iter().map(|it| format!("{it} drop\n")).collect();
-    let script =
-        format!("flush ruleset\ntable ip t {{\nchain c {{\ntype filter hook input priority 0\n{rules}}}\n}}\n");
-    let host = cluster.testbed().namespace(Host::member(index))?;
-    host.within(|| local_cluster::run("nft", &["--file=-"], &script))?
-        .map(drop)
+    cluster.testbed().set_firewall(Host::member(index), matches)
 }
 
 fn from_agents() -> String {
@@ -130,6 +126,84 @@ fn a_leader_hands_over_if_its_zookeeper_port_is_unreachable() -> Result<()> {
         "cannot connect to its ZooKeeper port",
         |cluster, leader| format!("tcp dport {}", cluster.zk_port(leader)),
     )?;
+    cluster.passed()
+}
+
+/// Returns the leader and a follower.
+fn cut_off_frameworks(cluster: &mut Cluster) -> Result<(usize, usize)> {
+    let leader = cluster.wait_for_leader()?;
+    block(cluster, leader, &[format!("ip saddr {}", Host::Clients.ip())])?;
+    Ok((leader, (leader + 1) % 3))
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn frameworks_of_the_v1_api_that_cannot_reach_the_leader_are_forwarded_without_an_election() -> Result<()> {
+    let mut cluster = fleet().start()?;
+    let (leader, follower) = cut_off_frameworks(&mut cluster)?;
+    launches(&cluster)?;
+
+    let (port, info) = (cluster.port(follower), framework_info("unmodified"));
+    ensure!(http::post_json(port, "/api/v1/scheduler", &subscribe_call(&info), &[])?.status == 307);
+    let scheduler = wait_for_slowly("a retry is forwarded", LIMIT, || {
+        Subscriber::open(port, &info).map(Some)
+    })?;
+    let (position, offer) = scheduler.wait_for_offer(0)?;
+    let mut task = shell_task("forwarded", "true");
+    task["agent_id"] = offer["agent_id"].clone();
+    scheduler.launch(&offer, &json!([task]))?;
+    scheduler.follow("forwarded", "TASK_FINISHED", position)?;
+    until_metric(&cluster, follower, "system/host_warnings", 1.0)?;
+    scheduler.close();
+    until_metric(&cluster, follower, "system/host_warnings", 0.0)?;
+    block(&cluster, leader, &[])?;
+    ensure!(cluster.wait_for_leader()? == leader);
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE and TUN"]
+fn a_job_that_reaches_the_leader_is_redirected_however_often_it_runs() -> Result<()> {
+    let mut cluster = fleet().agents(0).start()?;
+    let (leader, info) = (cluster.wait_for_leader()?, framework_info("job"));
+    let (follower, began) = (cluster.port((leader + 1) % 3), Instant::now());
+    wait_for_slowly("its runs could pass for retries", LIMIT, || {
+        let status = http::post_json(follower, "/api/v1/scheduler", &subscribe_call(&info), &[]).map(|it| it.status);
+        Subscriber::open(cluster.port(leader), &info)?;
+        Ok((!matches!(status, Ok(307)) || began.elapsed().as_secs() > 5).then_some(status))
+    })?
+    .map(|status| assert_eq!(status, 307))?;
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN, nftables and Go"]
+fn a_leader_hands_over_if_it_is_cut_off_from_a_driver_with_tasks() -> Result<()> {
+    let mut cluster = fleet().detection().start()?;
+    let options = [
+        "--long=2",
+        "--agents=2",
+        "--shorts",
+        &format!("--ip={}", Host::Clients.ip()),
+    ];
+    let mut framework = Framework::start_on(
+        Library::MesosGo("v0"),
+        &cluster,
+        &cluster.directory(),
+        "driver",
+        &options,
+    )?;
+    framework.wait_for_running(2)?;
+    let position = framework.journal()?.len();
+    let (old, follower) = cut_off_frameworks(&mut cluster)?;
+    until_metric(&cluster, follower, "raft/health/drivers_unreachable/findings", 1.0)?;
+    wait_for_slowly("the driver moves", LIMIT, || {
+        framework.wait_for_subscription(position).map(Some)
+    })?;
+    framework.wait_for_progress(3)?;
+    block(&cluster, old, &[])?;
+    eventually(&cluster, &["status"], 0, "")?;
+    framework.check_long()?;
     cluster.passed()
 }
 

@@ -1,10 +1,12 @@
 //! The unmodified agent of Apache Mesos 1.11.0. `tests/apache/` says how it is started, and what it cannot do.
 
 use anyhow::{Result, ensure};
-use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::cluster::{Builder, Cluster, PATIENCE};
 use cluster_tests::framework::{Framework, client, scripts};
 use cluster_tests::journal::wait_for_starts;
+use cluster_tests::node::Node;
 use cluster_tests::subscriber::Subscriber;
+use cluster_tests::testbed::{Conditions, Host};
 use cluster_tests::wait::wait_until;
 use cluster_tests::{failover, http, master};
 use serde_json::{Value, json};
@@ -14,9 +16,19 @@ use super::reservations::{
 };
 
 fn start() -> Result<Cluster> {
-    let mut cluster = Cluster::builder().agents(1).detection().own_timers().lay_out()?;
-    let folder = cluster.folder().to_owned();
-    let agent = &mut cluster.agents[0];
+    start_with(Cluster::builder().agents(1).own_timers())
+}
+
+fn start_with(builder: Builder) -> Result<Cluster> {
+    let mut cluster = builder.detection().lay_out()?;
+    cluster.agents.iter_mut().try_for_each(make_apache)?;
+    cluster.start()?;
+    ensure!(master::operator(cluster.leader_port()?, "GET_AGENTS")?["agents"][0]["version"] == "1.11.0");
+    Ok(cluster)
+}
+
+fn make_apache(agent: &mut Node) -> Result<()> {
+    let folder = agent.log().with_extension("files");
     agent.set_program(concat!(env!("CARGO_MANIFEST_DIR"), "/apache/mesos.py"));
     let library = client("MESORAFT_LIBMESOS", "apache/libmesos.so")?;
     agent.set_env("MESORAFT_LIBMESOS", &library.display().to_string());
@@ -37,9 +49,7 @@ fn start() -> Result<Cluster> {
     ] {
         agent.set_flag(flag, &folder.join(flag).display().to_string());
     }
-    cluster.start()?;
-    ensure!(master::operator(cluster.leader_port()?, "GET_AGENTS")?["agents"][0]["version"] == "1.11.0");
-    Ok(cluster)
+    Ok(())
 }
 
 /// Applies an operation to an offer of `consumed`, as a framework that then disconnects.
@@ -107,5 +117,22 @@ fn its_tasks_and_operations_survive_failovers() -> Result<()> {
         Ok(status["health"]["service"]["agents"]["responding"] == 1)
     })?;
     ensure!(cluster.agents[0].is_running(), "the agent has exited");
+    cluster.passed()
+}
+
+#[test]
+#[ignore = "needs root, FUSE, TUN, nftables and Apache's libmesos"]
+fn a_leader_hands_over_if_its_large_packets_do_not_reach_them() -> Result<()> {
+    let mut cluster = start_with(Cluster::builder().agents(3).under(Conditions::default()))?;
+    let old = cluster.wait_for_leader()?;
+    let rule = format!("ip saddr {} ip length > 1400", Host::member(old).ip());
+    cluster.testbed().set_firewall(Host::Agents, &[rule])?;
+    wait_until("it hands over", PATIENCE, || Ok(cluster.wait_for_leader()? != old))?;
+    cluster.wait_for_agents(3)?;
+    ensure!(
+        cluster.masters[old]
+            .log_text()
+            .contains("cannot exchange messages with most agents")
+    );
     cluster.passed()
 }

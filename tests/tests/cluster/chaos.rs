@@ -2,6 +2,7 @@
 //! leading master, and what it says when it is asked for nonsense.
 
 mod lifecycle;
+mod partial;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

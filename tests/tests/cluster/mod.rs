@@ -30,6 +30,7 @@ mod reservations;
 mod scheduler_api;
 mod snapshot;
 mod stalled_log;
+mod stalls;
 mod stuck;
 mod zk_commands;
 mod zk_store;

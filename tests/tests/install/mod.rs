@@ -102,6 +102,10 @@ fn restarts_keep_tasks(server: &Server, reinstall: &str) -> Result<()> {
          systemctl restart mesoraft-agent"
     );
     task_survives(server, &upgrade)?;
+    let watchdog = r"agent=$(systemctl show --value -p MainPID mesoraft-agent); kill -STOP $agent
+        tail --pid=$agent -f /dev/null
+        test $(systemctl show --value -p NRestarts mesoraft-master) = 0";
+    task_survives(server, watchdog)?;
     server.run(
         r"systemctl stop mesoraft-agent
         printf '[Service]\nEnvironmentFile=/etc/mesoraft/agent\nExecStart=mesoraft agent\n' > /etc/systemd/system/mesoraft-agent.service

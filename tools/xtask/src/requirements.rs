@@ -56,6 +56,7 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
         mesos_go::build,
         &[
             "authentication::",
+            "availability::gray::",
             "impostors::",
             "mesos_go::",
             "relays::",

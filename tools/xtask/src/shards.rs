@@ -17,6 +17,7 @@ const SHARDS: [&[&str]; 6] = [
     &[
         "availability::",
         "clients::toil::",
+        "cluster::chaos::partial::",
         "cluster::zk_commands::",
         "endurance::",
         "relays::",

@@ -14,6 +14,8 @@ const PROFILE: &str = "simulation";
 const SEEDS: &[&str] = &["--seed=2001", "--seeds=300", "--minutes=1"];
 /// The same with real agents and an operator.
 const LIFECYCLE_SEEDS: &[&str] = &["--seed=1000000", "--seeds=600", "--minutes=1"];
+/// The same with partial failures.
+const PARTIAL_SEEDS: &[&str] = &["--seed=1000000000", "--seeds=300", "--minutes=1"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "snapshot-not-synced",
@@ -47,6 +49,11 @@ const CHEAP_BUGS: &[&str] = &[
     "agent-kill-ignored",
     "agent-process-left",
     "agent-task-restarted",
+    "partial-leader-stays",
+    "partial-no-forwarding",
+    "partial-small-probes",
+    "partial-blind-status",
+    "partial-hasty-handover",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.
@@ -68,7 +75,7 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
     let mut results = Vec::new();
     if parts.contains(&Part::Fixed) {
         results.push(shell::succeeds(&mut cargo("test"))?);
-        for seeds in [SEEDS, LIFECYCLE_SEEDS] {
+        for seeds in [SEEDS, LIFECYCLE_SEEDS, PARTIAL_SEEDS] {
             results.push(shell::succeeds(simulator().arg("many").args(seeds))?);
         }
     }

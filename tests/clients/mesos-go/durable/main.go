@@ -18,6 +18,7 @@ import (
 
 type options struct {
 	api, masters, events, pids, name string
+	ip                               string
 	long, agents                     int
 	shorts                           bool
 	failoverTimeout                  float64
@@ -31,6 +32,7 @@ func main() {
 	flag.StringVar(&o.events, "events", "", "the journal")
 	flag.StringVar(&o.pids, "pids", "", "folder in which each start of a task leaves a file")
 	flag.StringVar(&o.name, "name", "durable", "name of the framework")
+	flag.StringVar(&o.ip, "ip", "127.0.0.1", "address of the driver (v0)")
 	flag.IntVar(&o.long, "long", 0, "long tasks to keep running")
 	flag.IntVar(&o.agents, "agents", 3, "agents to spread the long tasks over")
 	flag.BoolVar(&o.shorts, "shorts", false, "keep a stream of short tasks going")

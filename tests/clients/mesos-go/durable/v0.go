@@ -32,13 +32,12 @@ func startV0(f *framework) (master, error) {
 	if f.id != "" {
 		info.Id = util.NewFrameworkID(f.id)
 	}
-	loopback := net.IPv4(127, 0, 0, 1)
 	config := sched.DriverConfig{
 		Scheduler:        v0,
 		Framework:        info,
 		Master:           f.options.masters,
-		HostnameOverride: loopback.String(),
-		BindingAddress:   loopback,
+		HostnameOverride: f.options.ip,
+		BindingAddress:   net.ParseIP(f.options.ip),
 		NewDetector: func() (detector.Master, error) {
 			if strings.HasPrefix(f.options.masters, "zk://") {
 				return detector.New(f.options.masters)

@@ -167,7 +167,12 @@ fn an_agent_with_a_full_disk_is_not_offered_until_it_has_space() -> Result<()> {
         stage.agent_id()?;
         sh(work_dir, "cat /dev/zero > foreign 2> /dev/null || true")?;
         stage.scheduler.wait_for_type("RESCIND", 0)?;
-        ensure!(says(stage, &["status"], warning)? && says(stage, &["status"], "1 of 1 masters healthy, 1 needed")?);
+        wait_until("the cluster is degraded, since it has no other agent", PATIENCE, || {
+            let output = mesoraft(stage, &["status"])?.output()?;
+            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+            let expected = [warning, "no agent can start tasks", "1 of 1 masters healthy, 1 needed"];
+            Ok(output.status.code() == Some(1) && expected.iter().all(|words| text.contains(words)))
+        })?;
         ensure!(says(stage, &["explain", "--role=apps"], "cannot start tasks")?);
         let metrics = http::get(stage.cluster.port(0), "/metrics/snapshot", PATIENCE)?.json()?;
         assert_eq!(
@@ -180,7 +185,6 @@ fn an_agent_with_a_full_disk_is_not_offered_until_it_has_space() -> Result<()> {
         sh(work_dir, "rm foreign")?;
         stage.launch(&[shell_task("next", "true")])?;
         stage.until("next", "TASK_FINISHED")?;
-        ensure!(!says(stage, &["status"], warning)?);
-        Ok(())
+        wait_until("it is healthy", PATIENCE, || Ok(!says(stage, &["status"], warning)?))
     })
 }

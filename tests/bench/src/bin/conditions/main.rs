@@ -3,6 +3,7 @@
 
 mod matrix;
 mod measure;
+mod partial;
 mod system;
 
 use std::sync::{Mutex, PoisonError};
@@ -17,6 +18,7 @@ use clap::{Parser, ValueEnum};
 
 use self::matrix::{LIMPS, STEADY, Steady};
 use self::measure::Trials;
+use self::partial::PARTIALS;
 use self::system::Kind;
 
 /// Within this time a limping leader is to be replaced.
@@ -61,6 +63,7 @@ enum Part {
 fn condition_names() -> PossibleValuesParser {
     let steady = STEADY.iter().map(|it| (it.name, it.what));
     let all = steady.chain(LIMPS.iter().map(|it| (it.name, it.what)));
+    let all = all.chain(PARTIALS.iter().map(|it| (it.name, it.what)));
     PossibleValuesParser::new(all.map(|(name, what)| PossibleValue::new(name).help(what)))
 }
 
@@ -76,7 +79,10 @@ fn main() -> Result<()> {
         match part {
             Part::Writes => run.writes(),
             Part::Failover => run.failover(),
-            Part::Limping => run.limping(),
+            Part::Limping => {
+                run.limping();
+                run.partial()?;
+            }
             Part::Steady => run.steady(),
         }
     }
@@ -158,6 +164,21 @@ impl Run<'_> {
         }
         table
             .print("milliseconds: until another leader has acknowledged a write (p50 / max); a write afterwards (p50)");
+    }
+
+    fn partial(&mut self) -> Result<()> {
+        let mut table = Table::new(&["the leader", "a task has run after", "goal"]);
+        for (name, fault) in self.chosen(PARTIALS, |it| it.name) {
+            let trials = fault.measure(self.arguments.trials.into())?;
+            table.row([
+                fault.what.to_owned(),
+                times(&trials),
+                fault.goal.as_millis().to_string(),
+            ]);
+            self.judge(name, "a task has run", Some(&trials), fault.goal);
+        }
+        table.print("milliseconds: from the fault to the end of a new task (p50 / max)");
+        Ok(())
     }
 
     fn steady(&mut self) {

@@ -46,7 +46,7 @@ pub(crate) struct Trials {
 }
 
 impl Trials {
-    fn record(&mut self, time: Option<Duration>) {
+    pub(crate) fn record(&mut self, time: Option<Duration>) {
         match time {
             Some(time) => self.times.record(time),
             None => self.never += 1,

@@ -1,0 +1,54 @@
+//! `mesoraft chaos run --partial`.
+
+use anyhow::{Result, ensure};
+
+use super::{RUN, chaos_with, expect, said};
+
+fn run(bug: Option<&str>, flags: &[&str], code: i32, words: &[&str]) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let work = format!("--work_dir={}", folder.path().display());
+    let arguments = [&["run", "--seconds=1", &work], flags].concat();
+    let output = chaos_with(bug.map(|it| ("MESORAFT_PLANTED_BUG", it)).as_slice(), &arguments, RUN)?;
+    let said = said(&output);
+    let is_expected = output.status.code() == Some(code) && words.iter().all(|it| said.contains(it));
+    ensure!(
+        is_expected,
+        "{}: see {}: {said}",
+        output.status,
+        folder.keep().display()
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root, ip and TUN"]
+fn launches_resume_under_every_kind_of_partial_failure() -> Result<()> {
+    run(
+        None,
+        &["--partial", "--seed=1"],
+        0,
+        &["inodes 1", "partial-launches-resume"],
+    )
+}
+
+#[test]
+#[ignore = "needs root, ip and TUN"]
+fn both_checks_fail_if_masters_do_not_notice_that_large_packets_are_dropped() -> Result<()> {
+    // The seed chooses the links between the leader and the other masters.
+    let words = [
+        "partial-launches-resume: large-packets",
+        "partial-status-tells: large-packets",
+    ];
+    run(
+        Some("partial-small-probes"),
+        &["--partial=large-packets", "--seed=5"],
+        1,
+        &words,
+    )
+}
+
+#[test]
+fn an_unknown_kind_and_flags_of_other_faults_are_rejected() -> Result<()> {
+    expect(&["run", "--partial=mtu"], 2, &["'mtu'", "large-packets"])?;
+    expect(&["run", "--partial", "--faults=kill"], 2, &["--faults"])
+}
