@@ -33,6 +33,12 @@ groups:
         labels: { severity: page }
         annotations: { summary: "Master {{ $labels.peer }} is stuck, or cut off from clients or agents; run mesoraft status." }
 
+      - alert: MesoraftHostWarning
+        expr: mesoraft_system_host_warnings > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations: { summary: "{{ $labels.instance }} reports stalled DNS, logs or files, or a forwarded framework; run mesoraft status." }
+
       - alert: MesoraftLogLinesDropped
         expr: increase(mesoraft_logging_dropped_lines_total[10m]) > 0
         labels: { severity: ticket }
