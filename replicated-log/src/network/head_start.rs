@@ -28,6 +28,7 @@ struct Grant {
     /// The voter's last entry, if this replica has the same one; until entries are sent to the voter.
     shared: Option<LogId>,
     is_heartbeat_answered: bool,
+    is_probe_answered: bool,
     /// When a request was last answered in the voter's place.
     answered_at: Option<Instant>,
 }
@@ -42,6 +43,7 @@ impl HeadStart {
             term,
             shared: shared.filter(|shared| shared.leader_id.term < term),
             is_heartbeat_answered: false,
+            is_probe_answered: false,
             answered_at: None,
         };
         self.grants().insert(voter, grant);
@@ -77,7 +79,10 @@ impl HeadStart {
             .take()
             .filter(|_| grant.term == request.vote.leader_id.term)?;
         let sent = request.entries.iter().map(|entry| entry.log_id);
-        let matched = sent.take_while(|sent| sent.index <= shared.index).last()?;
+        // The first probe starts at the new term's first entry, and openraft sends nothing else until it has a reply.
+        let is_first = !std::mem::replace(&mut grant.is_probe_answered, true);
+        let previous = request.prev_log_id.filter(|previous| is_first && *previous == shared);
+        let matched = sent.take_while(|sent| sent.index <= shared.index).last().or(previous)?;
         (grant.shared, grant.answered_at) = (Some(shared), Some(Instant::now()));
         Some(matched)
     }
@@ -111,6 +116,17 @@ mod tests {
         tokio::time::advance(std::time::Duration::from_millis(100)).await;
         assert!(head_start.matched(3, &request(2, 4..=6)).is_some());
         assert_eq!(head_start.last_answer(), Some(Instant::now()));
+    }
+
+    #[test]
+    fn a_first_probe_is_answered_once_if_it_starts_behind_the_voters_last_entry() {
+        let head_start = HeadStart::default();
+        head_start.granted(3, 2, Some(log_id(1, 10)));
+        let answers = [(); 2].map(|()| head_start.matched(3, &request(2, 11..=11)));
+        assert_eq!(answers, [Some(log_id(1, 10)), None]);
+
+        head_start.granted(3, 2, Some(log_id(1, 9)));
+        assert_eq!(head_start.matched(3, &request(2, 11..=11)), None);
     }
 
     #[test]

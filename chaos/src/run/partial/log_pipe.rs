@@ -43,7 +43,7 @@ impl LogPipe {
             copying.spawn(copy(self.ends.clone()));
             return Ok(());
         }
-        // Opened anew, because the process's own end has to stay blocking.
+        // Reopened, because the process's own end has to stay blocking.
         let path = format!("/proc/self/fd/{}", self.writer.as_raw_fd());
         let mut end = File::options()
             .write(true)
