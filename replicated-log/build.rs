@@ -5,6 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(["protos/replicated_log.proto"], ["protos"])?;
     tonic_prost_build::configure()
         .bytes(".")
+        .codec_path("crate::network::checksummed::Codec")
         .btree_map(".")
         .compile_fds(descriptors)?;
     Ok(())

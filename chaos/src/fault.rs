@@ -2,6 +2,7 @@
 //!
 //! Must never inject anything itself; the two harnesses do, each in its own way.
 
+mod damage;
 mod partition;
 
 use std::fmt::{Display, Formatter};
@@ -9,6 +10,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::damage::FileDamage;
 pub use self::partition::PartialPartition;
 
 /// Where a fault can be injected.
@@ -59,7 +61,7 @@ faults! {
     KillAll = "kill-all", Both, "all masters are killed at once and restarted";
     Stop = "stop", Both, "a master is stopped (SIGTERM), transfers leadership if it leads, and is restarted";
     Pause = "pause", Both, "one master, or all, are paused (SIGSTOP) and resumed";
-    Wipe = "wipe", Both, "a master's directory is wiped and the member is replaced under a new id";
+    Wipe = "wipe", Both, "a master's directory is wiped, or replaced by an older copy";
     Partition = "partition", Both, "the masters are split into two groups, or one reaches only one other";
     PartitionOneWay = "partition-one-way", Both, "messages pass in one direction only, on one link or all links of a master";
     PartitionRing = "partition-ring", Both, "each master reaches only its neighbours in a ring or a chain";
@@ -85,7 +87,7 @@ faults! {
     DiskError = "disk-error", Both, "reads or writes of a master's disk fail";
     DiskFull = "disk-full", Both, "a master's disk is full for a while";
     DiskSlow = "disk-slow", Both, "the disk of one master, or of all, is slow or hangs";
-    Corrupt = "corrupt", Both, "a bit flips in a stopped master's files, or a file is truncated";
+    Corrupt = "corrupt", Both, "a master's file gets a flipped bit or a zeroed block, loses its end, or is deleted";
 }
 
 impl FaultKind {

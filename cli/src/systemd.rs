@@ -30,6 +30,17 @@ pub(crate) fn notify_ready() {
     }
 }
 
+/// Asks for another minute to start. After a restart in place it is the watchdog that needs this.
+pub(crate) fn notify_busy() {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
+    let message = "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000";
+    if let Err(error) = open(&name).and_then(|(socket, address)| socket.send_to_addr(message.as_bytes(), &address)) {
+        tracing::debug!(%error, "cannot notify systemd");
+    }
+}
+
 /// The socket is kept, so that notifications need no free file descriptor, and not connected, so that systemd can restart.
 fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
     let address = match name.as_bytes().strip_prefix(b"@") {

@@ -61,6 +61,22 @@ groups:
         labels: { severity: page }
         annotations: { summary: "A sync on master {{ $labels.instance }} takes {{ $value }} s." }
 
+      - alert: MesoraftDataDamaged
+        expr: mesoraft_raft_health_findings{kind="damaged"} > 0
+        for: 5m
+        labels: { severity: page }
+        annotations: { summary: "{{ $labels.instance }} reports a master whose repair does not finish; run mesoraft status." }
+
+      - alert: MesoraftStateDisputed
+        expr: mesoraft_raft_health_findings{kind="state_disputed"} > 0
+        labels: { severity: page }
+        annotations: { summary: "{{ $labels.instance }} reports that the masters' states differ, and none has a majority." }
+
+      - alert: MesoraftDataRepaired
+        expr: mesoraft_raft_recent_repairs > 0
+        labels: { severity: ticket }
+        annotations: { summary: "Master {{ $labels.instance }} has repaired its data within the last day." }
+
       - alert: MesoraftCertificateDefect
         expr: mesoraft_tls_certificate_defects > 0
         labels: { severity: page }

@@ -29,6 +29,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 /// For how long a change may take: longer than the leader itself waits, so that it is the leader who says what happened.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for a scrub: enough to read and rewrite several GB.
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(900);
 /// For how long a leader is looked for: an election or two.
 const FIND_PATIENCE: Duration = Duration::from_secs(8);
 /// For how long the new leader of a transfer may take until it says that it leads.
@@ -97,6 +99,7 @@ impl Members {
 struct Leader {
     address: String,
     members: Members,
+    spares: Vec<NodeId>,
 }
 
 impl Leader {
@@ -131,6 +134,7 @@ impl Leader {
         members.sort_by_key(|member| member.node_id);
         Leader {
             address,
+            spares: status.spares,
             members: Members {
                 cluster_id: status.cluster_id.unwrap_or_default(),
                 term: status.term,
@@ -161,6 +165,28 @@ impl Admin {
     /// Who is a member, as the leader sees it.
     pub async fn members(&self) -> Result<Members, AdminError> {
         Ok(self.find_leader().await?.members)
+    }
+
+    /// The same, and the learners that may replace a dead voter.
+    pub async fn members_and_spares(&self) -> Result<(Members, Vec<NodeId>), AdminError> {
+        self.find_leader().await.map(|leader| (leader.members, leader.spares))
+    }
+
+    /// Makes the member at this address check its files now. Returns the damage that it has repaired.
+    ///
+    /// Errors: the damage that remains, or why nothing is known.
+    pub async fn scrub(&self, address: &str) -> Result<Vec<String>, String> {
+        // A frozen member must not take the whole timeout.
+        self.ask(vec![address.to_owned()])
+            .await
+            .into_iter()
+            .try_for_each(|(_, answer)| answer.map(drop))?;
+        match tokio::time::timeout(SCRUB_TIMEOUT, self.client(address)?.scrub(proto::ScrubRequest {})).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner().repaired),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err("its release cannot scrub".into()),
+            Ok(Err(status)) => Err(reason(&status)),
+            Err(_) => Err(format!("no response within {SCRUB_TIMEOUT:?}")),
+        }
     }
 
     /// Adds a node that receives the log without voting; `address` is its `host:port`. Adding it again does nothing.

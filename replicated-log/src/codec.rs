@@ -6,7 +6,7 @@
 //! kind 1 commands    origin u64 | group u64 | count u32 | count × (length u32 | bytes)
 //! kind 2 membership  postcard
 //! ```
-//! Integrity is the container's matter (a checksum on disk, TCP and HTTP/2 between peers); decoding is total: any
+//! Encoding verifies the commands' checksum; records and messages then protect the bytes with their own. Decoding is total: any
 //! bytes give an entry or an error, never a panic and never an allocation larger than the input.
 
 use bytes::{Buf, BufMut, Bytes};
@@ -32,6 +32,8 @@ pub(crate) enum CodecError {
     Trailing(usize),
     #[error("membership: {0}")]
     Membership(String),
+    #[error("entry {0} has changed in memory: its checksum is wrong")]
+    Checksum(u64),
 }
 
 /// Appends the byte form of `entry` to `out`.
@@ -46,9 +48,13 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Codec
             out.put_u64_le(group.origin);
             out.put_u64_le(group.group);
             out.put_u32_le(length(group.commands().len()));
+            let start = out.len();
             for command in group.commands().iter() {
                 out.put_u32_le(length(command.len()));
                 out.put_slice(command);
+            }
+            if crc32fast::hash(&out[start..]) != group.checksum {
+                return Err(CodecError::Checksum(entry.log_id.index));
             }
         }
         EntryPayload::Membership(membership) => {
@@ -58,6 +64,16 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Codec
         }
     }
     Ok(())
+}
+
+/// Of the commands as they are encoded.
+pub(crate) fn checksum_of(commands: &[Bytes]) -> u32 {
+    let mut checksum = crc32fast::Hasher::new();
+    for command in commands {
+        checksum.update(&length(command.len()).to_le_bytes());
+        checksum.update(command);
+    }
+    checksum.finalize()
 }
 
 fn length(count: usize) -> u32 {
@@ -95,6 +111,7 @@ fn decode_group(input: &mut Bytes, total: usize) -> Result<CommandGroup, CodecEr
     let count = input.get_u32_le() as usize;
     // Each command takes four bytes at least, so a forged count cannot reserve more than the input's size.
     need(input, count.saturating_mul(4), total)?;
+    let checksum = crc32fast::hash(input);
     let mut commands = Vec::with_capacity(count);
     for _ in 0..count {
         need(input, 4, total)?;
@@ -102,7 +119,7 @@ fn decode_group(input: &mut Bytes, total: usize) -> Result<CommandGroup, CodecEr
         need(input, bytes, total)?;
         commands.push(input.split_to(bytes));
     }
-    Ok(CommandGroup::new(origin, group, commands))
+    Ok(CommandGroup::with_checksum(origin, group, checksum, commands))
 }
 
 fn need(input: &Bytes, bytes: usize, total: usize) -> Result<(), CodecError> {

@@ -4,12 +4,9 @@
 use std::time::Duration;
 
 use seams::Peek;
-use tokio::sync::watch;
 
-use crate::config::Config;
-use crate::log::Raft;
-use crate::log_store::LogStore;
-use crate::status::Status;
+use crate::network::Lane;
+use crate::network::server::Context;
 
 /// Pause between two looks: a quarter second of full load is some ten MiB.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -21,12 +18,20 @@ const CALM_LOOKS: u32 = 8;
 const CALM_PART: u64 = 8;
 
 /// Asks for snapshots and purges for as long as this replica runs.
-pub(crate) async fn run(config: Config, raft: Raft, store: LogStore, status: watch::Receiver<Status>) {
+pub(crate) async fn run(context: Context) {
+    let Context {
+        config,
+        raft,
+        store,
+        status,
+        ..
+    } = &context;
     let mut asked_at = None;
     let mut purged_upto = 0;
     let (mut applied_before, mut calm_looks) = (None, 0);
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
+        release_purge(&context);
         let (snapshot, applied) = {
             let status = status.peek();
             (
@@ -61,6 +66,29 @@ pub(crate) async fn run(config: Config, raft: Raft, store: LogStore, status: wat
             if raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
+        }
+    }
+}
+
+/// openraft purges nothing that a replication stream still needs, and a member with a full or hung disk keeps its stream for ever.
+/// Closing the connection lets the purge proceed; the member gets a snapshot later.
+fn release_purge(context: &Context) {
+    let (config, status) = (&context.config, context.status.peek().clone());
+    let Some(snapshot) = status.snapshot.filter(|_| status.is_leader()) else {
+        return;
+    };
+    let by_bytes = context.store.index_of_youngest(config.bytes_kept.saturating_mul(2));
+    let by_count = snapshot
+        .index
+        .checked_sub(config.entries_kept.saturating_add(config.snapshot_every));
+    let limit = by_bytes.min(Some(snapshot.index)).max(by_count);
+    if status.purged.map(|purged| purged.index) >= limit {
+        return;
+    }
+    for (member, _) in status.matched.iter().filter(|(_, matched)| **matched < limit) {
+        if let Some(address) = context.peers.address_of(*member) {
+            tracing::debug!(member, "closing the connection of a member that holds back the purge");
+            context.peers.close(&address, Lane::Entries);
         }
     }
 }

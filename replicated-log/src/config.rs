@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::NodeId;
 use crate::error::ConfigError;
-use crate::log_store::MemoryStore;
+use crate::log_store::{MemoryStore, NodeRecord};
+use crate::repair::Repair;
 use crate::versions::Support;
 
 /// How fast the replicas notice that the leader is silent, at best.
@@ -94,7 +95,45 @@ pub struct Config {
     pub takeover_on_disconnect: bool,
 }
 
+/// The settings of [`crate::ReplicatedLog::start_with`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// Joins without asking for a vote.
+    pub is_learner: bool,
+    /// Joins as a learner that may replace a dead voter.
+    pub is_spare: bool,
+    /// The fault domain. A spare in the dead voter's is preferred.
+    pub zone: String,
+    /// While this replica leads: how long a voter may be dead before a spare replaces it. Default: 10 minutes.
+    pub replace_voter_after: Duration,
+    /// The first [description](crate::ReplicatedLog::describe), so that no survey misses it.
+    pub description: Option<String>,
+    /// Without it, a damaged or lost data directory is a [`crate::StartError`].
+    pub repair: Option<Repair>,
+}
+
+impl Default for StartOptions {
+    fn default() -> Self {
+        StartOptions {
+            is_learner: false,
+            is_spare: false,
+            zone: String::new(),
+            replace_voter_after: Duration::from_secs(600),
+            repair: None,
+            description: None,
+        }
+    }
+}
+
 impl Config {
+    pub(crate) fn node(&self) -> NodeRecord {
+        NodeRecord {
+            node_id: self.node_id,
+            cluster_name: self.cluster_name.clone(),
+        }
+    }
+
     /// A replica of a new or existing cluster with the default values.
     pub fn new(node_id: NodeId, cluster_name: impl Into<String>, listen: SocketAddr) -> Self {
         Config {

@@ -23,6 +23,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn view(&self) -> View;
     fn install(&mut self, upto: LogPosition, view: View);
     fn version(&self) -> u32;
+    fn state_hash(&self) -> Option<u128>;
     fn format(&self) -> ViewFormat;
 }
 
@@ -59,6 +60,10 @@ impl<S: StateMachine> AnyMachine for Typed<S> {
 
     fn version(&self) -> u32 {
         self.0.version()
+    }
+
+    fn state_hash(&self) -> Option<u128> {
+        self.0.state_hash()
     }
 
     fn format(&self) -> ViewFormat {

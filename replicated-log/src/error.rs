@@ -57,8 +57,9 @@ pub enum StartError {
     },
     /// The data directory is damaged.
     #[error(
-        "data directory {directory} is damaged: {reason}. Do not repair it: remove member {node_id} from the cluster, \
-         empty the directory, and add the member again under a new id"
+        "data directory {directory} is damaged: {reason}. Do not edit it. If other members work, remove member \
+         {node_id} from the cluster, empty the directory, and add the member again under a new id; otherwise restore a \
+         backup, or what `mesoraft snapshot save --work_dir --salvage` can read"
     )]
     Damaged {
         /// The directory.

@@ -135,6 +135,7 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
         Arc::clone(&snapshots),
         crate::Counters::default(),
         crate::versions::Versions::default(),
+        Default::default(),
     );
     let options = openraft::Config {
         enable_elect: false,

@@ -3,7 +3,7 @@
 //! A replica with data belongs to the cluster its data names and asks nobody. One without asks first:
 //!
 //! 1. Every member of `initial_members` asks all the others who they are. A member that finds a cluster at work which
-//!    counts it among its voters has lost its data: it refuses to start, because whatever it promised is forgotten. The
+//!    counts it among its voters has lost its data: it needs a `repair`, because whatever it promised is forgotten. The
 //!    others may have been replaced since, by members at addresses that this one does not know; but these call it, and
 //!    are asked then.
 //! 2. The member with the lowest id founds. It needs an answer from *all* others, each saying that it is new; a
@@ -33,6 +33,7 @@ pub(crate) use self::joining::LAG_MAX;
 use crate::NodeId;
 use crate::counters::{Cause, Event};
 use crate::error::StartError;
+use crate::integrity::quarantine::Quarantine;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::network::proto::IdentifyReply;
 use crate::network::server::Context;
@@ -92,12 +93,30 @@ pub(crate) async fn settle(
     Ok(())
 }
 
+/// Lets the next start recover a member whose directory is lost.
+pub(crate) async fn prepare_recovery(context: &Context, error: &StartError) {
+    let config = &context.config;
+    let StartError::LostDirectory { peer, .. } = error else {
+        return;
+    };
+    // An operator who restores a backup does not want the data of a former cluster that still runs.
+    if let Some(address) = config
+        .initial_members
+        .get(peer)
+        .filter(|_| !config.founding_terms.is_empty())
+    {
+        let reply = context.peers.identify(address, ASK_TIMEOUT).await;
+        if !reply.is_ok_and(|reply| reply.founding_terms == config.founding_terms) {
+            return;
+        }
+    }
+    Quarantine::Empty("its data directory is empty".into())
+        .store(context)
+        .await;
+}
+
 fn directory(context: &Context) -> String {
-    context
-        .config
-        .data_dir
-        .as_ref()
-        .map_or("(memory)".into(), |directory| directory.display().to_string())
+    context.peers.guard().data().to_string()
 }
 
 fn storage_error(context: &Context, source: std::io::Error) -> StartError {
@@ -146,6 +165,7 @@ impl Founding {
         running.spawn(stop.clone().run_until_cancelled_owned(async move {
             if let Err(error) = self.run().await {
                 tracing::error!(node_id = self.context.config.node_id, %error, "cluster bootstrap failed");
+                prepare_recovery(&self.context, &error).await;
                 self.context.store.fail(error.to_string());
             }
         }));
@@ -312,7 +332,7 @@ impl Founding {
         let node_id = self.context.config.node_id;
         let cluster_id = cluster_id.to_owned();
         // A peer that has voted but holds no membership yet is in the first election, before which all had the id.
-        if reply.voters.is_empty() || reply.voters.contains_key(&node_id) {
+        if reply.voters.is_empty() || reply.voters.contains_key(&node_id) || reply.learners.contains_key(&node_id) {
             StartError::LostDirectory {
                 node_id,
                 peer,

@@ -6,7 +6,8 @@
 //! become calls of [`StateMachine`], through `erased`), `read_index` (why reads are linearizable), `snapshot`,
 //! `network` (peers), `founding` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
 //! other), `liveness` (when and by whom a leader is replaced), `versions` (members that run different
-//! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run.
+//! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run. `integrity` finds
+//! damage, and `repair` removes it.
 //!
 //! Promises:
 //! * A command acknowledged by [`ReplicatedLog::propose`] is durable on a quorum and applied on this replica.
@@ -23,12 +24,14 @@ mod codec;
 mod compaction;
 mod config;
 mod counters;
+mod directory;
 mod durable;
 mod erased;
 mod error;
 #[cfg(test)]
 mod fixture;
 mod founding;
+mod integrity;
 mod liveness;
 mod log;
 mod log_store;
@@ -40,6 +43,7 @@ mod read_index;
 mod recent;
 mod relay;
 mod removed;
+mod repair;
 mod runtime;
 mod settings;
 mod snapshot;
@@ -53,14 +57,16 @@ mod whereabouts;
 
 pub use admin::{Admin, AdminError, Member, Members};
 pub use batcher::COMMAND_BYTES_MAX;
-pub use config::{Config, Timers};
+pub use config::{Config, StartOptions, Timers};
 pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
+pub use integrity::Integrity;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
 pub use log_store::MemoryStore;
 pub use network::tunnel::Tunnel;
+pub use repair::Repair;
 pub use state_machine::StateMachine;
 pub use status::{Role, Status, StoredVote};
 pub use stopped::{StoppedError, StoppedMember};

@@ -7,16 +7,24 @@
 //!
 //! This module never acknowledges what its disk has not made durable, and never writes again after a failure.
 
-mod codec;
+pub(crate) mod checkpoint;
+pub(crate) mod codec;
 #[cfg(test)]
 mod conformance;
+mod damage;
 #[cfg(test)]
 pub(crate) mod delayed;
+mod disk;
 mod identity;
+mod journal;
 mod keys;
+mod large;
 mod layout;
+mod maintenance;
+mod mark;
 pub(crate) mod memory;
 mod reader;
+mod salvage;
 pub(crate) mod sled;
 mod sync_times;
 mod writer;
@@ -31,15 +39,20 @@ use planted::{Bug, is_planted};
 use seams::Peek;
 use tokio::time::Instant;
 
+pub(crate) use self::disk::LogDisk;
 pub(crate) use self::identity::{ClusterId, ClusterRecord, NodeRecord};
 pub(crate) use self::keys::Format;
-pub(crate) use self::layout::OpenError;
+pub(crate) use self::layout::{OpenError, TREES_FILE, check_node};
+pub(crate) use self::maintenance::create;
 pub use self::memory::MemoryStore;
+#[cfg(test)]
 pub(crate) use self::memory::Mount;
+pub(crate) use self::salvage::salvage;
 pub(crate) use self::sync_times::DiskSpeed;
 pub(crate) use self::writer::StorageHealth;
 use self::writer::{Done, Job, Writer};
 use crate::counters::{Counters, Event};
+use crate::integrity::Progress;
 use crate::type_config::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
 /// One change of what is on disk.
@@ -82,6 +95,11 @@ pub(crate) trait Disk: Send + 'static {
         Ok(true)
     }
 
+    /// Opens the files again, after they were replaced.
+    fn reopen(&mut self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Lets go of a disk that has failed, without writing to it.
     fn abandon(self)
     where
@@ -94,6 +112,7 @@ pub(crate) trait Disk: Send + 'static {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) cluster: Option<ClusterRecord>,
+    pub(crate) format: Format,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
@@ -106,6 +125,7 @@ pub(crate) struct Recovered {
 /// What is in memory. Entries have consecutive indexes.
 #[derive(Debug)]
 struct State {
+    format: Format,
     vote: Option<Vote>,
     /// When it was stored, or read at the start; `None` while the next one is being stored.
     voted_at: Option<Instant>,
@@ -119,6 +139,16 @@ impl State {
         self.entries.front().map(|entry| entry.log_id.index)
     }
 
+    /// Of an entry in the log, or of the last one purged.
+    fn id_at(&self, index: u64) -> Option<LogId> {
+        let offset = self.first_index().and_then(|first| index.checked_sub(first));
+        let entry = offset.and_then(|offset| self.entries.get(usize::try_from(offset).ok()?));
+        entry
+            .map(|entry| entry.log_id)
+            .or(self.purged)
+            .filter(|id| id.index == index)
+    }
+
     fn last_log_id(&self) -> Option<LogId> {
         self.entries.back().map(|entry| entry.log_id).or(self.purged)
     }
@@ -128,6 +158,8 @@ struct Shared {
     state: Mutex<State>,
     cluster: tokio::sync::watch::Sender<Option<ClusterRecord>>,
     writer: Writer,
+    /// Shared while a change is in memory but not in the queue, or the reverse. A rewrite needs the two to agree.
+    changing: Arc<tokio::sync::RwLock<()>>,
     counters: Counters,
 }
 
@@ -158,6 +190,7 @@ impl LogStore {
             counters.count(Event::TornTails);
         }
         let state = State {
+            format: recovered.format,
             vote: recovered.vote,
             voted_at: Some(Instant::now()),
             committed: recovered.committed,
@@ -172,6 +205,7 @@ impl LogStore {
             state: Mutex::new(state),
             cluster: tokio::sync::watch::channel(recovered.cluster).0,
             writer,
+            changing: Default::default(),
             counters,
         }))
     }
@@ -205,10 +239,19 @@ impl LogStore {
 
     /// Whether this very entry is in the log, or is the last one purged.
     pub(crate) fn contains(&self, log_id: LogId) -> bool {
-        let state = self.state();
-        let offset = state.first_index().and_then(|first| log_id.index.checked_sub(first));
-        let entry = offset.and_then(|offset| state.entries.get(usize::try_from(offset).ok()?));
-        entry.map(|entry| entry.log_id).or(state.purged) == Some(log_id)
+        self.state().id_at(log_id.index) == Some(log_id)
+    }
+
+    /// What has become durable since the start, and what a restart must therefore find.
+    pub(crate) fn durable_progress(&self) -> Progress {
+        self.0.writer.progress()
+    }
+
+    /// Whether this replica lacks something that it had reported as durable.
+    pub(crate) fn is_behind(&self, reported: Progress) -> bool {
+        let (durable, state) = (self.durable_progress(), self.state());
+        let term = state.vote.map_or(0, |vote| vote.leader_id.term).max(durable.term);
+        reported.exceeds(term, state.last_log_id().max(state.committed))
     }
 
     /// Whether the last commands in the log are this group.
@@ -254,6 +297,7 @@ impl LogStore {
 
     /// Stores the cluster durably before it returns.
     pub(crate) async fn save_cluster(&self, cluster: ClusterRecord) -> io::Result<()> {
+        let _changing = self.0.changing.read().await;
         self.write_durably(Change::Cluster(cluster.clone())).await?;
         self.0.cluster.send_replace(Some(cluster));
         Ok(())
@@ -261,7 +305,11 @@ impl LogStore {
 
     /// See [`Change::RaiseFormat`].
     pub(crate) async fn raise_format(&self, format: Format) -> io::Result<()> {
-        self.write_durably(Change::RaiseFormat(format)).await
+        let _changing = self.0.changing.read().await;
+        self.write_durably(Change::RaiseFormat(format)).await?;
+        let mut state = self.state();
+        state.format = state.format.max(format);
+        Ok(())
     }
 
     /// Whether this replica has never voted nor stored an entry.
@@ -319,6 +367,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let _changing = self.0.changing.read().await;
         let change = Change::Vote(*vote);
         let former = {
             let mut state = self.state();
@@ -359,6 +408,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
+        let _changing = self.0.changing.read().await;
         let entries: Vec<Entry> = entries.into_iter().collect();
         let Some(first) = entries.first() else {
             callback.io_completed(Ok(()));
@@ -388,6 +438,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let _changing = self.0.changing.read().await;
         let mut from = last_log_id.map_or(0, |last| last.index + 1);
         if is_planted(Bug::TruncateTooMuch) {
             from = from.saturating_sub(1);
@@ -410,6 +461,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        let _changing = self.0.changing.read().await;
         {
             let mut state = self.state();
             if state.purged < Some(log_id) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 mod address_book;
 mod admin_service;
+mod checksummed;
 mod client;
 mod closable;
 mod commits;
@@ -16,13 +17,15 @@ mod head_start;
 mod identity;
 mod peer_service;
 mod peers;
+mod screening;
 pub(crate) mod server;
 mod snapshot_receiver;
 pub(crate) mod tunnel;
 pub(crate) mod wire;
 
-pub(crate) use self::connections::Lane;
+pub(crate) use self::connections::{Connections, Lane};
 pub(crate) use self::identity::Refusals;
+pub(crate) use self::peer_service::unavailable;
 pub(crate) use self::peers::{PeerError, Peers};
 pub(crate) use self::wire::parse_log_id;
 

@@ -27,6 +27,8 @@ pub(crate) enum Matter {
     Removed,
     /// The members differ in settings that all should share.
     Settings,
+    /// The data directory is not repaired yet.
+    Damage,
 }
 
 #[derive(Debug)]

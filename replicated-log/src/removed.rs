@@ -4,6 +4,7 @@
 //! They are kept in the membership itself, as the address of a learner with an id that no replica can have. So they change
 //! in the very entry that removes the member, are in every snapshot, and releases that know nothing of them hand them on.
 //! The address is none, so that nobody ever connects to it.
+//! Voters that a spare has replaced are listed there too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +19,42 @@ pub(crate) const REMOVED: NodeId = 0;
 /// Before the ids; the space keeps the text from being an address.
 const PREFIX: &str = "removed ";
 
+/// Before the id of a replaced voter. Releases up to 0.4.0 skip such a word.
+const SPARE: &str = "spare=";
+
+/// What the membership records besides its members.
+#[derive(PartialEq)]
+pub(crate) struct Annotations {
+    removed: BTreeSet<NodeId>,
+    pub(crate) spares: BTreeSet<NodeId>,
+}
+
+impl Annotations {
+    pub(crate) fn of(membership: &Membership) -> Self {
+        let list = membership.get_node(&REMOVED).map_or("", |node| node.addr.as_str());
+        let words = || list.strip_prefix(PREFIX).unwrap_or_default().split(' ');
+        Annotations {
+            removed: words()
+                .filter_map(|id| id.parse().ok())
+                .filter(|id| membership.get_node(id).is_none())
+                .collect(),
+            spares: words()
+                .filter_map(|word| word.strip_prefix(SPARE)?.parse().ok())
+                .collect(),
+        }
+    }
+
+    pub(crate) fn to_change(&self) -> ChangeMembers<NodeId, Node> {
+        let spares = self.spares.iter().map(|id| format!("{SPARE}{id}"));
+        let words = Vec::from_iter(self.removed.iter().map(NodeId::to_string).chain(spares));
+        let node = Node::new(format!("{PREFIX}{}", words.join(" ")));
+        ChangeMembers::SetNodes(BTreeMap::from([(REMOVED, node)]))
+    }
+}
+
 /// The ids that were removed and are not members.
 pub(crate) fn removed_ids(membership: &Membership) -> BTreeSet<NodeId> {
-    let list = membership.get_node(&REMOVED).map_or("", |node| node.addr.as_str());
-    let ids = list.strip_prefix(PREFIX).unwrap_or_default().split(' ');
-    ids.filter_map(|id| id.parse().ok())
-        .filter(|id| membership.get_node(id).is_none())
-        .collect()
+    Annotations::of(membership).removed
 }
 
 /// The members with their addresses.
@@ -35,11 +65,14 @@ pub(crate) fn members(membership: &Membership) -> impl Iterator<Item = (NodeId, 
 
 /// Remembers one more id.
 pub(crate) fn remember(membership: &Membership, node_id: NodeId) -> ChangeMembers<NodeId, Node> {
-    let mut ids = removed_ids(membership);
-    ids.insert(node_id);
-    let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    let node = Node::new(format!("{PREFIX}{}", ids.join(" ")));
-    ChangeMembers::SetNodes(BTreeMap::from([(REMOVED, node)]))
+    let mut annotations = Annotations::of(membership);
+    annotations.removed.insert(node_id);
+    // The removal of a voter takes the place of a pending demotion.
+    let votes = |id| membership.voter_ids().any(|voter| voter == id);
+    annotations
+        .spares
+        .retain(|id| *id != node_id && !(votes(node_id) && votes(*id)));
+    annotations.to_change()
 }
 
 /// Why a removed member does not come back.

@@ -6,24 +6,18 @@
 #[cfg(test)]
 mod arrival;
 mod format;
-mod place;
 
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use planted::{Bug, is_planted};
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::format::FRAME_BYTES;
-use self::place::{Place, Writing};
-use crate::durable;
-use crate::erased::View;
-use crate::log_store::Mount;
+use crate::directory::{Directory, File, if_present};
+use crate::erased::{View, ViewFormat};
 use crate::type_config::SnapshotMeta;
 
 /// Ending of a snapshot that counts.
@@ -34,20 +28,13 @@ const TEMPORARY: &str = ".partial";
 /// The bytes of one whole, verified snapshot. Cheap to clone; stays readable when a newer one replaces it.
 #[derive(Clone, Debug)]
 pub(crate) struct Image {
-    content: Content,
-    place: Place,
+    content: File,
+    place: Directory,
     name: String,
 }
 
-/// The bytes of an open file.
-#[derive(Clone, Debug)]
-enum Content {
-    File(Arc<File>),
-    Memory(Bytes),
-}
-
 impl Image {
-    fn open(place: &Place, name: &str) -> io::Result<Self> {
+    fn open(place: &Directory, name: &str) -> io::Result<Self> {
         Ok(Image {
             content: place.open(name)?,
             place: place.clone(),
@@ -56,51 +43,30 @@ impl Image {
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
-        match &self.content {
-            Content::File(file) => Ok(file.metadata()?.len()),
-            Content::Memory(bytes) => Ok(bytes.len() as u64),
-        }
+        self.content.len()
     }
 
     /// Whether reading it may block.
     pub(crate) fn blocks(&self) -> bool {
-        matches!(self.content, Content::File(_))
+        self.content.is_real()
+    }
+
+    /// Whether it has not been kept yet.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.name.ends_with(TEMPORARY)
     }
 
     /// Removes the file of an image that was not kept.
     pub(crate) fn discard_if_partial(&self) -> io::Result<()> {
-        if !self.name.ends_with(TEMPORARY) {
+        if !self.is_partial() {
             return Ok(());
         }
-        match self.place.remove(&self.name) {
-            // Kept under its final name, or removed before.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
+        self.place.remove(&self.name)
     }
 
     /// The bytes from `offset` on, at most `bytes_max`; empty at the end.
     pub(crate) fn chunk(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
-        match &self.content {
-            Content::File(file) => {
-                let mut chunk = vec![0; bytes_max];
-                let mut filled = 0;
-                while filled < bytes_max {
-                    let read = file.read_at(&mut chunk[filled..], offset + filled as u64)?;
-                    if read == 0 {
-                        break;
-                    }
-                    filled += read;
-                }
-                chunk.truncate(filled);
-                Ok(chunk.into())
-            }
-            Content::Memory(bytes) => {
-                let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-                let end = start.saturating_add(bytes_max).min(bytes.len());
-                Ok(bytes.slice(start..end))
-            }
-        }
+        self.content.read_at(offset, bytes_max).map(Bytes::from)
     }
 
     fn reader(&self) -> Box<dyn Read> {
@@ -129,14 +95,20 @@ impl Image {
         read().map_err(|error| self.named(&error))
     }
 
+    /// Reads all of it, and checks only the checksums.
+    pub(crate) fn verify(&self) -> io::Result<SnapshotMeta> {
+        Ok(self.read_view(|content| io::copy(content, &mut io::sink()))?.0)
+    }
+
     /// An error of reading it, for an operator.
     fn named(&self, error: &io::Error) -> io::Error {
         let kind = match error.kind() {
             // It is shorter than what was written.
             io::ErrorKind::UnexpectedEof => io::ErrorKind::InvalidData,
+            _ if error.raw_os_error() == Some(nix::libc::EIO) => io::ErrorKind::InvalidData,
             kind => kind,
         };
-        io::Error::new(kind, format!("snapshot {}: {error}", self.place.path(&self.name)))
+        io::Error::new(kind, format!("snapshot {}/{}: {error}", self.place, self.name))
     }
 }
 
@@ -166,8 +138,10 @@ pub(crate) struct SnapshotData {
 
 /// Where snapshots are kept, and the current one.
 pub(crate) struct SnapshotStore {
-    place: Place,
+    place: Directory,
     current: Mutex<Option<(SnapshotMeta, Image)>>,
+    /// The content of the current one, from its check at the start until the state machine takes it.
+    loaded: Mutex<Option<View>>,
     temporary: AtomicU64,
     /// The blocking work under way.
     work: TaskTracker,
@@ -175,18 +149,14 @@ pub(crate) struct SnapshotStore {
 }
 
 impl SnapshotStore {
+    #[cfg(test)]
+    pub(crate) fn in_memory(mount: crate::log_store::Mount) -> io::Result<Self> {
+        Self::open(Directory::from(mount).child(crate::directory::SNAPSHOTS))
+    }
+
     /// Opens the directory and finds the current snapshot. Blocks.
-    pub(crate) fn in_directory(directory: &Path) -> io::Result<Self> {
-        durable::create_directory(directory)?;
-        Self::at(Place::Directory(directory.to_owned()))
-    }
-
-    /// Finds the current snapshot on a simulated disk.
-    pub(crate) fn in_memory(mount: Mount) -> io::Result<Self> {
-        Self::at(Place::Memory(mount))
-    }
-
-    fn at(place: Place) -> io::Result<Self> {
+    pub(crate) fn open(place: Directory) -> io::Result<Self> {
+        place.ensure()?;
         for name in place.names()?.iter().filter(|name| name.ends_with(TEMPORARY)) {
             place.remove(name)?;
         }
@@ -194,14 +164,36 @@ impl SnapshotStore {
         Ok(SnapshotStore {
             place,
             current: Mutex::new(newest),
+            loaded: Mutex::default(),
             temporary: AtomicU64::new(0),
             work: TaskTracker::new(),
             closed: AtomicBool::new(false),
         })
     }
 
-    /// Runs blocking work on a thread of its own. Work on a simulated disk runs on this one after the time it takes, so
-    /// that a simulation stays repeatable.
+    /// Decodes the current snapshot, so that damage is found before Raft starts. Blocks.
+    pub(crate) fn load(&self, format: ViewFormat) -> io::Result<()> {
+        if let Some((_, image)) = self.current().filter(|(meta, _)| meta.last_log_id.is_some()) {
+            *self.loaded.lock().unwrap_or_else(PoisonError::into_inner) = Some(image.read_view(format.read)?.1);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take_loaded(&self) -> Option<View> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Checks the current snapshot as the next start would find it. Blocks.
+    pub(crate) fn verify(&self) -> io::Result<()> {
+        let image = match &*self.current.lock().unwrap_or_else(PoisonError::into_inner) {
+            None => return Ok(()),
+            Some((_, current)) => if_present(Image::open(&self.place, &current.name))?
+                .ok_or_else(|| current.named(&io::Error::new(io::ErrorKind::InvalidData, "it is missing")))?,
+        };
+        image.verify().map(drop)
+    }
+
+    /// [`Directory::unblock`] for work that [`SnapshotStore::close`] waits for.
     pub(crate) async fn off_the_runtime<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -211,20 +203,11 @@ impl SnapshotStore {
         if self.is_closed() {
             return Err(io::Error::other("the replica is stopped"));
         }
-        match &self.place {
-            Place::Memory(mount) => {
-                mount.pause().await;
-                work()
-            }
-            Place::Directory(_) => {
-                let done = tokio::task::spawn_blocking(move || {
-                    let result = work();
-                    drop(token);
-                    result
-                });
-                done.await.unwrap_or_else(|error| Err(io::Error::other(error)))
-            }
-        }
+        let tracked = move |_: &Directory| {
+            let _token = token;
+            work()
+        };
+        self.place.unblock(tracked).await
     }
 
     /// Whether the replica is stopped: work that waits for something gives up.
@@ -245,10 +228,14 @@ impl SnapshotStore {
 
     /// Starts a new image; it counts only after [`SnapshotStore::keep`].
     pub(crate) fn create(&self) -> io::Result<ImageWriter> {
+        if self.place.mount().is_some_and(|mount| mount.is_full()) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let number = self.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{number}{TEMPORARY}");
         Ok(ImageWriter {
-            writing: self.place.create(&name)?,
+            writing: self.place.open_or_create(&name)?,
+            length: 0,
             partial: Partial(Some((self.place.clone(), name))),
         })
     }
@@ -279,7 +266,7 @@ impl SnapshotStore {
         }
         let final_name = file_name(meta);
         if image.name != final_name {
-            self.place.rename(&image.name, &final_name)?;
+            self.place.rename(&image.name, &self.place, &final_name)?;
             self.place.sync()?;
         }
         for name in self.place.names()? {
@@ -296,15 +283,8 @@ impl SnapshotStore {
     }
 }
 
-/// The current snapshot of a replica that does not run. Changes nothing.
-pub(crate) fn newest_in(directory: &Path) -> io::Result<Option<(SnapshotMeta, Image)>> {
-    if !directory.exists() {
-        return Ok(None);
-    }
-    newest(&Place::Directory(directory.to_owned()))
-}
-
-fn newest(place: &Place) -> io::Result<Option<(SnapshotMeta, Image)>> {
+/// The current snapshot in a directory. Changes nothing.
+pub(crate) fn newest(place: &Directory) -> io::Result<Option<(SnapshotMeta, Image)>> {
     let mut found: Option<(SnapshotMeta, Image)> = None;
     for name in place.names()?.iter().filter(|name| name.ends_with(FINAL)) {
         let image = Image::open(place, name)?;
@@ -317,6 +297,18 @@ fn newest(place: &Place) -> io::Result<Option<(SnapshotMeta, Image)>> {
     Ok(found)
 }
 
+/// The same, but `None` if `read` finds it damaged.
+pub(crate) fn newest_if_intact<T>(
+    place: &Directory,
+    read: impl Fn(&Image) -> io::Result<T>,
+) -> io::Result<Option<(SnapshotMeta, Image)>> {
+    let checked = newest(place).and_then(|found| found.map(|found| read(&found.1).map(|_| found)).transpose());
+    match checked {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+        checked => checked,
+    }
+}
+
 fn file_name(meta: &SnapshotMeta) -> String {
     match &meta.last_log_id {
         Some(last) => format!("{:020}-{}{FINAL}", last.index, last.leader_id.term),
@@ -326,19 +318,20 @@ fn file_name(meta: &SnapshotMeta) -> String {
 
 /// An image being written or received. Its file is removed when it is dropped unfinished.
 pub(crate) struct ImageWriter {
-    writing: Writing,
+    writing: File,
+    length: u64,
     partial: Partial,
 }
 
 /// A file that is removed unless it is finished.
-struct Partial(Option<(Place, String)>);
+struct Partial(Option<(Directory, String)>);
 
 impl Drop for Partial {
     fn drop(&mut self) {
         if let Some((place, name)) = self.0.take()
             && let Err(error) = place.remove(&name)
         {
-            tracing::warn!(path = place.path(&name), %error, "cannot remove an unfinished snapshot");
+            tracing::warn!(path = format!("{place}/{name}"), %error, "cannot remove an unfinished snapshot");
         }
     }
 }
@@ -357,7 +350,9 @@ impl ImageWriter {
 
 impl Write for ImageWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.writing.write(bytes)
+        self.writing.write_at(self.length, bytes)?;
+        self.length += bytes.len() as u64;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -4,22 +4,26 @@
 //! hands out frozen views; it never looks into a command.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
-use planted::{Bug, is_planted};
+use planted::{Bug, RepairBug, is_planted};
 
 use crate::counters::{Counters, Event};
 use crate::erased::{AnyMachine, Outcome, View, ViewFormat};
+use crate::integrity::hashes::Hashes;
 use crate::snapshot::{Image, SnapshotData, SnapshotStore};
 use crate::type_config::{CommandGroup, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::versions::Versions;
 use crate::waiting::{Reply, Waiting};
 use crate::{Applied, LogPosition};
 
+/// Tells a defect of the state machine from damage; openraft keeps only the text of an error.
+pub(crate) const APPLY_PANICKED: &str = "the state machine panicked at log entry";
 /// Pause between two tries to write a snapshot to a full disk.
 const SPACE_POLL: Duration = Duration::from_secs(1);
 
@@ -64,6 +68,11 @@ pub trait StateMachine: Send + Sync + 'static {
     fn version(&self) -> u32 {
         0
     }
+
+    /// A hash of the state, which the replicas compare. Called after every entry, so it must be cheap.
+    fn state_hash(&self) -> Option<u128> {
+        None
+    }
 }
 
 /// Feeds a [`StateMachine`] with what openraft has committed.
@@ -76,6 +85,7 @@ pub(crate) struct Machine {
     snapshots: Arc<SnapshotStore>,
     counters: Counters,
     versions: Versions,
+    hashes: Hashes,
 }
 
 impl Machine {
@@ -85,6 +95,7 @@ impl Machine {
         snapshots: Arc<SnapshotStore>,
         counters: Counters,
         versions: Versions,
+        hashes: Hashes,
     ) -> Self {
         Machine {
             machine,
@@ -95,6 +106,7 @@ impl Machine {
             snapshots,
             counters,
             versions,
+            hashes,
         }
     }
 
@@ -109,6 +121,12 @@ impl Machine {
         }
     }
 
+    fn record_hash(&self) {
+        if let Some((applied, hash)) = self.applied.zip(self.machine.state_hash()) {
+            self.hashes.record(applied, hash);
+        }
+    }
+
     fn apply_all(&mut self, entries: Vec<EntryResponder<TypeConfig>>) {
         let mut answers = Vec::new();
         let mut responders = Vec::new();
@@ -116,6 +134,7 @@ impl Machine {
         self.planted.applied_before = self.applied;
         for (entry, responder) in entries {
             self.applied = Some(entry.log_id);
+            assert!(!(RepairBug::ApplyPanics.is_injected() && entry.log_id.index == 30));
             upto = Some(position(&entry.log_id));
             if is_planted(Bug::ApplyTwice)
                 && self.planted.is_first_entry()
@@ -132,6 +151,7 @@ impl Machine {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 }
             }
+            self.record_hash();
             responders.extend(responder);
         }
         if let Some(upto) = upto {
@@ -167,11 +187,17 @@ impl RaftStateMachine<TypeConfig> for Machine {
             EntryPayload::Normal(group) => group.bytes() + COMMAND_WORK * group.commands().len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
-        match entries.iter().map(work).sum::<usize>() > INLINE_WORK_MAX {
+        let apply = || match entries.iter().map(work).sum::<usize>() > INLINE_WORK_MAX {
             true => seams::block_in_place(|| self.apply_all(entries)),
             false => self.apply_all(entries),
-        }
-        Ok(())
+        };
+        catch_unwind(AssertUnwindSafe(apply)).map_err(|_| {
+            let index = self.applied.map_or(0, |id| id.index);
+            io::Error::other(format!(
+                "{APPLY_PANICKED} {index}. If it does on every member, restore the state before it: `mesoraft snapshot save \
+                 --work_dir --before_index={index}`"
+            ))
+        })
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
@@ -199,7 +225,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let snapshots = Arc::clone(&self.snapshots);
         let (kept_meta, format) = (meta.clone(), self.machine.format());
         let work = move || {
-            let view = match snapshot.view {
+            let view = match snapshot.view.or(snapshots.take_loaded()) {
                 Some(view) => view,
                 None => snapshot.image.read_view(format.read)?.1,
             };
@@ -212,6 +238,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let upto = meta.last_log_id.as_ref().map(position).unwrap_or_default();
         // Freeing the former state takes long.
         seams::block_in_place(|| self.machine.install(upto, view));
+        self.hashes.clear();
+        self.record_hash();
         self.versions.reach(self.machine.version());
         tracing::info!(log_index = upto.index, term = upto.term, "installed a snapshot");
         Ok(())

@@ -10,11 +10,14 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use crate::log::opening::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY, check_snapshot};
-use crate::log_store::{OpenError, sled};
-use crate::snapshot::{Image, newest_in};
+use crate::directory::{Directory, LOG, SNAPSHOTS, if_present};
+use crate::integrity::quarantine::Quarantine;
+use crate::log::opening::check_snapshot;
+use crate::log_store::{self, NodeRecord, OpenError, TREES_FILE, sled};
+use crate::repair::{Fragments, staging};
+use crate::snapshot::{self, Image};
 use crate::state_machine::StateMachine;
-use crate::type_config::{Entry, LogId, SnapshotMeta, position};
+use crate::type_config::{Entry, SnapshotMeta, position};
 use crate::{LogPosition, NodeId};
 
 /// Why the data of a stopped replica cannot be read.
@@ -76,40 +79,106 @@ pub struct StoppedMember {
     snapshot: Option<(SnapshotMeta, Image)>,
     /// Those behind the snapshot.
     entries: Vec<Entry>,
+    damage: Option<String>,
+    missing: Option<String>,
 }
 
 impl StoppedMember {
     /// Reads the data directory of a replica. `scratch` is an empty directory for a copy of the log, which takes some 100 MB. Blocks.
+    ///
+    /// Damage is an error unless it has cost nothing.
     pub fn read(data_dir: &Path, scratch: &Path) -> Result<Self, StoppedError> {
-        let directory = || data_dir.display().to_string();
-        let read = || -> Result<Option<Self>, OpenError> {
-            let log = sled::place_of(&data_dir.join(LOG_DIRECTORY));
-            let Some(_lock) = lock(&log)? else { return Ok(None) };
-            copy(&log, scratch)?;
-            let Some((node, recovered)) = sled::read(scratch)? else {
-                return Ok(None);
-            };
-            let snapshot = newest_in(&data_dir.join(SNAPSHOT_DIRECTORY))?;
-            let covered = snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
-            check_snapshot(&recovered, covered)?;
-            let is_behind = |entry: &Entry| covered.is_none_or(|covered| entry.log_id.index > covered.index);
-            let entries: Vec<Entry> = recovered.entries.into_iter().filter(is_behind).collect();
-            let last = entries.last().map(|entry| entry.log_id).or(covered);
-            let known = |log_id: Option<LogId>| log_id.as_ref().map(position);
-            Ok(Some(StoppedMember {
-                node_id: node.node_id,
-                cluster_name: node.cluster_name,
-                committed: known(recovered.committed.max(covered)),
-                last: known(last),
-                snapshot,
-                entries,
-            }))
-        };
-        match read() {
-            Ok(Some(member)) => Ok(member),
-            Ok(None) => Err(StoppedError::Nothing { directory: directory() }),
-            Err(error) => Err(stopped_error(directory(), error)),
+        let member = Self::salvage(data_dir, scratch)?;
+        match member.damage.clone().filter(|_| member.missing.is_some()) {
+            Some(reason) => Err(StoppedError::Damaged {
+                directory: data_dir.display().to_string(),
+                reason,
+            }),
+            None => Ok(member),
         }
+    }
+
+    /// Like [`StoppedMember::read`], but keeps what precedes the first unreadable entry. If the replica's identity is lost, the id
+    /// is 0 and the cluster's name is empty.
+    pub fn salvage(data_dir: &Path, scratch: &Path) -> Result<Self, StoppedError> {
+        let directory = data_dir.display().to_string();
+        match Self::open(&data_dir.into(), &scratch.into()) {
+            Ok(Some(member)) => Ok(member),
+            Ok(None) => Err(StoppedError::Nothing { directory }),
+            Err(error) => Err(stopped_error(directory, error)),
+        }
+    }
+
+    fn open(data: &Directory, scratch: &Directory) -> Result<Option<Self>, OpenError> {
+        let (source, snapshots) = (
+            sled::place_of(staging::locate(data, LOG)?.path()),
+            staging::locate(data, SNAPSHOTS)?,
+        );
+        let _lock = lock(&source)?;
+        // sled may change a damaged copy, so each attempt has its own.
+        let fresh_copy = || {
+            scratch.remove(LOG)?;
+            copy(&source, scratch.child(LOG).path()).map(|()| scratch.child(LOG))
+        };
+        let (node, log, damage) = match read_intact(&fresh_copy()?, &snapshots) {
+            Ok(None) => return Ok(None),
+            Ok(Some((node, log))) => (Some(node), log, None),
+            Err(error) if error.is_damage() => {
+                let (mut node, mut log) = log_store::salvage(&fresh_copy()?)?;
+                if node.is_none() {
+                    sled::remove_derived(&fresh_copy()?)?;
+                    (node, log) = log_store::salvage(&scratch.child(LOG))?;
+                }
+                log.set_snapshot(snapshot::newest_if_intact(&snapshots, Image::verify)?);
+                (node, log, Some(io::Error::from(error).to_string()))
+            }
+            Err(error) => return Err(error),
+        };
+        let quarantine = Quarantine::read(&scratch.child(LOG))?.map(|cause| cause.reason().to_owned());
+        let (node_id, cluster_name) = node.map(|node| (node.node_id, node.cluster_name)).unwrap_or_default();
+        let entries = Vec::from_iter(log.readable().cloned());
+        let last = entries.last().map(|entry| entry.log_id).or(log.covered());
+        Ok(Some(StoppedMember {
+            node_id,
+            cluster_name,
+            committed: log.committed.max(log.covered()).min(last).as_ref().map(position),
+            last: last.as_ref().map(position),
+            damage: damage.or(quarantine),
+            missing: missing(&log),
+            snapshot: log.snapshot,
+            entries,
+        }))
+    }
+
+    /// The first damage that was found.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Which entries [`StoppedMember::salvage`] had to leave out.
+    pub fn missing(&self) -> Option<&str> {
+        self.missing.as_deref()
+    }
+
+    /// Leaves out the entries from this index on.
+    ///
+    /// Errors: the snapshot includes that entry.
+    pub fn truncate(&mut self, index: u64) -> io::Result<()> {
+        let covered = self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
+        if let Some(covered) = covered.filter(|covered| covered.index >= index) {
+            let reason = format!("the snapshot already includes the entries up to {}", covered.index);
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
+        self.entries.retain(|entry| entry.log_id.index < index);
+        self.last = self
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(covered)
+            .as_ref()
+            .map(position);
+        self.committed = self.committed.min(self.last);
+        Ok(())
     }
 
     /// The state in its newest snapshot, if it has one. Blocks.
@@ -129,6 +198,26 @@ impl StoppedMember {
             };
             commands.iter().map(|command| (position(&entry.log_id), command))
         })
+    }
+}
+
+fn read_intact(log: &Directory, snapshots: &Directory) -> Result<Option<(NodeRecord, Fragments)>, OpenError> {
+    let (node, recovered) = sled::read(log.path())?.unzip();
+    let (recovered, snapshot) = (recovered.unwrap_or_default(), snapshot::newest(snapshots)?);
+    let meta = snapshot.as_ref().map(|(_, image)| image.verify()).transpose()?;
+    check_snapshot(&recovered, meta.and_then(|meta| meta.last_log_id))?;
+    let mut log = Fragments::from(recovered);
+    log.set_snapshot(snapshot);
+    Ok(node.map(|node| (node, log)))
+}
+
+fn missing(log: &Fragments) -> Option<String> {
+    let last = log.last.map_or(0, |last| last.index);
+    match (log.missing().into_keys().next(), log.is_exact) {
+        (None, true) => None,
+        (None, false) => Some(format!("any log entries after {last}")),
+        (Some(first), true) => Some(format!("log entries {first} to {last}")),
+        (Some(first), false) => Some(format!("log entries {first} to {last}, and any later ones")),
     }
 }
 
@@ -157,7 +246,7 @@ fn stopped_error(directory: String, error: OpenError) -> StoppedError {
 ///
 /// Errors: `WouldBlock` if the replica runs.
 fn lock(log: &Path) -> io::Result<Option<File>> {
-    let file = match File::open(log.join(sled::SLED_FILE)) {
+    let file = match File::open(log.join(TREES_FILE)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
@@ -174,13 +263,16 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let mut waiting: Vec<(PathBuf, PathBuf)> = vec![(from.to_owned(), to.to_owned())];
     while let Some((from, to)) = waiting.pop() {
         fs::create_dir_all(&to)?;
-        for entry in fs::read_dir(&from)? {
+        for entry in if_present(fs::read_dir(&from))?.into_iter().flatten() {
             let entry = entry?;
             let target = to.join(entry.file_name());
             if entry.file_type()?.is_dir() {
                 waiting.push((entry.path(), target));
-            } else {
-                fs::copy(entry.path(), target)?;
+            } else if let Err(error) = fs::copy(entry.path(), target)
+                // What precedes a bad block is copied, and the checks notice that the rest is missing.
+                && error.raw_os_error() != Some(nix::libc::EIO)
+            {
+                return Err(error);
             }
         }
     }

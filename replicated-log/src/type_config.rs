@@ -46,11 +46,18 @@ pub(crate) struct CommandGroup {
     commands: Arc<[Bytes]>,
     /// The bytes of all commands together.
     bytes: usize,
+    /// CRC-32 of the encoded commands, from when they were proposed.
+    pub(crate) checksum: u32,
 }
 
 impl CommandGroup {
     pub(crate) fn new(origin: u64, group: u64, commands: Vec<Bytes>) -> Self {
+        Self::with_checksum(origin, group, crate::codec::checksum_of(&commands), commands)
+    }
+
+    pub(crate) fn with_checksum(origin: u64, group: u64, checksum: u32, commands: Vec<Bytes>) -> Self {
         CommandGroup {
+            checksum,
             origin,
             group,
             bytes: commands.iter().map(Bytes::len).sum(),
@@ -112,6 +119,14 @@ pub(crate) fn position(log_id: &LogId) -> LogPosition {
 pub(crate) fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(group) => group.bytes(),
+        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
+    }
+}
+
+/// The checksum of an entry's commands.
+pub(crate) fn checksum(entry: &Entry) -> u32 {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(group) => group.checksum,
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
     }
 }

@@ -7,6 +7,7 @@ mod leader_detection;
 mod policy;
 mod raft;
 mod relay;
+mod repair;
 mod store;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
 use master_server::{Config, InitialState, InitialStateError, LogControl, Master, Options, RemovalRate};
+use replicated_log::Repair;
 use seams::{Peek, Seams};
 use tracing::info;
 
@@ -53,7 +55,7 @@ const DETECTION_SHARE: u64 = 2;
 const OWN_FILES: u64 = 1_000;
 
 /// The replicated log below the working directory.
-const LOG_DIRECTORY: &str = "replicated_log";
+pub(super) const LOG_DIRECTORY: &str = "replicated_log";
 
 /// Flags of a master. Flags that Mesos has too keep their names; every flag is also read from the environment
 /// variable MESOS_NAME in capitals.
@@ -312,19 +314,24 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         None => None,
     };
     let detection_threads = detection_runtime.as_ref().map(|runtime| runtime.handle().clone());
+    let repair = Repair::default();
     let code = super::run_member(&args.log.clone(), notes, || {
         // Not `--work_dir` itself, which an agent may share.
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
         let mut options = Options::default();
         options.store = args.store.clone().into_settings(&args.detection, &encryption)?;
-        if args.learner && (args.join.is_empty() || !args.initial_cluster.is_empty()) {
-            bail!("--learner needs --join instead of --initial_cluster, whose members all vote");
+        let role = if args.raft.spare { "--spare" } else { "--learner" };
+        if (args.learner || args.raft.spare) && (args.join.is_empty() || !args.initial_cluster.is_empty()) {
+            bail!("{role} needs --join instead of --initial_cluster, whose members all vote");
         }
         options.is_learner = args.learner;
         options.backups = args.backups.settings();
         options.relay = args.relay.settings(&args.detection)?;
         options.policy = policy::policy(args.host.clone(), args.offers.clone(), &args.history);
+        options.policy.spare = args.raft.spare;
+        options.policy.replace_voter_after = args.raft.replace_voter_after.0;
+        options.policy.hold_cluster_version = args.raft.hold_cluster_version;
         let access = args.access.clone();
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
@@ -341,12 +348,15 @@ pub(crate) fn main(args: Args, notes: &[String]) -> anyhow::Result<ExitCode> {
         config.max_connections = connections(open_files).min(config.max_connections);
         Ok(with_last_lines(
             config.audit_log.clone(),
-            serve(config, seams, options, access),
+            serve(config, seams, options, access, repair.clone()),
         ))
     });
     log_runtime.shutdown_background();
     if let Some(runtime) = detection_runtime {
         runtime.shutdown_background();
+    }
+    if repair.needs_restart() && !matches!(code, Ok(ExitCode::SUCCESS)) {
+        return Err(repair::restart());
     }
     code
 }
@@ -370,13 +380,24 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
         .with_context(|| format!("cannot start the threads of {name}"))
 }
 
-async fn serve(config: Config, seams: Seams, options: Options, access: AccessFlags) -> anyhow::Result<ExitCode> {
+async fn serve(
+    config: Config,
+    seams: Seams,
+    mut options: Options,
+    access: AccessFlags,
+    repair: Repair,
+) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let node_id = config.node_id;
-    let master = Master::start_with(config, seams, options)
-        .await
-        .context("cannot start the master")?;
+    options.repair = Some(repair.clone());
+    let master = tokio::select! {
+        started = Master::start_with(config, seams, options) => started.context("cannot start the master")?,
+        signal = repair::until_stopped(&repair, &mut stop) => {
+            info!(node_id, signal, "stopping before the repair has completed");
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
     info!(node_id, address = %master.local_addr(), "master started");
     let handle = master.access();
     hangups.handle(move || {

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use crate::{AgentBug, Bug, PartialBug, UnknownBug, ZkBug};
+use crate::{AgentBug, Bug, PartialBug, RepairBug, UnknownBug, ZkBug};
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub enum Defect {
     Agent(AgentBug),
     /// One in the handling of partial failures.
     Partial(PartialBug),
+    /// One in the repair of damage.
+    Repair(RepairBug),
 }
 
 impl Defect {
@@ -29,6 +31,7 @@ impl Defect {
             .chain(ZkBug::ALL.iter().copied().map(Defect::Zk))
             .chain(AgentBug::ALL.iter().copied().map(Defect::Agent))
             .chain(PartialBug::ALL.iter().copied().map(Defect::Partial))
+            .chain(RepairBug::ALL.iter().copied().map(Defect::Repair))
     }
 
     /// As it is typed and reported.
@@ -39,6 +42,7 @@ impl Defect {
             Defect::Zk(bug) => bug.name(),
             Defect::Agent(bug) => bug.name(),
             Defect::Partial(bug) => bug.name(),
+            Defect::Repair(bug) => bug.name(),
         }
     }
 
@@ -50,6 +54,9 @@ impl Defect {
             Defect::Zk(bug) => Bug::ALL.len() as u32 + 1 + bug as u32,
             Defect::Agent(bug) => (Bug::ALL.len() + 1 + ZkBug::ALL.len()) as u32 + bug as u32,
             Defect::Partial(bug) => (Bug::ALL.len() + 1 + ZkBug::ALL.len() + AgentBug::ALL.len()) as u32 + bug as u32,
+            Defect::Repair(bug) => {
+                Defect::Partial(PartialBug::ALL[0]).number() + PartialBug::ALL.len() as u32 + bug as u32
+            }
         }
     }
 }

@@ -151,6 +151,27 @@ impl PartialBug {
     }
 }
 
+bugs! {
+    /// A defect in the detection or repair of damage.
+    #[non_exhaustive]
+    RepairBug:
+    RecoveringVotes = "repair-recovering-votes", "a damaged member votes before it has recovered its log";
+    NoFence = "repair-no-fence", "a member recovers from a leader that no quorum has confirmed";
+    FillsByIndex = "repair-fills-by-index", "a gap is filled with any entry of the same index";
+    NeedsLeader = "repair-needs-leader", "a gap is filled only while there is a leader";
+    OlderImageTrusted = "repair-older-image-trusted", "a member that has gone back still votes";
+    HashesIgnored = "repair-hashes-ignored", "a member whose state differs from the majority's keeps running";
+    ApplyPanics = "repair-apply-panics", "applying entry 30 panics";
+}
+
+impl RepairBug {
+    /// Whether this process is to behave as if it had this defect.
+    #[inline(always)]
+    pub fn is_injected(self) -> bool {
+        is_injected(Defect::Repair(self))
+    }
+}
+
 impl Display for Bug {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(self.name())

@@ -31,6 +31,7 @@ pub(crate) struct Description {
     local_region: Option<String>,
     limits: HistoryLimits,
     flags: BTreeMap<String, String>,
+    holds_version: bool,
 }
 
 impl Description {
@@ -40,6 +41,7 @@ impl Description {
             location: policy.location().map(|(region, zone)| (region.into(), zone.into())),
             local_region: policy.local_region.clone(),
             limits: policy.limits,
+            holds_version: policy.hold_cluster_version,
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
         }
     }
@@ -56,6 +58,15 @@ fn voters(context: &Context) -> (BTreeMap<u64, Description>, usize) {
     let answers = answers.filter(|(node_id, _)| voters.contains_key(node_id));
     let read = |(node_id, text): (u64, String)| Some((node_id, serde_json::from_str(&text).ok()?));
     (answers.filter_map(read).collect(), voters.len())
+}
+
+/// The members with `--hold_cluster_version`.
+pub(crate) fn version_holders(descriptions: &BTreeMap<u64, String>) -> Vec<u64> {
+    let holds = |text: &str| serde_json::from_str::<Description>(text).is_ok_and(|it| it.holds_version);
+    descriptions
+        .iter()
+        .filter_map(|(node_id, text)| holds(text).then_some(*node_id))
+        .collect()
 }
 
 fn all_voters(context: &Context) -> Option<Vec<Description>> {

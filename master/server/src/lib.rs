@@ -56,7 +56,7 @@ pub use rate_limits::RateLimits;
 pub use relay::RelaySettings;
 pub use secrets::SecretsKeys;
 pub use snapshot_file::{
-    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, write_snapshot,
+    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, replay_stopped, write_snapshot,
 };
 pub use state_machine::{log_entry, logged_command};
 pub use version::{MESOS_VERSION, VERSION};

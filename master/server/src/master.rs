@@ -10,7 +10,7 @@ use authorization::Acls;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
-use replicated_log::{Counters, LogPosition, ReplicatedLog, Status, Timers};
+use replicated_log::{Counters, LogPosition, Repair, ReplicatedLog, StartOptions, Status, Timers};
 use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -89,6 +89,8 @@ pub struct Options {
     pub relay: Option<RelaySettings>,
     /// `--learner`: it joins without asking for a vote.
     pub is_learner: bool,
+    /// Without it, a master does not start on a damaged or lost directory.
+    pub repair: Option<Repair>,
     /// Scheduled backups.
     pub backups: Option<BackupSettings>,
     /// Fault domains, offers and histories.
@@ -109,12 +111,15 @@ pub struct Master {
 }
 
 /// The port opens before the log is up, so that the advertised address is known; until then every answer is 503.
-#[derive(Debug, Default)]
-struct Starting(OnceLock<Edge>);
+#[derive(Debug)]
+struct Starting {
+    edge: OnceLock<Edge>,
+    repair: Option<Repair>,
+}
 
 impl Service for Starting {
     fn knows_actor(&self, id: &str) -> bool {
-        self.0.get().is_none_or(|edge| edge.knows_actor(id))
+        self.edge.get().is_none_or(|edge| edge.knows_actor(id))
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
@@ -122,7 +127,7 @@ impl Service for Starting {
     }
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
-        match self.0.get() {
+        match self.edge.get() {
             Some(edge) => edge.deliver_with_token(message, token),
             // Peers repeat what matters.
             None => Box::pin(std::future::ready(())),
@@ -130,12 +135,18 @@ impl Service for Starting {
     }
 
     fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {
-        match self.0.get() {
+        match self.edge.get() {
             Some(edge) => edge.handle(request),
-            None => Box::pin(std::future::ready(HttpResponse::text(
-                503,
-                "Master has not finished recovery",
-            ))),
+            None => {
+                let mut text = "Master has not finished recovery".to_owned();
+                text.extend(
+                    self.repair
+                        .iter()
+                        .filter_map(Repair::progress)
+                        .map(|progress| format!(": it {progress}")),
+                );
+                Box::pin(std::future::ready(HttpResponse::text(503, text)))
+            }
         }
     }
 
@@ -193,9 +204,10 @@ impl Master {
     async fn open(config: Config, seams: Seams, options: Options) -> Result<Master, StartError> {
         config.validate()?;
         options.policy.validate(&config)?;
+        let log_options = log_options(&options);
         let backups = options.backups.map(|it| Backups::new(it, &seams)).transpose()?;
         let authentication = Authentication::start(&config, &seams)?;
-        let (server, starting) = open_port(&config, &seams).await?;
+        let (server, starting) = open_port(&config, &seams, options.repair).await?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
         let detection_port = open_detection(&config, seams.clone(), options.store).await?;
@@ -225,8 +237,7 @@ impl Master {
         );
         let settings = store.as_ref().map(Store::settings);
         let log = log_config(&config, &options.policy, settings);
-        let log = start_log(&config, log, options.is_learner, seams.clone(), machine).await?;
-        log.describe(Description::of(&options.policy).to_json());
+        let log = start_log(&config, log, log_options, seams.clone(), machine).await?;
 
         let (exited_sender, exited) = mpsc::channel(EXITED_QUEUED);
         #[expect(
@@ -277,7 +288,7 @@ impl Master {
         };
         let actor = tokio::spawn(actor::run(context.clone(), inbox));
         Monitor::start(&context);
-        if starting.0.set(Edge::new(context.clone())).is_err() {
+        if starting.edge.set(Edge::new(context.clone())).is_err() {
             tracing::error!("the port was assigned to two masters");
         }
         let Config { node_id, cluster, .. } = &context.config;
@@ -429,9 +440,16 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     tasks
 }
 
-async fn open_port(config: &Config, seams: &Seams) -> Result<(Server, Arc<Starting>), StartError> {
+async fn open_port(
+    config: &Config,
+    seams: &Seams,
+    repair: Option<Repair>,
+) -> Result<(Server, Arc<Starting>), StartError> {
     let address = SocketAddr::new(config.ip.into(), config.port);
-    let starting = Arc::new(Starting::default());
+    let starting = Arc::new(Starting {
+        edge: OnceLock::new(),
+        repair,
+    });
     let server = Server::start(seams.clone(), address, limits(config), starting.clone()).await;
     Ok((
         server.map_err(|source| StartError::Listen { address, source })?,
@@ -480,7 +498,7 @@ fn advertised(config: &Config, bound: SocketAddr) -> Upid {
 async fn start_log(
     config: &Config,
     log: replicated_log::Config,
-    is_learner: bool,
+    options: StartOptions,
     seams: Seams,
     machine: ReplicatedRegistry,
 ) -> Result<ReplicatedLog<ReplicatedRegistry>, replicated_log::StartError> {
@@ -489,10 +507,7 @@ async fn start_log(
         None => seams.unencrypted(),
     };
     let starting = async move {
-        let log = match is_learner {
-            true => ReplicatedLog::start_as_learner(log, seams, machine).await?,
-            false => ReplicatedLog::start(log, seams, machine).await?,
-        };
+        let log = ReplicatedLog::start_with(log, options, seams, machine).await?;
         log.pack_records_since(master_core::version::PACKED_RECORDS.since);
         Ok(log)
     };
@@ -511,6 +526,20 @@ pub(crate) fn shared_settings(config: &Config, policy: &Policy, store: Option<&S
     words.extend(store.map(|store| store::shared_settings(config, store)));
     words.extend(policy.restrictions().map(|word| format!(" {word}")));
     words
+}
+
+fn log_options(options: &Options) -> StartOptions {
+    let (mut log, policy) = (StartOptions::default(), &options.policy);
+    log.is_learner = options.is_learner;
+    log.is_spare = policy.spare;
+    log.zone = policy
+        .location()
+        .map(|(region, zone)| format!("{region}/{zone}"))
+        .unwrap_or_default();
+    log.replace_voter_after = policy.replace_voter_after;
+    log.description = Some(Description::of(policy).to_json());
+    log.repair = options.repair.clone();
+    log
 }
 
 fn log_config(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> replicated_log::Config {

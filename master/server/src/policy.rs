@@ -44,6 +44,12 @@ pub struct Policy {
     pub registry_max_agent_age: Option<Duration>,
     /// `--publish_per_framework_metrics`.
     pub publish_per_framework_metrics: bool,
+    /// `--spare`.
+    pub spare: bool,
+    /// `--replace_voter_after`.
+    pub replace_voter_after: Duration,
+    /// `--hold_cluster_version`.
+    pub hold_cluster_version: bool,
 }
 
 impl Default for Policy {
@@ -62,6 +68,9 @@ impl Default for Policy {
             registry_gc_interval: Duration::from_secs(15 * 60),
             registry_max_agent_age: None,
             publish_per_framework_metrics: true,
+            spare: false,
+            replace_voter_after: replicated_log::StartOptions::default().replace_voter_after,
+            hold_cluster_version: false,
         }
     }
 }
@@ -70,6 +79,12 @@ impl Policy {
     pub(crate) fn validate(&self, config: &Config) -> Result<(), ConfigError> {
         if self.registry_gc_interval.is_zero() {
             return Err(ConfigError::new("registry_gc_interval", "must be longer than 0"));
+        }
+        if self.replace_voter_after < Duration::from_secs(5) {
+            return Err(ConfigError::new(
+                "replace_voter_after",
+                "must be at least 5secs, or a restart would replace a voter",
+            ));
         }
         if self.domain.as_ref().is_some_and(|domain| domain.fault_domain.is_none()) {
             return Err(ConfigError::new("domain", "must have a 'fault_domain'"));
@@ -174,6 +189,9 @@ impl Policy {
                 proto::duration::format(self.registry_gc_interval),
             ),
             ("require_agent_domain", self.require_agent_domain.to_string()),
+            ("spare", self.spare.to_string()),
+            ("replace_voter_after", proto::duration::format(self.replace_voter_after)),
+            ("hold_cluster_version", self.hold_cluster_version.to_string()),
         ]);
         flags.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
         flags

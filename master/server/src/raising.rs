@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use master_core::command::RaiseVersion;
-use master_core::version::ClusterVersion;
+use master_core::version::{CLUSTER_SETTINGS, ClusterVersion};
 use master_core::{Command, CommandKind, Registry, Timestamp};
-use replicated_log::{ProposeError, Survey};
+use replicated_log::{ProposeError, Support, Survey};
 use seams::Peek;
 use tokio::time::Instant;
 
 use crate::actor::Context;
+use crate::agreement::version_holders;
 use crate::state_machine::log_entry;
 use crate::version::VERSION;
 
@@ -32,7 +33,7 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
     }
     let published = context.published.load();
     let registry = &published.registry;
-    if let Some(kind) = raise(registry, survey) {
+    if let Some(kind) = raise(registry, survey).filter(|_| !is_held(context, survey)) {
         propose(context, kind);
     }
     crate::agreement::consider(context);
@@ -41,6 +42,15 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
         propose(context, kind);
         tokio::spawn(send_rehearsal(context.clone()));
     }
+}
+
+/// The descriptions may be of a later survey, in which the member with the hold was silent, so all must be there.
+fn is_held(context: &Context, survey: &Survey) -> bool {
+    let descriptions = context.log.descriptions();
+    let has_description =
+        |support: &Option<Support>| support.as_ref().is_some_and(|it| it.version >= CLUSTER_SETTINGS.since);
+    let is_unknown = |(id, support)| has_description(support) && !descriptions.contains_key(id);
+    survey.members.iter().any(is_unknown) || !version_holders(&descriptions).is_empty()
 }
 
 fn raise(registry: &Registry, survey: &Survey) -> Option<CommandKind> {
@@ -112,6 +122,11 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
         let survey = context.log.survey().peek().clone();
         if survey.term == term {
             if let Some(kind) = raise(registry, &survey) {
+                // A hold does not apply to a new cluster, but one may look new until its log is replayed.
+                if is_held(context, &survey) && status.applied.is_none_or(|applied| applied.term < term) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    continue;
+                }
                 context.log.propose(entry(context, kind)).await?;
                 continue;
             }

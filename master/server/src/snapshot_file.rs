@@ -18,7 +18,7 @@ use master_core::version::TooOld;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::stopped::{ReadStoppedError, read_stopped};
+pub use self::stopped::{ReadStoppedError, read_stopped, replay_stopped};
 use crate::actor::Context;
 
 const MAGIC: [u8; 8] = *b"MESORAFT";

@@ -417,6 +417,10 @@ impl StateMachine for ReplicatedRegistry {
         })
     }
 
+    fn state_hash(&self) -> Option<u128> {
+        Some(self.registry.state_hash())
+    }
+
     fn version(&self) -> u32 {
         self.registry.version()
     }

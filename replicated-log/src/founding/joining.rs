@@ -11,6 +11,7 @@ use super::{ASK_TIMEOUT, DECIDE_TIMEOUT, ROUND_PAUSE, storage_error};
 use crate::NodeId;
 use crate::counters::Event;
 use crate::error::StartError;
+use crate::log::spares;
 use crate::log_store::{ClusterId, ClusterRecord};
 use crate::network::server::Context;
 use crate::network::{PeerError, proto};
@@ -104,9 +105,15 @@ async fn ask_to_be_admitted(context: &Context, contact: &str) -> Result<(NodeId,
     }
 }
 
+fn stays_learner(context: &Context) -> bool {
+    context.options.is_learner
+        || context.options.is_spare
+        || spares::replaced(context).contains(&context.config.node_id)
+}
+
 fn has_joined(context: &Context) -> bool {
     let (status, node_id) = (context.status.peek(), &context.config.node_id);
-    status.voters.contains_key(node_id) || (context.stays_learner && status.learners.contains_key(node_id))
+    status.voters.contains_key(node_id) || (stays_learner(context) && status.learners.contains_key(node_id))
 }
 
 /// Becomes a learner, then a voter unless it is to stay a learner.
@@ -121,7 +128,7 @@ pub(super) fn in_background(context: &Context, running: &TaskTracker, stop: &Can
             tokio::time::sleep(ROUND_PAUSE).await;
         }
         context.store.counters().count(Event::ClustersJoined);
-        let role = if context.stays_learner { "learner" } else { "voter" };
+        let role = if stays_learner(&context) { "learner" } else { "voter" };
         tracing::info!(node_id, "joined the cluster as a {role}");
         if let Some(cluster) = context.store.cluster()
             && let Err(error) = context.store.save_cluster(ClusterRecord::adopted(cluster.id)).await
@@ -164,7 +171,7 @@ async fn step(context: &Context) -> Result<(), PeerError> {
     }
     let ours = context.store.last_log_id().map_or(0, |last| last.index);
     let theirs = reply.last_log_id.map_or(0, |last| last.index);
-    if !context.stays_learner && status.learners.contains_key(&config.node_id) && ours + LAG_MAX >= theirs {
+    if !stays_learner(context) && status.learners.contains_key(&config.node_id) && ours + LAG_MAX >= theirs {
         return context
             .peers
             .ask_to_promote(leader, config.node_id, CHANGE_TIMEOUT)

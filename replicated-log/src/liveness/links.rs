@@ -132,11 +132,19 @@ impl Links {
     }
 
     /// Time since the last reply of a member.
-    pub(super) fn silence(&self, member: NodeId) -> Duration {
+    pub(crate) fn silence(&self, member: NodeId) -> Duration {
         self.links()
             .get(&member)
             .map(|link| link.replied.elapsed())
             .unwrap_or_default()
+    }
+
+    /// Whether a member has last reported a full or hung disk.
+    pub(crate) fn is_stalled(&self, member: NodeId) -> bool {
+        self.links()
+            .get(&member)
+            .and_then(|link| link.report.as_ref())
+            .is_some_and(|report| report.disk.is_stalled())
     }
 
     /// The last known round trip to a member, also if it no longer answers.

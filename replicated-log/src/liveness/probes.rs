@@ -55,6 +55,7 @@ pub(crate) async fn run(peers: Peers, mut status: watch::Receiver<Status>) {
                 if !keep {
                     prober.abort();
                     peers.links().remove(*member);
+                    peers.guard().removed(*member);
                 }
                 keep
             });
@@ -141,6 +142,7 @@ impl Prober {
             };
             if let Some(failure) = failure {
                 self.peers.links().failed(self.member, failure);
+                self.peers.guard().disconnected(self.member);
                 // After a partition TCP would wait for as long again before it retransmits.
                 self.peers.close(&self.address, Lane::Entries);
             }
@@ -205,6 +207,7 @@ impl Prober {
         if let Some(evidence) = reply.evidence {
             self.peers.links().set_evidence(self.member, evidence);
         }
+        self.peers.guard().probed(self.member, reply.progress, reply.summary);
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
         self.peers.links().probed(self.member, round_trip, Some(report));

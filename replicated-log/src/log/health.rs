@@ -8,6 +8,7 @@ use seams::Peek;
 
 use super::ReplicatedLog;
 use crate::NodeId;
+use crate::integrity::Integrity;
 use crate::liveness::handover;
 use crate::liveness::report::Report;
 use crate::network::Peers;
@@ -26,15 +27,23 @@ pub struct Health {
     pub unreachable: BTreeMap<NodeId, String>,
     /// The leader that it has heard from lately, or itself if it leads.
     pub leader: Option<NodeId>,
+    /// Damage and repairs; nothing for releases up to 0.4.0.
+    pub integrity: Integrity,
 }
 
 impl Health {
-    fn new(report: Report, unreachable: BTreeMap<NodeId, String>, leader: Option<NodeId>) -> Health {
+    fn new(
+        report: Report,
+        unreachable: BTreeMap<NodeId, String>,
+        leader: Option<NodeId>,
+        integrity: Integrity,
+    ) -> Health {
         Health {
             sync_time: Some(report.disk.current()).filter(|time| report.disk.typical.is_some() || !time.is_zero()),
             round_trips: report.round_trips,
             unreachable,
             leader,
+            integrity,
         }
     }
 }
@@ -51,7 +60,12 @@ impl<S: StateMachine> ReplicatedLog<S> {
     pub fn health(&self) -> Health {
         let (peers, status) = (&self.0.peers, self.0.status.peek());
         let report = Report::own(peers, &status);
-        Health::new(report, peers.links().unreachable(), heard_leader(peers, &status))
+        Health::new(
+            report,
+            peers.links().unreachable(),
+            heard_leader(peers, &status),
+            peers.integrity(),
+        )
     }
 
     /// The same of this replica and of all members that answer within `timeout`. Releases up to 0.2.0 measure nothing and are left
@@ -63,7 +77,12 @@ impl<S: StateMachine> ReplicatedLog<S> {
             let reply = peers.identify_member(member, address, timeout).await.ok()?;
             Some((
                 member,
-                Health::new(reply.report?.into(), reply.unreachable, reply.heard_leader),
+                Health::new(
+                    reply.report?.into(),
+                    reply.unreachable,
+                    reply.heard_leader,
+                    reply.integrity.unwrap_or_default().into(),
+                ),
             ))
         });
         let answers = join_all(questions).await.into_iter().flatten();

@@ -16,9 +16,10 @@ use crate::NodeId;
 use crate::batcher::Pause;
 use crate::counters::Event;
 use crate::error::MembershipError;
+use crate::founding::LAG_MAX;
 use crate::liveness::{endings, handover};
 use crate::network::Peers;
-use crate::removed::{self, REMOVED, members, removed_ids};
+use crate::removed::{self, Annotations, REMOVED, members, removed_ids};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::type_config::{Membership, Node, StoredMembership, TypeConfig};
@@ -40,10 +41,10 @@ impl<S: StateMachine> ReplicatedLog<S> {
         self.with_hint(add_learner(&self.0.raft, node_id, address).await)
     }
 
-    /// Makes a learner a voter. It should have caught up before, see [`Status::matched`]: a voter that lags slows the
-    /// quorum down.
+    /// Makes a learner a voter. Rejected unless it has caught up (see [`Status::matched`]), and it and a quorum
+    /// of the new voters respond.
     pub async fn promote(&self, node_id: NodeId) -> Result<(), MembershipError> {
-        self.with_hint(promote(&self.0.raft, node_id).await)
+        self.with_hint(promote(&self.0.raft, &self.0.peers, node_id).await)
     }
 
     /// Removes a member, voter or learner. Its id must not be used again.
@@ -104,11 +105,74 @@ pub(crate) async fn set_addresses(raft: &Raft, addresses: &BTreeMap<NodeId, Stri
     .await
 }
 
-pub(crate) async fn promote(raft: &Raft, node_id: NodeId) -> Result<(), MembershipError> {
-    change(raft, |_| {
-        Ok(Some(ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))))
-    })
-    .await
+pub(crate) async fn promote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
+    promote_in_place_of(raft, peers, node_id, None).await
+}
+
+/// Also marks the voter that is to be demoted next; see `spares`.
+pub(super) async fn promote_in_place_of(
+    raft: &Raft,
+    peers: &Peers,
+    node_id: NodeId,
+    replaced: Option<NodeId>,
+) -> Result<(), MembershipError> {
+    let is_learner =
+        |now: &Membership| now.get_node(&node_id).is_some() && now.voter_ids().all(|voter| voter != node_id);
+    let works = |now: &Membership, since| {
+        if !is_learner(now) {
+            return Ok(());
+        }
+        if !unresponsive(raft, peers, &BTreeSet::from([node_id]), since).is_empty() {
+            let reason = format!("node {node_id} does not respond, or its disk is full or hangs");
+            return Err(MembershipError::Rejected { reason });
+        }
+        can_vote(raft, peers, node_id)?;
+        quorum_answered(raft, peers, &now.voter_ids().chain([node_id]).collect(), since)
+    };
+    let plan = |now: &Membership| {
+        if replaced.is_some_and(|replaced| !is_learner(now) || now.voter_ids().all(|voter| voter != replaced)) {
+            return Ok(None);
+        }
+        let mut changes = vec![ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))];
+        let mut annotations = Annotations::of(now);
+        annotations.spares.remove(&node_id);
+        annotations.spares.extend(replaced);
+        changes.extend((annotations != Annotations::of(now)).then(|| annotations.to_change()));
+        Ok(Some(ChangeMembers::Batch(changes)))
+    };
+    change_if(raft, works, plan).await
+}
+
+/// Makes a voter that is marked as a spare a learner.
+pub(super) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
+    let works = |now: &Membership, since| {
+        quorum_answered(
+            raft,
+            peers,
+            &now.voter_ids().filter(|id| *id != node_id).collect(),
+            since,
+        )
+    };
+    let plan = |now: &Membership| {
+        let is_marked = Annotations::of(now).spares.contains(&node_id);
+        Ok(is_marked.then(|| ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))))
+    };
+    change_if(raft, works, plan).await
+}
+
+/// Rejects a learner that would hold up commits.
+pub(super) fn can_vote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    // Without progress this replica does not lead, which the change will say.
+    let Some(progress) = metrics.replication else {
+        return Ok(());
+    };
+    let matched = progress.get(&node_id).copied().flatten();
+    if matched.map(|id| id.index + LAG_MAX) < metrics.last_log_index || peers.links().is_stalled(node_id) {
+        let reason = format!("node {node_id} has not caught up with the log");
+        return Err(MembershipError::Rejected { reason });
+    }
+    Ok(())
 }
 
 pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
@@ -149,16 +213,7 @@ fn quorum_answered(
     voters: &BTreeSet<NodeId>,
     since: Instant,
 ) -> Result<(), MembershipError> {
-    // Read first, so that it holds no answer of the head start that `since` does not exclude.
-    let answers = raft.metrics().borrow_watched().heartbeat.clone();
-    let since = peers.head_start().last_answer().map_or(since, |last| last.max(since));
-    let is_silent = |voter: &NodeId| {
-        let asked = answers.as_ref().map(|answers| answers.get(voter).copied().flatten());
-        // Without answers this replica does not lead, which the change will say.
-        voter != raft.node_id()
-            && asked.is_some_and(|asked| asked.is_none_or(|asked| since.elapsed() <= asked.elapsed()))
-    };
-    let silent: Vec<NodeId> = voters.iter().copied().filter(is_silent).collect();
+    let silent = unresponsive(raft, peers, voters, since);
     if silent.len() * 2 < voters.len() || voters.is_empty() {
         return Ok(());
     }
@@ -168,6 +223,24 @@ fn quorum_answered(
              those members first"
         ),
     })
+}
+
+/// The members that have not answered since then, or that cannot write.
+fn unresponsive(raft: &Raft, peers: &Peers, members: &BTreeSet<NodeId>, since: Instant) -> Vec<NodeId> {
+    // Read first, so that it holds no answer of the head start that `since` does not exclude.
+    let answers = raft.metrics().borrow_watched().heartbeat.clone();
+    let since = peers.head_start().last_answer().map_or(since, |last| last.max(since));
+    let is_silent = |voter: &NodeId| {
+        let asked = answers.as_ref().map(|answers| answers.get(voter).copied().flatten());
+        // Without answers this replica does not lead, which the change will say.
+        voter != raft.node_id()
+            && asked.is_some_and(|asked| asked.is_none_or(|asked| since.elapsed() <= asked.elapsed()))
+    };
+    members
+        .iter()
+        .copied()
+        .filter(|member| is_silent(member) || peers.links().is_stalled(*member))
+        .collect()
 }
 
 /// Those that have answered nothing that this leader has asked in so long; nobody if it does not lead.
@@ -187,7 +260,7 @@ pub(super) fn silent_for(
 }
 
 /// The membership now, and the entry that says so; the status may be a moment behind.
-async fn current(raft: &Raft) -> Result<Arc<StoredMembership>, MembershipError> {
+pub(super) async fn current(raft: &Raft) -> Result<Arc<StoredMembership>, MembershipError> {
     let read = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     read.await.map_err(|fatal| MembershipError::Fatal {
         reason: fatal.to_string(),
@@ -199,12 +272,25 @@ async fn change(
     raft: &Raft,
     plan: impl Fn(&Membership) -> Result<Option<ChangeMembers<NodeId, Node>>, MembershipError>,
 ) -> Result<(), MembershipError> {
+    change_if(raft, |_, _| Ok(()), plan).await
+}
+
+/// The same once `works` accepts the result, by the replies since the given time.
+async fn change_if(
+    raft: &Raft,
+    works: impl Fn(&Membership, Instant) -> Result<(), MembershipError>,
+    plan: impl Fn(&Membership) -> Result<Option<ChangeMembers<NodeId, Node>>, MembershipError>,
+) -> Result<(), MembershipError> {
     let mut tries = Tries::begin();
     loop {
         let now = current(raft).await?;
         let Some(changes) = plan(now.membership())? else {
             return Ok(());
         };
+        if let Err(error) = works(now.membership(), tries.start) {
+            tries.again_or(error).await?;
+            continue;
+        }
         match change_from(raft, &now, changes).await {
             Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(error).await?,
             done => return done,
@@ -257,7 +343,9 @@ async fn step_from(
     let unchanged = Precondition::LastMembershipLogId {
         last_membership_log_id: *now.log_id(),
     };
-    let changed = raft.change_membership_if(changes, false, [unchanged]);
+    // A removal is a batch that also records the id. By itself, this is a demotion.
+    let retain = matches!(changes, ChangeMembers::RemoveVoters(_));
+    let changed = raft.change_membership_if(changes, retain, [unchanged]);
     match tokio::time::timeout(CHANGE_PATIENCE, changed).await {
         Err(_) => Err(MembershipError::Unknown),
         Ok(changed) => changed.map(drop).map_err(membership_error),

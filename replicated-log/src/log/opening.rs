@@ -1,79 +1,147 @@
 //! Opening what a replica has on disk, and turning what is wrong with it into sentences for its operator.
 
+use std::fs::{File, TryLockError};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::errors::{Fatal, RaftError};
+use seams::Seams;
 
 use crate::config::Config;
+use crate::directory::{Directory, LOG, SNAPSHOTS};
+use crate::erased::ViewFormat;
 use crate::error::StartError;
-use crate::log_store::{LogStore, NodeRecord, OpenError, Recovered, sled};
-use crate::snapshot::SnapshotStore;
+use crate::integrity::quarantine::Quarantine;
+use crate::log_store::memory::ModelTrees;
+use crate::log_store::{self, LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
+use crate::repair::Repair;
+use crate::repair::recovery::{self, Damage};
+use crate::repair::staging::{self, History};
+use crate::snapshot::{self, SnapshotStore};
+use crate::state_machine::APPLY_PANICKED;
 use crate::type_config::{LogId, TypeConfig};
 
-/// The log below the data directory.
-pub(crate) const LOG_DIRECTORY: &str = "log";
-/// The snapshots below the data directory.
-pub(crate) const SNAPSHOT_DIRECTORY: &str = "snapshots";
-/// Stands for the data directory in texts, where there is none.
-const IN_MEMORY: &str = "(memory)";
+/// A killed predecessor gets 10 s to release the lock.
+const LOCK_TRIES: u32 = 200;
+const LOCK_RETRY: Duration = Duration::from_millis(50);
+/// sled has no kind of error for it.
+const LOCKED: &str = "could not acquire lock";
 
 pub(super) struct Opened {
+    pub(super) data: Directory,
     pub(super) store: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
+    pub(super) history: History,
 }
 
-pub(super) async fn open(config: &Config) -> Result<Opened, StartError> {
-    let node = NodeRecord {
-        node_id: config.node_id,
-        cluster_name: config.cluster_name.clone(),
+/// Opens the data directory, after repairing it if that is needed and allowed.
+pub(super) async fn open(
+    config: &Config,
+    seams: &Seams,
+    repair: Option<&Repair>,
+    format: ViewFormat,
+) -> Result<Opened, StartError> {
+    let data = match &config.data_dir {
+        Some(path) => Directory::from(path.as_path()),
+        None => Directory::from(config.memory_store.clone().unwrap_or_default().mount()),
     };
-    let Some(data_dir) = config.data_dir.clone() else {
-        return open_memory(config, &node);
-    };
-    let opened = tokio::task::spawn_blocking(move || open_directory(&data_dir, &node)).await;
-    opened.unwrap_or_else(|error| Err(StartError::Core(error.to_string())))
+    let failed = |error| start_error(&data, &config.node(), error);
+    let _lock = data.unblock(lock).await.map_err(failed)?;
+    loop {
+        let node = config.node();
+        let opened = data.unblock(move |data| open_directory(data, &node, format)).await;
+        let (error, repair) = match (opened, repair) {
+            (Err(error), Some(repair)) if error.is_damage() => (error, repair),
+            (opened, _) => return opened.map_err(failed),
+        };
+        let (node, reason) = (config.node(), io::Error::from(error).to_string());
+        let damage = data
+            .unblock(move |data| assess(data, &node, format, reason))
+            .await
+            .map_err(failed)?;
+        recovery::run(config, seams, &data, repair, damage).await?;
+    }
 }
 
-fn open_memory(config: &Config, node: &NodeRecord) -> Result<Opened, StartError> {
-    let mount = config.memory_store.clone().unwrap_or_default().mount();
-    let open = || -> Result<Opened, OpenError> {
-        let (disk, recovered) = mount.open_log(node)?;
-        let snapshots = SnapshotStore::in_memory(mount)?;
-        check_snapshot(&recovered, covered_by(&snapshots))?;
-        Ok(Opened {
-            store: LogStore::in_task(recovered, disk),
-            snapshots: Arc::new(snapshots),
-        })
-    };
-    open().map_err(|error| start_error(Path::new(IN_MEMORY), node, error))
-}
-
-fn open_directory(data_dir: &Path, node: &NodeRecord) -> Result<Opened, StartError> {
-    let open = || -> Result<Opened, OpenError> {
-        let log_directory = data_dir.join(LOG_DIRECTORY);
-        let log_is_new = !sled::exists(&log_directory)?;
-        let (disk, recovered) = sled::open(&log_directory, node)?;
-        let snapshots = SnapshotStore::in_directory(&data_dir.join(SNAPSHOT_DIRECTORY))?;
-        if log_is_new && snapshots.current().is_some() {
-            return Err(OpenError::Damaged("there is a snapshot but no log".into()));
+/// Keeps a second process out during a repair, when sled's own lock is not held.
+fn lock(data: &Directory) -> Result<Option<File>, OpenError> {
+    if data.mount().is_some() {
+        return Ok(None);
+    }
+    data.ensure()?;
+    let directory = File::open(data.path())?;
+    for _ in 0..LOCK_TRIES {
+        match directory.try_lock() {
+            Ok(()) => return Ok(Some(directory)),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY),
+            Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        check_snapshot(&recovered, covered_by(&snapshots))?;
-        Ok(Opened {
-            store: LogStore::on_thread(recovered, disk)?,
-            snapshots: Arc::new(snapshots),
-        })
-    };
-    open().map_err(|error| start_error(data_dir, node, error))
+    }
+    Err(io::Error::other(LOCKED).into())
 }
 
-fn covered_by(snapshots: &SnapshotStore) -> Option<LogId> {
-    snapshots.current().and_then(|(meta, _)| meta.last_log_id)
+fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Result<Opened, OpenError> {
+    staging::finish(data)?;
+    let log = data.child(LOG);
+    if let Some(cause) = Quarantine::read(&log)? {
+        return Err(OpenError::Damaged(cause.reason().to_owned()));
+    }
+    let check = |recovered: &Recovered| -> Result<_, OpenError> {
+        let snapshots = SnapshotStore::open(data.child(SNAPSHOTS))?;
+        check_snapshot(recovered, snapshots.current().and_then(|(meta, _)| meta.last_log_id))?;
+        snapshots.load(format)?;
+        staging::discard(data)?;
+        Ok((Arc::new(snapshots), History::read(data)?))
+    };
+    let ((snapshots, history), store) = if data.mount().is_some() {
+        let (disk, recovered) = LogDisk::<ModelTrees>::open(&log, node)?;
+        (check(&recovered)?, LogStore::in_task(recovered, disk))
+    } else {
+        let (disk, recovered) = sled::open(log.path(), node)?;
+        (check(&recovered)?, LogStore::on_thread(recovered, disk)?)
+    };
+    Ok(Opened {
+        data: data.clone(),
+        store,
+        snapshots,
+        history,
+    })
+}
+
+/// Reads what a repair can build on.
+fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: String) -> Result<Damage, OpenError> {
+    let directory = data.child(LOG);
+    let (owner, mut log) = match log_store::salvage(&directory) {
+        // sled may keep its lock after a panic. If another process has it instead, the leader rejects the recovery.
+        Err(OpenError::Io(error)) if error.to_string().contains(LOCKED) => Default::default(),
+        salvaged => salvaged?,
+    };
+    owner.map_or(Ok(()), |owner| log_store::check_node(&owner, node))?;
+    let quarantine = Quarantine::read(&directory)?;
+    if let Some(Quarantine::Empty(_)) = quarantine {
+        // The next start asks the members again, in case the operator has decided to begin a new cluster.
+        Quarantine::lift(&directory)?;
+    }
+    if quarantine.is_some() {
+        log.cluster = std::mem::take(&mut log).cluster;
+    } else if log.is_exact {
+        log.set_snapshot(snapshot::newest_if_intact(&data.child(SNAPSHOTS), |image| {
+            image.read_view(format.read)
+        })?);
+    }
+    Ok(Damage {
+        reason,
+        log,
+        needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
+    })
 }
 
 /// What was purged from the log must be in the snapshot, which covers the entries up to `covered`.
 pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> Result<(), OpenError> {
+    if covered.is_some() && recovered.cluster.is_none() {
+        return Err(OpenError::Damaged("there is a snapshot but no log".into()));
+    }
     if let Some(purged) = recovered.purged
         && covered.is_none_or(|covered| covered < purged)
     {
@@ -89,26 +157,26 @@ pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> R
     Ok(())
 }
 
-/// The core reads the snapshot's content when it starts, and nothing else that is not in memory.
-pub(super) fn core_error(config: &Config, error: &RaftError<TypeConfig, openraft::ConfigError>) -> StartError {
+/// The core checks that the log and the snapshot fit together.
+pub(super) fn core_error(
+    config: &Config,
+    data: &Directory,
+    error: &RaftError<TypeConfig, openraft::ConfigError>,
+) -> StartError {
     match error {
-        RaftError::Fatal(Fatal::StorageError(error)) => StartError::Damaged {
-            directory: data_directory(config),
-            reason: error.to_string(),
-            node_id: config.node_id,
-        },
+        RaftError::Fatal(Fatal::StorageError(error)) if !error.to_string().contains(APPLY_PANICKED) => {
+            StartError::Damaged {
+                directory: data.to_string(),
+                reason: error.to_string(),
+                node_id: config.node_id,
+            }
+        }
         error => StartError::Core(error.to_string()),
     }
 }
 
-/// For people.
-fn data_directory(config: &Config) -> String {
-    let directory = config.data_dir.as_deref().unwrap_or(Path::new(IN_MEMORY));
-    directory.display().to_string()
-}
-
-fn start_error(directory: &Path, node: &NodeRecord, error: OpenError) -> StartError {
-    let directory = directory.display().to_string();
+fn start_error(directory: &Directory, node: &NodeRecord, error: OpenError) -> StartError {
+    let directory = directory.to_string();
     match error {
         OpenError::Foreign {
             what,
@@ -136,10 +204,7 @@ fn start_error(directory: &Path, node: &NodeRecord, error: OpenError) -> StartEr
             reason: error.to_string(),
             node_id: node.node_id,
         },
-        // sled has no kind of error for it.
-        OpenError::Io(source) if source.to_string().contains("could not acquire lock") => {
-            StartError::InUse { directory }
-        }
+        OpenError::Io(source) if source.to_string().contains(LOCKED) => StartError::InUse { directory },
         OpenError::Io(source) => StartError::Storage { directory, source },
     }
 }

@@ -9,11 +9,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Raft, opening, status_loop, unfinished};
+use super::{Raft, opening, spares, status_loop, unfinished};
 use crate::batcher::{Pause, Proposer, batcher};
-use crate::config::Config;
+use crate::config::{Config, StartOptions};
 use crate::erased::AnyMachine;
 use crate::error::StartError;
+use crate::integrity::{Guard, foreign, hashes, quarantine, scrub};
 use crate::liveness::election::Elector;
 use crate::liveness::{handover, heartbeats, probes, takeover};
 use crate::log_store::{Format, LogStore};
@@ -51,28 +52,25 @@ impl Replica {
     /// The future is boxed because one that is not is compiled where it is awaited, and with it all of Raft.
     pub(super) fn start(
         config: Config,
-        stays_learner: bool,
+        options: StartOptions,
         seams: Seams,
         state_machine: Box<dyn AnyMachine>,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
-        Box::pin(Self::assemble(config, stays_learner, seams, state_machine))
+        Box::pin(Self::assemble(config, options, seams, state_machine))
     }
 
     async fn assemble(
         config: Config,
-        stays_learner: bool,
+        options: StartOptions,
         seams: Seams,
         state_machine: Box<dyn AnyMachine>,
     ) -> Result<Arc<Self>, StartError> {
         config.validate()?;
-        let options = raft_options(&config)?;
+        let core_options = raft_options(&config)?;
         runtime::seed(seams.random_u64());
-        let opened = opening::open(&config).await?;
-        let listener = seams.network.listen(config.listen).await;
-        let listener = listener.map_err(|source| StartError::Listen {
-            address: config.listen,
-            source,
-        })?;
+        let format = state_machine.format();
+        let opened = opening::open(&config, &seams, options.repair.as_ref(), format).await?;
+        let listener = server::listen(&config, &seams).await?;
         let raft_address = listener.local_addr().map_err(|source| StartError::Listen {
             address: config.listen,
             source,
@@ -80,21 +78,32 @@ impl Replica {
 
         let stop = CancellationToken::new();
         let running = TaskTracker::new();
-        let peers = Peers::new(&config, seams.clone(), opened.store.clone(), stop.clone());
+        let guard = Guard::new(&config, &options, opened.data, opened.history);
+        let peers = Peers::new(&config, seams.clone(), opened.store.clone(), guard, stop.clone());
+        options
+            .description
+            .iter()
+            .for_each(|text| peers.versions().describe(text.clone()));
         let waiting = Arc::new(Waiting::new(seams.random_u64()));
         let counters = opened.store.counters().clone();
         counters.begin(config.node_id, opened.store.vote());
-        let format = state_machine.format();
         let machine = Machine::new(
             state_machine,
             Arc::clone(&waiting),
             Arc::clone(&opened.snapshots),
             counters,
             peers.versions().clone(),
+            peers.guard().hashes(),
         );
-        let raft = Raft::new(config.node_id, options, peers.factory(), opened.store.clone(), machine)
-            .await
-            .map_err(|error| opening::core_error(&config, &error))?;
+        let raft = Raft::new(
+            config.node_id,
+            core_options,
+            peers.factory(),
+            opened.store.clone(),
+            machine,
+        )
+        .await
+        .map_err(|error| opening::core_error(&config, peers.guard().data(), &error))?;
         // Its first report, before which it would seem to have forgotten its term.
         let stored = opened.store.vote();
         let core = raft.wait(None);
@@ -124,7 +133,7 @@ impl Replica {
         running.spawn(stop.clone().run_until_cancelled_owned(rounds));
         let context = server::Context {
             config: config.clone(),
-            stays_learner,
+            options,
             raft: raft.clone(),
             store: opened.store.clone(),
             peers: peers.clone(),
@@ -152,16 +161,22 @@ impl Replica {
             stop,
             running,
         });
-        if let Err(error) = founding::settle(&context, &replica.running, &replica.stop).await {
-            replica.shutdown().await;
-            return Err(error);
-        }
-        if stored.is_some() {
-            replica.campaign_if_alone().await;
-        }
-        replica.start_loops(context);
+        replica.take_part(context, stored.is_some()).await?;
         tracing::info!(node_id = replica.config.node_id, address = %raft_address, "replica started");
         Ok(replica)
+    }
+
+    async fn take_part(&self, context: server::Context, has_voted: bool) -> Result<(), StartError> {
+        if let Err(error) = founding::settle(&context, &self.running, &self.stop).await {
+            founding::prepare_recovery(&context, &error).await;
+            self.shutdown().await;
+            return Err(error);
+        }
+        if has_voted {
+            self.campaign_if_alone().await;
+        }
+        self.start_loops(context);
+        Ok(())
     }
 
     /// The only voter has no leader to wait for.
@@ -191,6 +206,14 @@ impl Replica {
             let peers = peers.clone();
             self.keep(async move { peers.endings().persist(data_dir).await });
         }
+        self.keep(quarantine::run(context.clone()));
+        self.keep(hashes::run(context.clone()));
+        self.keep(scrub::run(context.clone()));
+        if context.options.repair.is_some() {
+            self.keep(foreign::run(context.clone()));
+        }
+        self.keep(spares::run(context.clone()));
+        self.keep(compaction::run(context.clone()));
         self.keep(whereabouts::run(context));
         let counters = self.store.counters().clone();
         self.keep(unfinished::finish_changes(
@@ -202,15 +225,11 @@ impl Replica {
         if let Some(since) = self.config.large_files_since {
             self.raise_format(since, Format::LargeAside);
         }
-        let (config, raft, store) = (self.config.clone(), self.raft.clone(), self.store.clone());
-        self.keep(compaction::run(config, raft, store, self.status.clone()));
     }
 
     pub(super) fn raise_format(&self, since: u32, format: Format) {
-        if self.config.data_dir.is_some() {
-            let versions = self.peers.versions().clone();
-            self.keep(versions::raise_format(versions, since, format, self.store.clone()));
-        }
+        let versions = self.peers.versions().clone();
+        self.keep(versions::raise_format(versions, since, format, self.store.clone()));
     }
 
     fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {

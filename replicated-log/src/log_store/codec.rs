@@ -26,7 +26,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Why a stored value is not what was written.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum RecordError {
+pub(crate) enum RecordError {
     #[error("record version {0} is not {RECORD_VERSION}; it was written by another version")]
     Version(u8),
     #[error("it is truncated")]
@@ -96,6 +96,33 @@ pub(super) fn decode_record(mut record: Bytes) -> Result<Vec<Entry>, RecordError
     Ok(entries)
 }
 
+/// The entries of a damaged record whose own checksums and indexes are right.
+pub(super) fn readable_entries(record: Bytes, first_index: u64) -> Vec<Entry> {
+    let (mut entries, mut rest, mut index) = (Vec::new(), record.get(5..).unwrap_or_default(), first_index);
+    while let (Ok(length), Ok(checksum)) = (rest.try_get_u32_le(), rest.try_get_u32_le())
+        && let Some(entry) = rest.split_off(..length as usize)
+    {
+        let entry = Some(entry).filter(|entry| crc32fast::hash(entry) == checksum);
+        let entry = entry.and_then(|entry| decode_entry(record.slice_ref(entry)).ok());
+        entries.extend(entry.filter(|entry| entry.log_id.index == index));
+        index += 1;
+    }
+    entries
+}
+
+/// The bytes with their length in front.
+pub(super) fn frame(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_le_bytes()[..], bytes].concat()
+}
+
+/// The contents of consecutive frames, up to one that is empty or truncated.
+pub(super) fn frames(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = rest.try_get_u32_le().ok().filter(|length| *length > 0)?;
+        rest.split_off(..length as usize)
+    })
+}
+
 /// Splits a record into values of at most `bytes_max` bytes of it; one, unless the record has a huge entry.
 pub(super) fn split_record(record: Vec<u8>, bytes_max: usize) -> Vec<Vec<u8>> {
     let mut values = match record.len() <= bytes_max {
@@ -122,7 +149,7 @@ pub(super) fn parse_part(mut value: Bytes) -> Result<(u16, Bytes), RecordError> 
     Ok((value.get_u16_le(), value))
 }
 
-pub(super) fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, RecordError> {
+pub(crate) fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, RecordError> {
     let body = postcard::to_allocvec(value).map_err(|error| RecordError::Value(error.to_string()))?;
     let mut bytes = Vec::with_capacity(body.len() + 5);
     bytes.put_u8(RECORD_VERSION);
@@ -131,7 +158,7 @@ pub(super) fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, RecordErro
     Ok(bytes)
 }
 
-pub(super) fn decode_value<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, RecordError> {
+pub(crate) fn decode_value<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, RecordError> {
     if bytes.remaining() < 5 {
         return Err(RecordError::Short);
     }

@@ -64,6 +64,7 @@ fn machine(snapshots: SnapshotStore) -> Machine {
         Arc::new(snapshots),
         counters,
         crate::versions::Versions::default(),
+        Default::default(),
     )
 }
 
@@ -73,7 +74,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for OnSled {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let (disk, recovered) = sled::open(&directory.path().join("log"), &node()).unwrap();
-        let snapshots = SnapshotStore::in_directory(&directory.path().join("snapshots")).unwrap();
+        let snapshots = SnapshotStore::open(directory.path().join("snapshots").as_path().into()).unwrap();
         Ok((
             directory,
             LogStore::on_thread(recovered, disk).unwrap(),

@@ -22,15 +22,16 @@ pub(super) const VOTE: &str = "vote";
 pub(super) const COMMITTED: &str = "committed";
 /// The last log id purged.
 pub(super) const PURGED: &str = "purged";
-/// Number of writes so far, u64; see `sled/mark.rs`.
+/// Number of writes so far, u64 (see `mark.rs`), and the id of the last entry, which releases up to 0.4.0 ignore.
 pub(super) const WRITES: &str = "writes";
 
 /// Version of keys and records in this store. A store of any other is refused.
 ///
 /// The byte has no checksum, so the numbers differ in more than one bit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Format {
     /// A large entry lies in several values. Every store begins with it, since every release reads it.
+    #[default]
     LargeInParts = 2,
     /// A large entry may also be one value, which the trees set aside.
     LargeAside = 4,
@@ -41,7 +42,7 @@ pub(crate) enum Format {
 impl Format {
     pub(super) const NEWEST: Format = Format::Packed;
 
-    pub(super) fn parse(stored: u8) -> Option<Format> {
+    pub(crate) fn parse(stored: u8) -> Option<Format> {
         let known = [Format::LargeInParts, Format::LargeAside, Format::Packed];
         known.into_iter().find(|format| *format as u8 == stored)
     }

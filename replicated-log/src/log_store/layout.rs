@@ -3,7 +3,7 @@
 //! `keys` names trees and keys, `codec` the records. One value holds all entries that were flushed together, but at most
 //! [`VALUE_BYTES_MAX`]: a key per entry is bound by the CPU at some ten thousand entries per second, and what sled writes
 //! in one piece must stay small (`sled/trees.rs` says why). An entry that is larger by itself lies in several values, or from
-//! [`Format::LargeAside`] on in one that the trees set aside. From [`Format::Packed`] on, small entries share such a value too.
+//! [`Format::LargeAside`] on in one that is set aside (`large`). From [`Format::Packed`] on, small entries share such a value too.
 //!
 //! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
 //! part is there, which is written last and removed first. Nothing here makes anything durable.
@@ -16,14 +16,18 @@ use std::io;
 use bytes::Bytes;
 use planted::{Bug, is_planted};
 
-pub(crate) use self::loading::OpenError;
-pub(super) use self::loading::{check_identity, load, stored_identity, writes};
-use super::codec::{RecordError, encode_record, encode_value, entry_bytes, split_record};
+pub(crate) use self::loading::{OpenError, check_node};
+pub(super) use self::loading::{check_identity, last_write, load, read_meta, read_record, stored_identity};
+use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
 use super::keys::{Format, LogKey};
+use super::large::{LargeValues, Place};
 use super::{Change, keys};
 use crate::codec::CodecError;
-use crate::type_config::{Entry, LogId};
+use crate::directory::Directory;
+use crate::type_config::{Entry, LogId, Vote};
 
+/// The file that holds the trees.
+pub(crate) const TREES_FILE: &str = "db";
 /// Bytes of one stored value without its header.
 pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
 
@@ -42,15 +46,25 @@ const VALUES_REMOVED_PER_WRITE: usize = 4;
 
 /// Two ordered maps of bytes to bytes. Changes are seen at once by the process that makes them, and survive it in their
 /// order, each as a whole or not at all.
-pub(super) trait Trees: Send + 'static {
-    /// Gives a key of the log a value, or removes it, in one atomic step.
-    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()>;
+pub(crate) trait Trees: Sized + Send + 'static {
+    /// Opens or creates them. `was_durable`: some write had become durable, so that all files were there.
+    fn open(directory: &Directory, was_durable: bool) -> Result<Self, OpenError>;
 
-    /// Prepares values of the log that may be larger than [`VALUE_BYTES_MAX`]. Trees that cannot hold such a value keep it elsewhere,
-    /// and put in its place what [`Trees::change_log`] is to be given; whoever reads gets the value.
-    fn set_aside(&mut self, _values: &mut [(LogKey, Vec<u8>)]) -> io::Result<()> {
-        Ok(())
+    /// Whether an unreadable end was found; sled does not say.
+    fn is_torn(&self) -> bool {
+        false
     }
+
+    /// Whatever was written before this survives the loss of power.
+    fn sync(&mut self) -> io::Result<()>;
+
+    #[cfg(test)]
+    fn control(&self) -> super::sled::testing::SyncControl {
+        Default::default()
+    }
+
+    /// Gives a key of the log a value, or removes it, in one atomic step. Returns the former value.
+    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<Option<Bytes>>;
 
     /// A value of the log.
     fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>>;
@@ -71,15 +85,16 @@ pub(super) trait Trees: Send + 'static {
 /// A record in the log tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Record {
-    last_index: u64,
+    last: LogId,
     parts: u16,
 }
 
 /// Writes changes into the trees.
-#[derive(Debug)]
 pub(super) struct Layout<T> {
     pub(super) trees: T,
+    large: LargeValues,
     pub(super) format: Format,
+    pub(super) vote: Option<Vote>,
     /// Number of the last write begun.
     pub(super) writes: u64,
     /// First index to record, without a gap.
@@ -103,7 +118,10 @@ impl<T: Trees> Layout<T> {
             values += self.append(&std::mem::take(&mut appended))?;
             match change {
                 Change::Append(_) => {}
-                Change::Vote(vote) => self.put(keys::VOTE, vote)?,
+                Change::Vote(vote) => {
+                    self.vote = Some(*vote);
+                    self.put(keys::VOTE, vote)?;
+                }
                 Change::Committed(committed) => self.put(keys::COMMITTED, committed)?,
                 Change::TruncateFrom(from) => self.truncate(*from)?,
                 Change::Purge(upto) => self.purge(*upto)?,
@@ -114,7 +132,32 @@ impl<T: Trees> Layout<T> {
         values += self.append(&appended)?;
         self.remove_purged(VALUES_REMOVED_PER_WRITE.max(2 * values))?;
         self.writes += 1;
-        self.put(keys::WRITES, &self.writes.clone())
+        self.put(keys::WRITES, &(self.writes, self.last()))
+    }
+
+    /// The last entry of the last record.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.records
+            .last_key_value()
+            .map(|(_, record)| record.last)
+            .filter(|_| !self.is_replaced())
+    }
+
+    /// Also gives back the space of large values that were removed.
+    pub(super) fn sync_and_tidy(&mut self) -> io::Result<()> {
+        self.trees.sync()?;
+        self.large.remove_forgotten()
+    }
+
+    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()> {
+        if let Some(place) = self
+            .trees
+            .change_log(key, value)?
+            .and_then(|former| Place::parse(&former))
+        {
+            self.large.forget(place);
+        }
+        Ok(())
     }
 
     pub(super) fn put(&mut self, key: &'static str, value: &impl serde::Serialize) -> io::Result<()> {
@@ -143,11 +186,13 @@ impl<T: Trees> Layout<T> {
             entries = &entries[count..];
         }
         if self.format >= Format::LargeAside {
-            self.trees.set_aside(&mut values)?;
+            let values = values.iter_mut().map(|(_, value)| value);
+            self.large
+                .set_aside(values.filter(|value| value.len() > PART_HEADER_BYTES + VALUE_BYTES_MAX))?;
         }
         let count = values.len();
         for (key, value) in values {
-            self.trees.change_log(key, Some(value))?;
+            self.change_log(key, Some(value))?;
         }
         Ok(count)
     }
@@ -163,7 +208,7 @@ impl<T: Trees> Layout<T> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(0);
         };
-        let (first_index, last_index) = (first.log_id.index, last.log_id.index);
+        let (first_index, last) = (first.log_id.index, last.log_id);
         let part_bytes = match self.format {
             Format::LargeInParts => value_bytes_max(),
             Format::LargeAside | Format::Packed => bytes.len(),
@@ -171,7 +216,7 @@ impl<T: Trees> Layout<T> {
         let split = split_record(bytes, part_bytes);
         let parts = u16::try_from(split.len()).expect("checked by split_record");
         values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
-        self.records.insert(first_index, Record { last_index, parts });
+        self.records.insert(first_index, Record { last, parts });
         Ok(entries.len())
     }
 
@@ -185,18 +230,18 @@ impl<T: Trees> Layout<T> {
 
     fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
         let parts = self.records.remove(&first_index).map_or(0, |record| record.parts);
-        (0..parts).try_for_each(|part| self.trees.change_log(keys::log_key(first_index, part), None))
+        (0..parts).try_for_each(|part| self.change_log(keys::log_key(first_index, part), None))
     }
 
     /// Deletes from the end backwards, so that a crash in between leaves no gap; then writes the kept front of the
     /// record that `from` lies in.
     fn truncate(&mut self, from: u64) -> io::Result<()> {
         while let Some((&first_index, &record)) = self.records.last_key_value() {
-            if record.last_index < from {
+            if record.last.index < from {
                 break;
             }
             let kept = if first_index < from {
-                let mut entries = loading::read_record(&self.trees, first_index, record.parts)?;
+                let mut entries = read_record(&self.trees, &self.large, first_index)?;
                 entries.retain(|entry| entry.log_id.index < from);
                 entries
             } else {
@@ -223,7 +268,7 @@ impl<T: Trees> Layout<T> {
 
     /// Whether all records are purged, as when a snapshot has replaced the log: what follows need not join on to them.
     fn is_replaced(&self) -> bool {
-        let last = self.records.last_key_value().map(|(_, record)| record.last_index);
+        let last = self.records.last_key_value().map(|(_, record)| record.last.index);
         last <= self.purged_upto
     }
 
@@ -239,7 +284,7 @@ impl<T: Trees> Layout<T> {
     fn remove_purged(&mut self, mut values: usize) -> io::Result<()> {
         while values > 0
             && let Some((&first_index, &record)) = self.records.first_key_value()
-            && Some(record.last_index) <= self.purged_upto
+            && Some(record.last.index) <= self.purged_upto
         {
             self.remove_record(first_index)?;
             values = values.saturating_sub(record.parts.into());

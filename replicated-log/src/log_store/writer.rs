@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 #[cfg(test)]
 use super::delayed::Delay;
+use super::maintenance::Resume;
 use super::sync_times::SyncTimes;
 use super::{Change, Disk};
+use crate::integrity::Progress;
 use crate::type_config::IoFlushed;
 
 /// Changes waiting for the disk; whoever comes later waits, and with it all of Raft on this replica. Large enough for
@@ -45,6 +47,8 @@ pub(super) enum Done {
     Deferred,
     Reply(oneshot::Sender<io::Result<()>>),
     Flushed(IoFlushed),
+    /// Work that needs the files to stand still.
+    Pause(Box<dyn FnOnce() -> Resume + Send>),
     #[cfg(test)]
     Delayed(IoFlushed, Delay),
 }
@@ -53,7 +57,7 @@ impl Done {
     fn complete(self, result: Result<(), &str>) {
         let result = result.map_err(|reason| io::Error::other(reason.to_owned()));
         match self {
-            Done::Nobody | Done::Deferred => {}
+            Done::Nobody | Done::Deferred | Done::Pause(_) => {}
             // A caller that went away does not need the answer.
             Done::Reply(reply) => drop(reply.send(result)),
             Done::Flushed(callback) => callback.io_completed(result),
@@ -83,6 +87,7 @@ pub(super) struct Writer {
     ended: watch::Receiver<bool>,
     health: watch::Sender<StorageHealth>,
     sync_times: SyncTimes,
+    progress: watch::Sender<Progress>,
     #[cfg(test)]
     delay: Option<Delay>,
 }
@@ -111,7 +116,9 @@ impl Writer {
         let health = watch::channel(StorageHealth::Working).0;
         let (end, ended) = watch::channel(false);
         let sync_times = SyncTimes::default();
+        let progress = watch::Sender::default();
         let work = WriterLoop {
+            progress: progress.clone(),
             disk,
             queue,
             health: health.clone(),
@@ -124,6 +131,7 @@ impl Writer {
             ended,
             health,
             sync_times,
+            progress,
             #[cfg(test)]
             delay: None,
         };
@@ -148,6 +156,10 @@ impl Writer {
 
     pub(super) fn sync_times(&self) -> &SyncTimes {
         &self.sync_times
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        *self.progress.peek()
     }
 
     pub(super) fn fail(&self, reason: String) {
@@ -207,6 +219,7 @@ struct WriterLoop<D> {
     queue: mpsc::Receiver<Queued>,
     health: watch::Sender<StorageHealth>,
     sync_times: SyncTimes,
+    progress: watch::Sender<Progress>,
     space_checked: Option<Instant>,
 }
 
@@ -228,7 +241,10 @@ impl<D: Disk> WriterLoop<D> {
             let result = sync_times.measure(self.write(&changes)).await;
             changes.clear();
             for done in waiting.drain(..) {
-                done.complete(result.as_ref().copied().map_err(String::as_str));
+                match done {
+                    Done::Pause(work) if result.is_ok() => self.resume(work()),
+                    done => done.complete(result.as_ref().copied().map_err(String::as_str)),
+                }
             }
         }
         if matches!(&*self.health.peek(), StorageHealth::Failed(_)) {
@@ -261,12 +277,30 @@ impl<D: Disk> WriterLoop<D> {
         if let StorageHealth::Failed(reason) = &*self.health.peek() {
             return Err(reason.clone());
         }
-        self.write_durably(changes).await.map_err(|error| {
-            let reason = error.to_string();
-            tracing::error!(reason, "the log store failed; this replica must be restarted");
-            self.health.send_replace(StorageHealth::Failed(reason.clone()));
-            reason
-        })
+        self.write_durably(changes).await.map_err(|error| self.fail(&error))?;
+        self.progress.send_if_modified(|progress| {
+            changes.iter().for_each(|change| progress.advance(change));
+            false
+        });
+        Ok(())
+    }
+
+    fn resume(&mut self, resume: Resume) {
+        let resumed = match resume {
+            Resume::Continue => Ok(()),
+            Resume::Reopen => self.disk.reopen(),
+            Resume::Fail(error) => Err(error),
+        };
+        if let Err(error) = resumed {
+            self.fail(&error);
+        }
+    }
+
+    fn fail(&self, error: &io::Error) -> String {
+        let reason = error.to_string();
+        tracing::error!(reason, "the log store failed; this replica must be restarted");
+        self.health.send_replace(StorageHealth::Failed(reason.clone()));
+        reason
     }
 
     async fn write_durably(&mut self, changes: &[Change]) -> io::Result<()> {

@@ -11,7 +11,8 @@ use super::server::Context;
 use super::{LEADER_ADDRESS, identity, proto};
 use crate::NodeId;
 use crate::error::MembershipError;
-use crate::log::membership;
+use crate::integrity::scrub::scrub;
+use crate::log::{membership, spares};
 use crate::status::Role;
 use crate::versions::{self, Survey};
 
@@ -73,6 +74,7 @@ impl Admin for AdminService {
         let answers = others.map(|(member, _)| (member, !status.silent.contains(&member)));
         Ok(Response::new(proto::StatusReply {
             answers: answers.filter(|_| status.is_leader()).collect(),
+            spares: spares::spares(&self.0, &status),
             removed: status.removed.iter().copied().collect(),
             notices: status.notices.clone(),
             node_id: status.node_id,
@@ -105,6 +107,19 @@ impl Admin for AdminService {
         }))
     }
 
+    async fn scrub(&self, request: Request<proto::ScrubRequest>) -> Result<Response<proto::ScrubReply>, Status> {
+        self.check(request.metadata())?;
+        let context = self.0.clone();
+        // In a task, so that a caller who disconnects does not interrupt a repair. A failed one is retried in the background.
+        let scrubbed = tokio::spawn(async move {
+            scrub(&context)
+                .await
+                .inspect_err(|_| context.peers.guard().request_scrub())
+        });
+        let repaired = scrubbed.await.map_err(super::unavailable)?.map_err(Status::data_loss)?;
+        Ok(Response::new(proto::ScrubReply { repaired }))
+    }
+
     async fn add_learner(
         &self,
         request: Request<proto::AddLearnerRequest>,
@@ -123,7 +138,7 @@ impl Admin for AdminService {
         request: Request<proto::PromoteRequest>,
     ) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        self.reply(membership::promote(&self.0.raft, request.get_ref().node_id).await)
+        self.reply(membership::promote(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
     }
 
     async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::MembershipReply>, Status> {

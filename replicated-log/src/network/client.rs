@@ -31,6 +31,8 @@ const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 /// Time to open a stream of entries. It may have to wait behind the rest of the last one on a slow link, and each attempt that is
 /// cancelled would add to that. A dead connection is closed much sooner.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before a snapshot that would be rejected is considered again.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 /// Chunks of a snapshot read ahead of the network.
 const CHUNKS_AHEAD: usize = 2;
 
@@ -157,9 +159,10 @@ impl Client {
                 .sending(target, request.entries.iter().map(payload_bytes).sum())
         });
         let awaited = self.peers.awaited_commits().of(target);
-        // A request that cannot be encoded ends the stream; the core then starts another.
+        // An entry that cannot be encoded was damaged in memory. A restart reads it from the disk.
+        let store = self.peers.store().clone();
         let messages = commits::piggybacked(requests, awaited, |request| request.entries.is_empty())
-            .map(|request| wire::append_request(&request))
+            .map(move |request| wire::append_request(&request).inspect_err(|error| store.fail(error.message().into())))
             .take_while(|message| std::future::ready(message.is_ok()));
         let messages = messages.filter_map(|message| std::future::ready(message.ok()));
         let call = async {
@@ -272,6 +275,16 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if self.target == REMOVED {
             return Err(cancel.await.into());
         }
+        let mut cancel = std::pin::pin!(cancel);
+        if self.peers.guard().is_snapshot_suspect() || self.peers.links().is_stalled(self.target) {
+            return Err(match tokio::time::timeout(SNAPSHOT_RETRY, &mut cancel).await {
+                Ok(closed) => closed.into(),
+                Err(_) => Unreachable::new(&AnyError::error(
+                    "the snapshot is being checked, or the member cannot write",
+                ))
+                .into(),
+            });
+        }
         let log_index = snapshot.meta.last_log_id.map(|last| last.index);
         tracing::info!(
             node_id = self.peers.node_id(),
@@ -292,7 +305,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 .peers
                 .client(&self.address(), Lane::Snapshots)?
                 .install_snapshot(message)
-                .await?;
+                .await
+                .inspect_err(|status| {
+                    if status.code() == Code::DataLoss {
+                        self.peers.guard().suspect_snapshot()
+                    }
+                })?;
             wire::parse_vote(reply.into_inner().vote)
         };
         tokio::select! {

@@ -11,7 +11,8 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::closable::Closable;
-use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use super::proto::repair_client::RepairClient;
+use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 
 /// Time to open a connection: three long round trips with TLS, and a lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,14 +39,14 @@ pub(crate) enum Lane {
 /// Each channel with what closes it.
 type Channels = BTreeMap<(String, Lane), (Channel, CancellationToken)>;
 
-pub(super) struct Connections {
+pub(crate) struct Connections {
     network: Arc<dyn Network>,
     stop: CancellationToken,
     channels: Mutex<Channels>,
 }
 
 impl Connections {
-    pub(super) fn new(network: Arc<dyn Network>, stop: CancellationToken) -> Self {
+    pub(crate) fn new(network: Arc<dyn Network>, stop: CancellationToken) -> Self {
         Connections {
             network,
             stop,
@@ -96,8 +97,12 @@ impl Connections {
         Ok(channel)
     }
 
+    pub(crate) fn repair_client(&self, address: &str, lane: Lane) -> Result<RepairClient<Channel>, Status> {
+        Ok(RepairClient::new(self.channel(address, lane)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
     /// Breaks a connection with all calls on it; the next call opens another.
-    pub(super) fn close(&self, address: &str, lane: Lane) {
+    pub(crate) fn close(&self, address: &str, lane: Lane) {
         if let Some((_, close)) = self.channels().remove(&(address.to_owned(), lane)) {
             close.cancel();
         }

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use crate::NodeId;
+use crate::integrity::Progress;
+use crate::log_store::codec::{decode_value, encode_value};
 use crate::log_store::{ClusterId, LogStore};
 
 pub(super) const CLUSTER_ID: &str = "cluster-id";
 pub(super) const FROM_NODE: &str = "from-node";
 pub(super) const FROM_ADDRESS: &str = "from-address";
 pub(super) const TO_NODE: &str = "to-node";
+const PROGRESS: &str = "progress-bin";
 
 /// How many calls were refused. Clones count together.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +54,17 @@ pub(super) fn sign<T>(
         request.metadata_mut().insert(key, value);
     }
     Ok(request)
+}
+
+/// Tells the callee what it had reported to the caller.
+pub(super) fn attach_progress(metadata: &mut MetadataMap, progress: Progress) -> Result<(), Status> {
+    let bytes = encode_value(&progress).map_err(|error| Status::internal(error.to_string()))?;
+    metadata.insert_bin(PROGRESS, MetadataValue::from_bytes(&bytes));
+    Ok(())
+}
+
+pub(super) fn progress(metadata: &MetadataMap) -> Option<Progress> {
+    decode_value(&metadata.get_bin(PROGRESS)?.to_bytes().ok()?).ok()
 }
 
 /// Checks a call; refused calls are counted.

@@ -12,14 +12,14 @@ use tonic::{Request, Response, Status, Streaming};
 use super::proto::peer_server::Peer;
 use super::server::Context;
 use super::snapshot_receiver::SnapshotReceiver;
-use super::{identity, proto, wire};
+use super::{identity, proto, screening, wire};
 use crate::counters::{Cause, Event};
 use crate::error::ReadError;
 use crate::liveness::election::vote_despite_lease;
 use crate::liveness::report::Report;
 use crate::log::health::heard_leader;
 use crate::log_store::{ClusterId, ClusterRecord};
-use crate::removed::{self, removed_ids};
+use crate::removed::{self, Annotations, removed_ids};
 use crate::versions::Support;
 
 pub(super) struct PeerService {
@@ -52,7 +52,9 @@ impl PeerService {
                 peers.told_address(node_id, address);
             }
         }
-        checked.map(|()| request.into_inner())
+        checked?;
+        screening::call(peers, request.metadata())?;
+        Ok(request.into_inner())
     }
 }
 
@@ -61,7 +63,7 @@ fn knows_probes() -> bool {
     pretended_release() != Some(Release::Former)
 }
 
-pub(super) fn unavailable(error: impl std::fmt::Display) -> Status {
+pub(crate) fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -113,6 +115,7 @@ impl Peer for PeerService {
             term: Some(status.term),
             disk_full: Some(status.disk_full),
             obstacle: peers.book().obstacle(request.node_id),
+            integrity: Some(peers.integrity().into()),
         }))
     }
 
@@ -133,7 +136,7 @@ impl Peer for PeerService {
         let mut evidence = peers.standing().watch_evidence();
         evidence.mark_changed();
         let replies = requests.map(move |request| {
-            request?;
+            let summary = (!request?.padding.is_empty()).then(|| peers.guard().summary());
             let status = status.peek();
             let mut report = Report::own(&peers, &status);
             // A replica that was removed while it was down has to miss its leader, or it never finds that out.
@@ -152,6 +155,8 @@ impl Peer for PeerService {
                 report,
                 endings,
                 evidence,
+                summary,
+                progress: Some(peers.store().durable_progress().into()),
             })
         });
         Ok(Response::new(Box::pin(replies)))
@@ -211,7 +216,9 @@ impl Peer for PeerService {
         let known = self.context.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective().membership();
             let is_voter = membership.voter_ids().any(|voter| voter == node_id);
-            (is_voter, removed_ids(membership).contains(&node_id))
+            // A replaced voter recovers like a voter, and so learns that it must not ask for its promotion.
+            let was_voter = Annotations::of(membership).spares.contains(&node_id);
+            (is_voter || was_voter, removed_ids(membership).contains(&node_id))
         });
         let (is_voter, was_removed) = known.await.map_err(unavailable)?;
         if was_removed {
@@ -227,7 +234,7 @@ impl Peer for PeerService {
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         let message = self.check(request)?;
-        let request = wire::parse_vote_request(message)?;
+        let request = screening::vote(&self.context.peers, message)?;
         // Releases up to 0.2.0 campaign by their own timers, and expect the lease to have ended by then.
         let response = match message.leadership_transfer || self.context.elector.wants_election() {
             true => vote_despite_lease(&self.context.raft, self.context.store.vote(), request).await,
@@ -241,7 +248,7 @@ impl Peer for PeerService {
     }
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        let request = wire::parse_vote_request(self.check(request)?)?;
+        let request = screening::vote(&self.context.peers, self.check(request)?)?;
         let response = match self.context.store.vote() {
             // As in `vote`: openraft would answer by its lease.
             Some(own) if self.context.elector.wants_election() => {
@@ -261,7 +268,7 @@ impl Peer for PeerService {
     }
 
     async fn append(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendReply>, Status> {
-        let request = wire::parse_append_request(self.check(request)?)?;
+        let request = screening::append(&self.context.peers, self.check(request)?)?;
         self.context.peers.contact().heard();
         let result = self.context.raft.append_entries(request).await.map_err(unavailable)?;
         if matches!(result, Err(AppendError::Conflict { .. })) {
@@ -283,7 +290,7 @@ impl Peer for PeerService {
         // The first broken message ends the stream; what came before it counts.
         let requests = messages.scan((), move |(), message| {
             peers.contact().heard();
-            let mut parsed = message.and_then(wire::parse_append_request);
+            let mut parsed = message.and_then(|message| screening::append(&peers, message));
             if is_planted(Bug::SkipTermCheck) {
                 parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.peek().vote));
             }

@@ -19,11 +19,13 @@ use super::connections::{Connections, Lane};
 use super::head_start::HeadStart;
 use super::proto::admin_client::AdminClient;
 use super::proto::peer_client::PeerClient;
+use super::proto::repair_client::RepairClient;
 use super::tunnel::Backlog;
 use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, wire};
 use crate::NodeId;
 use crate::config::Config;
 use crate::error::ReadError;
+use crate::integrity::{Guard, Integrity};
 use crate::liveness::contact::LeaderContact;
 use crate::liveness::endings::Endings;
 use crate::liveness::handover::Handover;
@@ -55,6 +57,7 @@ struct Shared {
     cluster_name: String,
     seams: Seams,
     store: LogStore,
+    guard: Guard,
     stop: CancellationToken,
     refusals: Refusals,
     contact: LeaderContact,
@@ -81,7 +84,7 @@ struct Shared {
 }
 
 impl Peers {
-    pub(crate) fn new(config: &Config, seams: Seams, store: LogStore, stop: CancellationToken) -> Self {
+    pub(crate) fn new(config: &Config, seams: Seams, store: LogStore, guard: Guard, stop: CancellationToken) -> Self {
         Peers(Arc::new(Shared {
             node_id: config.node_id,
             advertise: config.advertise.clone(),
@@ -90,6 +93,7 @@ impl Peers {
             connections: Connections::new(Arc::clone(&seams.network), stop.clone()),
             seams,
             store,
+            guard,
             stop,
             refusals: Refusals::default(),
             contact: LeaderContact::new(config.timers),
@@ -121,6 +125,14 @@ impl Peers {
 
     pub(crate) fn store(&self) -> &LogStore {
         &self.0.store
+    }
+
+    pub(crate) fn guard(&self) -> &Guard {
+        &self.0.guard
+    }
+
+    pub(crate) fn integrity(&self) -> Integrity {
+        self.0.guard.integrity(self.0.seams.clock.now_micros())
     }
 
     pub(crate) fn seams(&self) -> &Seams {
@@ -229,12 +241,27 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    pub(crate) fn repair_client(&self, address: &str) -> Result<RepairClient<Channel>, Status> {
+        self.0.connections.repair_client(address, Lane::Control)
+    }
+
     fn admin(&self, address: &str) -> Result<AdminClient<Channel>, Status> {
         Ok(AdminClient::new(self.0.connections.channel(address, Lane::Control)?))
     }
 
     pub(super) fn sign<T>(&self, message: T, to: NodeId) -> Result<Request<T>, Status> {
-        identity::sign(message, &self.0.store, (self.0.node_id, &self.0.advertise), to)
+        self.0.guard.check().map_err(Status::unavailable)?;
+        let mut request = identity::sign(message, &self.0.store, (self.0.node_id, &self.0.advertise), to)?;
+        // A learner may go back: it has promised nothing, and is filled again.
+        let votes = self
+            .0
+            .status
+            .get()
+            .is_some_and(|status| status.peek().voters.contains_key(&to));
+        if let Some(progress) = self.0.guard.progress_of(to).filter(|_| votes) {
+            identity::attach_progress(request.metadata_mut(), progress)?;
+        }
+        Ok(request)
     }
 
     /// Asks a replica who it is.

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::Stream;
-use seams::Listener;
+use seams::{Listener, Seams};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -16,17 +16,21 @@ use tonic::transport::Server;
 
 use super::admin_service::AdminService;
 use super::closable::Closable;
+use super::identity::FROM_ADDRESS;
 use super::peer_service::PeerService;
 use super::proto::admin_server::{AdminServer, SERVICE_NAME as ADMIN_SERVICE};
 use super::proto::peer_server::PeerServer;
+use super::proto::repair_server::{RepairServer, SERVICE_NAME as REPAIR_SERVICE};
 use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES};
 use crate::batcher::{Pause, Proposer};
-use crate::config::Config;
+use crate::config::{Config, StartOptions};
 use crate::erased::ViewFormat;
+use crate::error::StartError;
 use crate::liveness::election::Elector;
 use crate::log::Raft;
 use crate::log_store::LogStore;
 use crate::read_index::ReadIndex;
+use crate::repair::source::{Damaged, Source};
 use crate::snapshot::SnapshotStore;
 use crate::status::Status;
 
@@ -39,8 +43,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) config: Config,
-    /// Whether joining ends before the promotion.
-    pub(crate) stays_learner: bool,
+    pub(crate) options: StartOptions,
     pub(crate) raft: Raft,
     pub(crate) store: LogStore,
     pub(crate) peers: Peers,
@@ -53,34 +56,67 @@ pub(crate) struct Context {
     pub(crate) status: watch::Receiver<Status>,
 }
 
+pub(crate) async fn listen(config: &Config, seams: &Seams) -> Result<Box<dyn Listener>, StartError> {
+    let address = config.listen;
+    seams
+        .network
+        .listen(address)
+        .await
+        .map_err(|source| StartError::Listen { address, source })
+}
+
 /// Serves until `stop`.
 pub(crate) async fn serve(context: Context, listener: Box<dyn Listener>, stop: CancellationToken) {
-    let node_id = context.config.node_id;
     let peer = PeerServer::new(PeerService::new(context.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let admin = AdminServer::new(AdminService::new(context));
+    let admin = AdminServer::new(AdminService::new(context.clone()));
+    run(
+        Source::Running(Box::new(context)),
+        Rest::Running { peer, admin },
+        listener,
+        stop,
+    )
+    .await;
+}
+
+/// The same for a replica that is being repaired.
+pub(crate) async fn serve_damaged(damaged: Damaged, listener: Box<dyn Listener>, stop: CancellationToken) {
+    run(Source::Damaged(damaged.clone()), Rest::Damaged(damaged), listener, stop).await;
+}
+
+async fn run(source: Source, rest: Rest, listener: Box<dyn Listener>, stop: CancellationToken) {
+    let repair = RepairServer::new(source);
     let served = Server::builder()
         .http2_keepalive_interval(Some(BULK_KEEPALIVE.0))
         .http2_keepalive_timeout(Some(BULK_KEEPALIVE.1))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .serve_with_incoming_shutdown(
-            Dispatch { peer, admin },
+            Dispatch { repair, rest },
             incoming(listener, stop.clone()),
             stop.cancelled_owned(),
         )
         .await;
     if let Err(error) = served {
-        tracing::error!(node_id, %error, "the Raft server failed");
+        tracing::error!(%error, "the Raft server failed");
     }
 }
 
-/// Tells the two services apart by the path.
+/// Tells the services apart by the path.
 #[derive(Clone)]
 struct Dispatch {
-    peer: PeerServer<PeerService>,
-    admin: AdminServer<AdminService>,
+    repair: RepairServer<Source>,
+    rest: Rest,
+}
+
+#[derive(Clone)]
+enum Rest {
+    Running {
+        peer: PeerServer<PeerService>,
+        admin: AdminServer<AdminService>,
+    },
+    Damaged(Damaged),
 }
 
 impl Service<http::Request<Body>> for Dispatch {
@@ -93,15 +129,17 @@ impl Service<http::Request<Body>> for Dispatch {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let is_admin = request
-            .uri()
-            .path()
-            .strip_prefix('/')
-            .is_some_and(|path| path.starts_with(ADMIN_SERVICE));
-        if is_admin {
-            self.admin.call(request)
-        } else {
-            self.peer.call(request)
+        match (request.uri().path().split('/').nth(1), &mut self.rest) {
+            (Some(REPAIR_SERVICE), _) => self.repair.call(request),
+            (Some(ADMIN_SERVICE), Rest::Running { admin, .. }) => admin.call(request),
+            (_, Rest::Running { peer, .. }) => peer.call(request),
+            (_, Rest::Damaged(damaged)) => {
+                let caller = request
+                    .headers()
+                    .get(FROM_ADDRESS)
+                    .and_then(|address| address.to_str().ok());
+                Box::pin(std::future::ready(Ok(damaged.reject(caller).into_http())))
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use tonic::{Status, Streaming};
 use super::peer_service::unavailable;
 use super::proto::snapshot_chunk::Part;
 use super::server::Context;
-use super::{proto, wire};
+use super::{proto, screening, wire};
 use crate::counters::Event;
 use crate::snapshot::{Image, ImageWriter, SnapshotData};
 use crate::type_config::Vote;
@@ -115,6 +115,7 @@ impl SnapshotReceiver {
             .off_the_runtime(move || read.read_view(format.read))
             .await;
         let (meta, view) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
+        screening::leader(&self.context.peers, vote, meta.last_log_id.into_iter())?;
         let snapshot = openraft::Snapshot {
             meta,
             snapshot: SnapshotData {

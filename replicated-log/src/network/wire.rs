@@ -6,9 +6,9 @@ use tonic::Status;
 
 use super::proto;
 use crate::codec::{decode_entry, encode_entry};
-use crate::type_config::{self, LogId, TypeConfig, Vote, payload_bytes};
+use crate::type_config::{self, LogId, TypeConfig, Vote, checksum, payload_bytes};
 
-pub(super) fn log_id(log_id: &LogId) -> proto::LogId {
+pub(crate) fn log_id(log_id: &LogId) -> proto::LogId {
     proto::LogId {
         term: log_id.leader_id.term,
         index: log_id.index,
@@ -77,6 +77,7 @@ pub(super) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> Resu
         vote: Some(vote(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id),
         entries: entries.collect::<Result<_, Status>>()?,
+        checksums: request.entries.iter().map(checksum).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id),
     })
 }
@@ -86,10 +87,21 @@ pub(super) fn parse_append_request(request: proto::AppendRequest) -> Result<Appe
         .entries
         .into_iter()
         .map(|entry| decode_entry(entry).map_err(|error| Status::invalid_argument(error.to_string())));
+    let entries: Vec<_> = entries.collect::<Result<_, Status>>()?;
+    if let Some((entry, _)) = entries
+        .iter()
+        .zip(request.checksums)
+        .find(|(entry, sent)| checksum(entry) != *sent)
+    {
+        return Err(Status::data_loss(format!(
+            "the checksum of entry {} is wrong",
+            entry.log_id.index
+        )));
+    }
     Ok(AppendEntriesRequest {
         vote: parse_vote(request.vote)?,
         prev_log_id: request.prev_log_id.map(parse_log_id),
-        entries: entries.collect::<Result<_, Status>>()?,
+        entries,
         leader_commit: request.leader_commit.map(parse_log_id),
     })
 }

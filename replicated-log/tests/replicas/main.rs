@@ -13,6 +13,7 @@ mod membership;
 mod moved;
 mod partition;
 mod refusals;
+mod repair;
 mod simulated;
 mod simulated_disk;
 mod single_replica;

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod conditions;
+mod damage;
 mod links;
 
 use std::process::Command;

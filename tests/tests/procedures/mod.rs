@@ -9,7 +9,7 @@ mod coverage;
 mod framework;
 mod masters;
 mod migration;
-mod page;
+pub(crate) mod page;
 mod site;
 mod workloads;
 mod zookeeper;

@@ -87,7 +87,24 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
         ensure!(version(&cluster, index)? == CLUSTER_VERSION);
     }
 
+    cluster.masters[0].set_flag("hold_cluster_version", "true");
     (0..3).try_for_each(|index| install(&mut cluster, index, &new))?;
+    wait_until("status names the hold", PATIENCE, || {
+        Ok(mesoraft(&["status", &format!("--master={}", cluster.addresses())])?
+            .contains("is held: to finalize it, restart node 1"))
+    })?;
+    // The old release also reads a directory that the new one has repaired.
+    cluster.masters[1].kill9()?;
+    std::fs::remove_dir_all(cluster.master_folder(1))?;
+    cluster.masters[1].start()?;
+    cluster.wait_until_follows(1)?;
+    install(&mut cluster, 1, &old)?;
+    check_same_state(&mut cluster)?;
+    install(&mut cluster, 1, &new)?;
+    wait_for_survey(&mut cluster)?;
+    ensure!(version(&cluster, 0)? == CLUSTER_VERSION);
+    cluster.masters[0].remove_flag("hold_cluster_version");
+    install(&mut cluster, 0, &new)?;
     wait_until("the cluster version rises", PATIENCE, || {
         Ok(version(&cluster, 0)? > CLUSTER_VERSION)
     })?;

@@ -221,20 +221,15 @@ impl Master {
         Some((status, process.last_words()))
     }
 
-    /// Waits until the process ends by itself, for at most `limit`.
-    pub(crate) async fn ended_within(&self, limit: Duration) -> Option<(ExitStatus, String)> {
-        let mut guard = self.process.lock().await;
-        let status = guard.as_mut()?.ended_within(limit).await?;
-        let process = guard.take()?;
-        self.close();
-        self.switchboard.identities.ended(process.pid());
-        Some((status, process.last_words()))
+    /// Its disk may have forgotten what it had stored.
+    pub(crate) fn count_disk(&self) {
+        self.disks.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Removes everything on its disk; it must not run.
     pub(crate) fn wipe(&self) -> Result<()> {
         let data = self.data();
-        self.disks.fetch_add(1, Ordering::Relaxed);
+        self.count_disk();
         match fs::remove_dir_all(&data) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             removed => removed,

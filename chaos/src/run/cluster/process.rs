@@ -73,11 +73,6 @@ impl Process {
         }
     }
 
-    /// Waits for its end for at most `limit`.
-    pub(crate) async fn ended_within(&mut self, limit: Duration) -> Option<ExitStatus> {
-        timeout(limit, self.child.wait()).await.ok()?.ok()
-    }
-
     /// How it ended, if it has.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()

@@ -1,107 +1,187 @@
-//! Files of a stopped master that are damaged, and a master that was away for so long that the log has left it behind.
+//! Masters whose files are damaged, lost or outdated, and one that was away for so long that the log has left it behind.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::kill::restart;
-use super::members::replace_dead;
+use super::members::{self, master, replace_dead};
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
+use crate::fault::FileDamage;
 use crate::run::arena::Arena;
+use crate::run::cluster::master::Master;
 use crate::run::dice::Dice;
 
 /// Longest wait until the log is purged beyond what a master has.
 const PURGE_LIMIT: Duration = Duration::from_secs(45);
-/// Pause between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// Most bytes that a file loses at its end.
-const CUT_BYTES_MAX: u64 = 64 << 10;
-/// One of these is in the sentence of a master that refuses what it finds.
-const SENTENCES: [&str; 3] = ["damaged", "corrupt", "checksum"];
+/// About the time from a master's start to the end of its repair.
+const REPAIR_TIME: Duration = Duration::from_millis(600);
+/// The age of an older image.
+const IMAGE_AGE: Duration = Duration::from_secs(3);
+/// Where a master keeps the files of earlier repairs. It stops repairing after three, so they are deleted, as by an operator.
+const REPLACED_FILES: &str = "replicated_log/damaged";
 
-/// A bit of a stopped master's files flips, or a file loses its end. The master has to refuse its directory in a
-/// sentence, or to come back as it was; then it is replaced, because only this harness knows what it may have lost.
-pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let (victim, leads) = arena
-        .pick_master(&mut dice)
-        .await
-        .ok_or_else(|| not_now("no master is running"))?;
-    let (place, name) = (victim.place, victim.name());
-    victim.keep(false);
-    victim.kill().await?;
-    let what = damage(&victim.data(), &mut dice)?;
-    let detail = format!("{}, {what}", whether_leads(leads));
-    let arena = Arc::clone(arena);
-    let end = async move {
-        let met = meet_damage(&arena, place, &what).await;
-        replace_dead(&arena, place).await?;
-        met
-    };
-    Ok(Begun::new(vec![name], detail, Duration::ZERO, end))
+/// What else happens while a master repairs its directory.
+#[derive(Clone, Copy, Debug)]
+enum Disturbance {
+    Nothing,
+    MoreDamage,
+    Election,
+    MembershipChange,
 }
 
-/// Starts the master on its damaged directory and judges what it does; it does not run afterwards.
-async fn meet_damage(arena: &Arc<Arena>, place: usize, what: &str) -> Result<(), FaultError> {
-    let Some(victim) = arena.cluster.masters.get(place) else {
-        return Ok(());
+/// One file of a stopped master is damaged.
+pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+    let (victim, leads) = stop_victim(arena, &mut dice).await?;
+    let detail = format!("{}, {}", whether_leads(leads), damage(&victim.data(), &mut dice)?);
+    Ok(begun(arena, victim, &detail, None, dice))
+}
+
+/// A master loses its directory. Half of the time the directory returns later, as a volume that had failed to mount.
+pub(super) async fn wipe(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+    let (victim, leads) = stop_victim(arena, &mut dice).await?;
+    let image = (dice.coin() && repairs_itself(arena)).then(|| victim.disk.join("image"));
+    if let Some(image) = &image {
+        rename(&victim.data(), image)?;
+    }
+    victim.wipe()?;
+    let what = if image.is_some() {
+        "empty, then an older image"
+    } else {
+        "empty"
     };
+    Ok(begun(
+        arena,
+        victim,
+        &format!("{}, {what}", whether_leads(leads)),
+        image,
+        dice,
+    ))
+}
+
+/// Another build may be a release without automatic repair.
+fn repairs_itself(arena: &Arena) -> bool {
+    arena.config.other_program.is_none()
+}
+
+async fn stop_victim<'a>(arena: &'a Arena, dice: &mut Dice) -> Result<(&'a Master, bool), FaultError> {
+    let (victim, leads) = arena
+        .pick_master(dice)
+        .await
+        .ok_or_else(|| not_now("no master is running"))?;
+    stop(victim).await?;
+    Ok((victim, leads))
+}
+
+async fn stop(master: &Master) -> anyhow::Result<()> {
+    master.keep(false);
+    master.kill().await?;
+    master.count_disk();
+    let replaced = master.data().join(REPLACED_FILES);
+    if replaced.exists() {
+        fs::remove_dir_all(&replaced).with_context(|| format!("cannot remove {}", replaced.display()))?;
+    }
+    Ok(())
+}
+
+fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+    fs::rename(from, to).with_context(|| format!("cannot rename {}", from.display()))
+}
+
+fn begun(arena: &Arc<Arena>, victim: &Master, detail: &str, image: Option<PathBuf>, mut dice: Dice) -> Begun {
+    use Disturbance::{Election, MembershipChange, MoreDamage, Nothing};
+    let disturbance = [Nothing, MoreDamage, Election, MembershipChange][dice.below(4)];
+    let (arena, place) = (Arc::clone(arena), victim.place);
+    let end = async move {
+        let victim = master(&arena, place)?;
+        if !repairs_itself(&arena) {
+            return replace_dead(&arena, place).await;
+        }
+        if let Some(image) = image {
+            recover(&arena, victim, Nothing, dice.split()).await?;
+            sleep(IMAGE_AGE).await;
+            stop(victim).await?;
+            victim.wipe()?;
+            rename(&image, &victim.data())?;
+        }
+        recover(&arena, victim, disturbance, dice).await
+    };
+    Begun::new(
+        vec![victim.name()],
+        format!("{detail}; meanwhile: {disturbance:?}"),
+        Duration::ZERO,
+        end,
+    )
+}
+
+/// Starts the master with unchanged flags. It has to catch up as a voter, without any command.
+async fn recover(
+    arena: &Arc<Arena>,
+    victim: &Master,
+    disturbance: Disturbance,
+    mut dice: Dice,
+) -> Result<(), FaultError> {
+    let statuses = arena.statuses().await;
+    let committed = statuses
+        .iter()
+        .filter_map(|(_, status)| Some(status.committed?.index))
+        .max();
     arena.cluster.start_master(victim).await?;
-    let deadline = Instant::now() + BACK_LIMIT;
-    loop {
-        if let Some((status, words)) = victim.take_ended().await {
-            let lower = words.to_lowercase();
-            let says_why = SENTENCES.iter().any(|sentence| lower.contains(sentence));
-            return match !status.success() && says_why {
-                true => Ok(()),
-                false => Err(FaultError::Defect(format!(
-                    "{} found {what}, and exited with {status} without reporting it: {words}",
-                    victim.name()
-                ))),
-            };
+    sleep(dice.between(Duration::ZERO, REPAIR_TIME)).await;
+    match (disturbance, arena.leader().await) {
+        (Disturbance::MoreDamage, _) => {
+            stop(victim).await?;
+            tracing::info!(what = damage(&victim.data(), &mut dice)?, "more damage");
+            arena.cluster.start_master(victim).await?;
         }
-        let status = arena.status(victim).await;
-        if status.is_some_and(|status| status.leader.is_some()) {
-            victim.kill().await?;
-            return Ok(());
+        (Disturbance::Election, Some(leader)) => {
+            leader.keep(false);
+            leader.kill().await?;
+            restart(Arc::clone(arena), vec![leader.place]).await?;
         }
-        if Instant::now() >= deadline {
-            victim.kill().await?;
-            let name = victim.name();
-            return Err(FaultError::Defect(format!(
-                "{name} found {what}, and has neither rejected it nor rejoined after {BACK_LIMIT:?}"
-            )));
-        }
-        sleep(LOOK_INTERVAL).await;
+        (Disturbance::MembershipChange, _) => members::add_and_remove(arena).await?,
+        (Disturbance::Nothing | Disturbance::Election, _) => {}
+    }
+    victim.keep(true);
+    let has_recovered = arena.await_statuses(BACK_LIMIT, |statuses| {
+        let own = statuses.iter().find(|(master, _)| master.place == victim.place);
+        own.is_some_and(|(_, it)| {
+            it.leader.is_some() && it.voters.contains_key(&it.node_id) && it.applied.map(|at| at.index) >= committed
+        })
+    });
+    match has_recovered.await {
+        true => Ok(()),
+        false => Err(FaultError::Defect(format!(
+            "{} has not repaired its directory after {BACK_LIMIT:?}",
+            victim.name()
+        ))),
     }
 }
 
-/// Flips a bit of a file below the directory, or cuts its end off; says which.
-fn damage(directory: &Path, dice: &mut Dice) -> Result<String, FaultError> {
+/// Damages a file below the directory; says how.
+fn damage(directory: &Path, dice: &mut Dice) -> anyhow::Result<String> {
     let mut files = Vec::new();
     collect(directory, &mut files)?;
     files.sort();
-    let path = dice.pick(&files).ok_or_else(|| not_now("the directory is empty"))?;
-    let name = path.strip_prefix(directory).unwrap_or(&path).display().to_string();
-    let file = fs::OpenOptions::new().read(true).write(true).open(&path);
-    let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-    let length = file.metadata().context("cannot stat a file")?.len();
+    let Some((path, kind)) = dice.pick(&files).zip(dice.pick(FileDamage::ALL)) else {
+        return Ok("no file yet".to_owned());
+    };
     let failed = || format!("cannot damage {}", path.display());
-    if dice.coin() {
-        let lost = 1 + dice.next() % length.clamp(1, CUT_BYTES_MAX);
-        file.set_len(length.saturating_sub(lost)).with_context(failed)?;
-        return Ok(format!("{name} of {length} bytes without its last {lost}"));
+    let mut content = fs::read(&path).with_context(failed)?;
+    let at = kind.apply(&mut content, dice.next());
+    match kind {
+        FileDamage::MissingFile => fs::remove_file(&path),
+        _ => fs::write(&path, content).and_then(|()| fs::File::open(&path)?.sync_all()),
     }
-    let (at, bit) = (dice.next() % length.max(1), dice.below(8));
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, at).with_context(failed)?;
-    byte[0] ^= 1 << bit;
-    file.write_all_at(&byte, at).with_context(failed)?;
-    Ok(format!("{name} of {length} bytes with bit {bit} of byte {at} flipped"))
+    .with_context(failed)?;
+    Ok(format!(
+        "{kind:?} at byte {at} of {}",
+        path.strip_prefix(directory)?.display()
+    ))
 }
 
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
@@ -165,16 +245,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_changes_one_bit_or_cuts_the_end_off() {
+    fn damage_always_changes_a_file() {
         let directory = std::env::temp_dir().join(format!("mesoraft-damage-{}", std::process::id()));
         fs::create_dir_all(directory.join("below")).unwrap();
         let path = directory.join("below/file");
         for seed in 0..50 {
             fs::write(&path, [7; 1000]).unwrap();
             let what = damage(&directory, &mut Dice::new(seed)).unwrap();
-            let after = fs::read(&path).unwrap();
-            let changed = after.iter().filter(|byte| **byte != 7).count();
-            assert!((after.len() < 1000) != (changed == 1), "{what}");
+            assert_ne!(fs::read(&path).ok(), Some(vec![7; 1000]), "{what}");
         }
         fs::remove_dir_all(&directory).unwrap();
     }

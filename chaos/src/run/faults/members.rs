@@ -15,10 +15,6 @@ use crate::run::dice::Dice;
 /// A command that meets an election is given again so often, after this pause.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_secs(1);
-/// A master that has to refuse its directory does so after asking the others.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
-/// What a master with an emptied directory says.
-const REFUSAL: &str = "is empty, but peer";
 
 /// Gives an operator's command and writes down what came of it.
 async fn command(arena: &Arena, change: &str, node: u64, arguments: &[&str]) -> Result<Said, FaultError> {
@@ -42,7 +38,7 @@ async fn command(arena: &Arena, change: &str, node: u64, arguments: &[&str]) -> 
     Ok(said)
 }
 
-fn master(arena: &Arena, place: usize) -> Result<&Master, FaultError> {
+pub(super) fn master(arena: &Arena, place: usize) -> Result<&Master, FaultError> {
     arena
         .cluster
         .masters
@@ -176,16 +172,28 @@ pub(super) async fn remove(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, 
         .ok_or_else(|| not_now("no master is running"))?;
     let (place, name) = (victim.place, victim.name());
     let arena = Arc::clone(arena);
-    let end = async move {
-        let victim = master(&arena, place)?;
-        let removed = remove_until_gone(&arena, victim.node_id()).await;
-        victim.keep(false);
-        victim.kill().await?;
-        victim.wipe()?;
-        victim.set_node_id(0);
-        removed
-    };
+    let end = async move { retire(&arena, place).await };
     Ok(Begun::new(vec![name], whether_leads(leads), Duration::ZERO, end))
+}
+
+async fn retire(arena: &Arena, place: usize) -> Result<(), FaultError> {
+    let victim = master(arena, place)?;
+    let removed = remove_until_gone(arena, victim.node_id()).await;
+    victim.keep(false);
+    victim.kill().await?;
+    victim.wipe()?;
+    victim.set_node_id(0);
+    removed
+}
+
+/// A master joins and leaves again, if there is a place for it.
+pub(super) async fn add_and_remove(arena: &Arena) -> Result<(), FaultError> {
+    let Some(spare) = arena.cluster.spare() else {
+        return Ok(());
+    };
+    spare.wipe()?;
+    join(arena, spare.place).await?;
+    retire(arena, spare.place).await
 }
 
 /// A master dies for good, is removed, and another takes its place.
@@ -208,47 +216,4 @@ pub(super) async fn replace_dead(arena: &Arena, place: usize) -> Result<(), Faul
     remove_until_gone(arena, victim.node_id()).await?;
     victim.wipe()?;
     join(arena, place).await
-}
-
-/// A master loses its directory. Under its old id it has to refuse to start; then it is replaced.
-pub(super) async fn wipe(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    let (victim, leads) = arena
-        .pick_master(&mut dice)
-        .await
-        .ok_or_else(|| not_now("no master is running"))?;
-    let (place, name) = (victim.place, victim.name());
-    victim.keep(false);
-    victim.kill().await?;
-    victim.wipe()?;
-    let arena = Arc::clone(arena);
-    let end = async move {
-        let refused = expect_refusal(&arena, place, &[REFUSAL]).await;
-        replace_dead(&arena, place).await?;
-        refused
-    };
-    Ok(Begun::new(vec![name], whether_leads(leads), Duration::ZERO, end))
-}
-
-/// Starts the master of this place, which has to end without success and with one of these sentences.
-pub(super) async fn expect_refusal(arena: &Arena, place: usize, sentences: &[&str]) -> Result<(), FaultError> {
-    let victim = master(arena, place)?;
-    arena.cluster.start_master(victim).await?;
-    let defect = |text: String| Err(FaultError::Defect(text));
-    match victim.ended_within(REFUSAL_LIMIT).await {
-        Some((status, words)) if !status.success() && sentences.iter().any(|sentence| words.contains(sentence)) => {
-            Ok(())
-        }
-        Some((status, words)) => defect(format!(
-            "{} must reject its directory with '{}', but exited with {status}: {words}",
-            victim.name(),
-            sentences.join("' or '")
-        )),
-        None => {
-            victim.kill().await?;
-            defect(format!(
-                "{} must reject its directory, but is still running after {REFUSAL_LIMIT:?}",
-                victim.name()
-            ))
-        }
-    }
 }

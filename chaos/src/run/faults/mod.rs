@@ -173,7 +173,7 @@ pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Re
         K::AddMember => members::add(arena, dice).await,
         K::RemoveMember => members::remove(arena, dice).await,
         K::ReplaceMember => members::replace(arena, dice).await,
-        K::Wipe => members::wipe(arena, dice).await,
+        K::Wipe => damage::wipe(arena, dice).await,
         K::Upgrade => Ok(upgrade::begin(arena, dice)),
         K::Corrupt => damage::corrupt(arena, dice).await,
         K::Snapshot => damage::snapshot(arena, dice).await,

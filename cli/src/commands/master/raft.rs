@@ -1,5 +1,7 @@
 //! The flags of the replicated log.
 
+use clap::builder::BoolishValueParser;
+
 use crate::duration::MesosDuration;
 
 #[derive(Debug, clap::Args)]
@@ -69,4 +71,25 @@ pub(super) struct RaftFlags {
         default_value = "10secs"
     )]
     pub(super) propose_timeout: MesosDuration,
+
+    /// With --join: stay a learner until a voter has been dead for --replace_voter_after, and then replace it
+    #[arg(long = "spare", env = "MESOS_SPARE",
+          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    pub(super) spare: bool,
+
+    /// Time after which the leader replaces a dead voter by a spare, if there is one
+    #[arg(
+        long = "replace_voter_after",
+        env = "MESOS_REPLACE_VOTER_AFTER",
+        value_name = "DURATION",
+        default_value = "10mins"
+    )]
+    pub(super) replace_voter_after: MesosDuration,
+
+    /// Keep the cluster version after an upgrade, so that a rollback stays possible; one member with this flag is enough
+    #[arg(long = "hold_cluster_version", env = "MESOS_HOLD_CLUSTER_VERSION",
+          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    pub(super) hold_cluster_version: bool,
 }

@@ -1,11 +1,12 @@
 //! `mesoraft members`: who is a member of the replicated log, and changing that.
 
+mod scrub;
 mod table;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use replicated_log::{Admin, AdminError};
+use replicated_log::{Admin, AdminError, Members};
 use seams::Seams;
 
 use crate::output::{Form, say, say_json};
@@ -65,11 +66,20 @@ enum Action {
         /// Node id
         id: u64,
     },
+    /// Check the members' files for damage now, and repair it
+    Scrub(scrub::Args),
     /// Transfer leadership to another voter
     TransferLeader {
         /// Node id [default: the most up-to-date voter]
         id: Option<u64>,
     },
+}
+
+#[derive(serde::Serialize)]
+struct Listing {
+    #[serde(flatten)]
+    members: Members,
+    spares: Vec<u64>,
 }
 
 /// Does what is asked; exit code 0 when it is done.
@@ -102,10 +112,10 @@ async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) ->
 async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {
     match action {
         Action::List { output } => {
-            let members = admin.members().await?;
+            let (members, spares) = admin.members_and_spares().await?;
             match output {
-                Form::Json => say_json(&members)?,
-                Form::Table => table::lines(&members).iter().for_each(|line| say(line)),
+                Form::Json => say_json(&Listing { members, spares })?,
+                Form::Table => table::lines(&members, &spares).iter().for_each(|line| say(line)),
             }
         }
         Action::Add { id, address } => {
@@ -122,6 +132,7 @@ async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {
             admin.remove(id).await?;
             say(&format!("node {id} is no longer a member; never reuse its id"));
         }
+        Action::Scrub(args) => scrub::run(admin, args).await?,
         Action::TransferLeader { id } => {
             let leader = admin.transfer_leadership(id).await?;
             say(&format!("node {leader} leads"));

@@ -5,11 +5,11 @@ use replicated_log::{Member, Members};
 use crate::output::table;
 
 /// A row per member, then who leads since when.
-pub(super) fn lines(members: &Members) -> Vec<String> {
+pub(super) fn lines(members: &Members, spares: &[u64]) -> Vec<String> {
     let head = ["node", "address", "role", "last entry", "lag", "state"]
         .map(str::to_owned)
         .to_vec();
-    let rows = members.members.iter().map(|member| row(member, members.leader));
+    let rows = members.members.iter().map(|member| row(member, members.leader, spares));
     let mut lines = table(&std::iter::once(head).chain(rows).collect::<Vec<_>>());
     lines.push(format!(
         "cluster {}, node {} leads in term {}",
@@ -18,10 +18,11 @@ pub(super) fn lines(members: &Members) -> Vec<String> {
     lines
 }
 
-fn row(member: &Member, leader: u64) -> Vec<String> {
+fn row(member: &Member, leader: u64, spares: &[u64]) -> Vec<String> {
     let role = match (member.node_id == leader, member.votes) {
         (true, _) => "leader",
         (false, true) => "voter",
+        (false, false) if spares.contains(&member.node_id) => "spare",
         (false, false) => "learner",
     };
     // It has not answered this leader yet, perhaps because it does not run.
@@ -71,7 +72,7 @@ mod tests {
             removed: vec![3],
         };
         assert_eq!(
-            lines(&members),
+            lines(&members, &[]),
             [
                 "node  address  role     last entry  lag      state",
                 "1     h1:5150  leader   90          0        up",

@@ -4,13 +4,14 @@ use std::io::{BufReader, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
-use master_server::{ReadStoppedError, inspect_snapshot, read_stopped, write_snapshot};
-use replicated_log::StoppedError;
+use master_server::{inspect_snapshot, replay_stopped, write_snapshot};
+use replicated_log::{StoppedError, StoppedMember};
 
 use super::report::Report;
 use super::target::Target;
+use crate::commands::master::LOG_DIRECTORY;
 use crate::credential::MasterFlags;
 use crate::output::complain;
 
@@ -29,6 +30,12 @@ pub(super) struct Args {
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
+    /// If the work directory is damaged, save the state before the first unreadable entry, and say what is missing
+    #[arg(long = "salvage", requires = "work_dir")]
+    salvage: bool,
+    /// Leave out the log entries from this index on, such as one that crashes every master
+    #[arg(long = "before_index", value_name = "INDEX", requires = "work_dir")]
+    before_index: Option<u64>,
     /// Replace the file if it exists
     #[arg(long = "overwrite")]
     overwrite: bool,
@@ -38,7 +45,7 @@ pub(super) struct Args {
 pub(super) async fn save(masters: MasterFlags, args: Args) -> anyhow::Result<()> {
     let mut target = Target::new(&args.file, args.overwrite)?;
     match &args.work_dir {
-        Some(work_dir) => read(work_dir, &mut target)?,
+        Some(work_dir) => read(work_dir, &args, &mut target)?,
         None => download(&masters.operator().await?.with_limit(PATIENCE), &mut target).await?,
     }
     // What counts is what is in the file, whoever said what.
@@ -85,19 +92,40 @@ async fn receive(operator: &Operator, target: &mut Target) -> anyhow::Result<()>
     Ok(())
 }
 
-fn read(work_dir: &Path, target: &mut Target) -> anyhow::Result<()> {
+fn read(work_dir: &Path, args: &Args, target: &mut Target) -> anyhow::Result<()> {
     let scratch = target
         .scratch()
         .context("cannot create a directory for a copy of the log")?;
-    let (head, registry) = match read_stopped(work_dir, scratch.path()) {
-        Err(ReadStoppedError::Log(error @ StoppedError::InUse { .. })) => {
+    let mut member = match StoppedMember::salvage(&work_dir.join(LOG_DIRECTORY), scratch.path()) {
+        Err(error @ StoppedError::InUse { .. }) => {
             bail!("{error}: stop this master first, or omit --work_dir to query the running cluster");
         }
-        Err(ReadStoppedError::Log(error @ StoppedError::Nothing { .. })) => {
+        Err(error @ StoppedError::Nothing { .. }) => {
             bail!("{error}: --work_dir must be the work directory of a master");
         }
         read => read?,
     };
+    if let Some(damage) = member.damage() {
+        let found = format!("{} is damaged: {damage}", work_dir.display());
+        match member.missing() {
+            None => complain(&format!("warning: {found}; all its entries are saved")),
+            Some(_) if member.last.is_none() => {
+                bail!("{found}. Nothing can be salvaged: use another master's directory or a backup")
+            }
+            Some(missing) if args.salvage => complain(&format!("warning: {found}; the snapshot lacks {missing}")),
+            Some(missing) => bail!("{found}. With --salvage, the state is saved without {missing}"),
+        }
+    }
+    if let Some(index) = args.before_index {
+        let last = member.last.unwrap_or_default().index;
+        ensure!(
+            (1..=last).contains(&index),
+            "--before_index must be from 1 to {last}, the log's last entry"
+        );
+        member.truncate(index).context("--before_index is too early")?;
+        complain(&format!("warning: the snapshot lacks log entries {index} to {last}"));
+    }
+    let (head, registry) = replay_stopped(member)?;
     let mut out = BufWriter::new(target.file());
     let written = write_snapshot(&head, &registry, &mut out).and_then(|()| out.flush());
     written.context("cannot write the snapshot")

@@ -52,6 +52,9 @@ pub(super) struct Versions {
     /// On the leader: what each member has answered.
     #[serde(skip_serializing)]
     pub(super) members: BTreeMap<u64, Option<Support>>,
+    /// On the leader: the members with `--hold_cluster_version`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) held_by: Vec<u64>,
 }
 
 /// What one member has answered to the leader.

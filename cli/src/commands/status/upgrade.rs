@@ -28,7 +28,19 @@ pub(super) fn line(replicas: &[Replica], leader: Option<&str>) -> Option<String>
         Some(support) => Some(format!("{name} (mesoraft {})", support.program)),
     });
     let late = late.collect::<Vec<_>>().join(", ");
-    let waits = if late.is_empty() {
+    let holders = Vec::from_iter(
+        leader
+            .versions
+            .iter()
+            .flat_map(|it| &it.held_by)
+            .map(|id| format!("node {id}")),
+    );
+    let waits = if late.is_empty() && !holders.is_empty() {
+        format!(
+            "is held: to finalize it, restart {} without --hold_cluster_version",
+            holders.join(", ")
+        )
+    } else if late.is_empty() {
         "is being committed".to_owned()
     } else {
         format!("waits for the upgrade of {late}")

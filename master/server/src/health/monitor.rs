@@ -122,6 +122,7 @@ fn report_of(health: Health) -> Report {
         round_trip_micros: (health.round_trips.into_iter().map(|(id, time)| (id, micros(time)))).collect(),
         unreachable: health.unreachable,
         leader: health.leader,
+        integrity: health.integrity,
         ..Report::default()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use replicated_log::Integrity;
 use serde::{Deserialize, Serialize};
 
 use super::service::Evidence;
@@ -62,6 +63,12 @@ pub struct Report {
     pub certificates_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) service: Option<Evidence>,
+    #[serde(skip_serializing_if = "is_intact")]
+    pub(super) integrity: Integrity,
+}
+
+fn is_intact(integrity: &Integrity) -> bool {
+    *integrity == Integrity::default()
 }
 
 /// A port of a master that can have TLS.

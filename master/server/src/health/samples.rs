@@ -6,7 +6,7 @@ use super::{Kind, Port, own_report};
 use crate::actor::Context;
 
 /// Each kind of finding with its name in metrics.
-const KINDS: [(Kind, &str); 16] = [
+const KINDS: [(Kind, &str); 19] = [
     (Kind::NoFailover, "no_failover"),
     (Kind::EvenVoters, "even_voters"),
     (Kind::Down, "down"),
@@ -23,6 +23,9 @@ const KINDS: [(Kind, &str); 16] = [
     (Kind::DriversUnreachable, "drivers_unreachable"),
     (Kind::AgentsImpaired, "agents_impaired"),
     (Kind::HostWarning, "host_warning"),
+    (Kind::Damaged, "damaged"),
+    (Kind::Repaired, "repaired"),
+    (Kind::StateDisputed, "state_disputed"),
 ];
 
 pub(crate) fn collect(context: &Context) -> Vec<Sample> {
@@ -34,6 +37,7 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
         Sample::gauge("raft/failure_tolerance", verdict.failure_tolerance as f64),
         Sample::gauge("raft/sync_secs", report.sync_micros.map_or(0.0, seconds)),
         Sample::gauge("raft/peers_unreachable", report.unreachable.len() as f64),
+        Sample::gauge("raft/recent_repairs", report.integrity.repairs.len() as f64),
     ];
     let mut push = |name: String, value| samples.push(Sample::gauge(name, value));
     for (kind, name) in KINDS {

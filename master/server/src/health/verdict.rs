@@ -6,6 +6,7 @@
 mod tests;
 
 use pages::text;
+use replicated_log::Repair;
 
 use super::report::{Member, Port, Report};
 use super::service::{Defect, Voters};
@@ -52,6 +53,12 @@ pub enum Kind {
     AgentsImpaired,
     /// A master, an agent or a framework works around a fault of its host, such as a silent name server.
     HostWarning,
+    /// A member's data is damaged, and its repair is in progress or blocked.
+    Damaged,
+    /// A member's data was repaired within the last day.
+    Repaired,
+    /// The members' states differ, and none has a majority.
+    StateDisputed,
 }
 
 impl Kind {
@@ -60,7 +67,10 @@ impl Kind {
         match self {
             Kind::NoFailover => "Do not restart a master until the rest are healthy.",
             Kind::EvenVoters => "Start another master with --join.",
-            Kind::Down => "Start it, or check the network. If its disk is lost, replace the member.",
+            Kind::Down => "Start it, or check the network. If its host is lost, replace the member.",
+            Kind::Damaged => "Repair is automatic. If it waits, remove the cause that it names.",
+            Kind::Repaired => "Check the disk and the memory of that host.",
+            Kind::StateDisputed => "Start the missing voters. If all differ, back each one up and restore the best.",
             Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes automatically.",
             Kind::DiskHangs => "Check the disk of its --work_dir.",
             Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",
@@ -118,7 +128,7 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
     let up: Vec<&Member> = voters.iter().copied().filter(|it| it.failure.is_none()).collect();
     let (mut findings, mut working, mut ready) = (Vec::new(), 0, Vec::new());
     for member in members {
-        let outage = outage(member, leader);
+        let outage = repair(member, members).or_else(|| outage(member, leader));
         let certificates = certificates(member);
         let has_defect = certificates.iter().any(|(kind, _)| *kind == Kind::CertificateDefect);
         if member.votes && outage.is_none() {
@@ -128,19 +138,23 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
             }
         }
         let all = outage.into_iter().chain(certificates).chain(broken_links(member, &up));
-        findings.extend(all.chain(reported(member)).map(|(kind, text)| Finding {
-            kind,
-            node_id: Some(member.node_id),
-            degrades: match kind {
-                Kind::CertificateWarning | Kind::HostWarning => false,
-                // A single master has no election to lose.
-                Kind::CertificateDefect => members.len() > 1,
-                // A learner may be announced before it runs.
-                Kind::Down => member.votes,
-                _ => true,
-            },
-            text,
-        }));
+        findings.extend(
+            all.chain(reported(member))
+                .chain(integrity(member))
+                .map(|(kind, text)| Finding {
+                    kind,
+                    node_id: Some(member.node_id),
+                    degrades: match kind {
+                        Kind::CertificateWarning | Kind::HostWarning | Kind::Repaired => false,
+                        // A single master has no election to lose.
+                        Kind::CertificateDefect => members.len() > 1,
+                        // A learner may be announced before it runs.
+                        Kind::Down => member.votes,
+                        _ => true,
+                    },
+                    text,
+                }),
+        );
     }
     if !planted::PartialBug::BlindStatus.is_injected() {
         findings.extend(service_findings(leader, &up));
@@ -184,6 +198,29 @@ fn cluster_findings(voters: usize, survives_leader_loss: bool) -> Vec<Finding> {
         text,
     };
     no_failover.into_iter().chain(even).map(finding).collect()
+}
+
+/// A member that is being repaired tells its progress to those who probe it.
+fn repair(member: &Member, members: &[Member]) -> Option<(Kind, String)> {
+    let mut reasons = members.iter().filter_map(|other| link_error(other, member));
+    let progress = reasons.find(|reason| reason.starts_with(Repair::PREFIX))?;
+    Some((Kind::Damaged, format!("{} {progress}", member.name)))
+}
+
+fn integrity(member: &Member) -> Vec<(Kind, String)> {
+    let (name, Some(Report { integrity, .. })) = (&member.name, &member.health) else {
+        return Vec::new();
+    };
+    let repaired = integrity.repairs.last().filter(|_| integrity.damage.is_none());
+    let findings = [
+        (Kind::Damaged, "reports a storage fault", integrity.damage.as_ref()),
+        (Kind::StateDisputed, "reports", integrity.dispute.as_ref()),
+        (Kind::Repaired, "was repaired within the last day", repaired),
+    ];
+    findings
+        .into_iter()
+        .filter_map(|(kind, verb, text)| Some((kind, format!("{name} {verb}: {}", text?))))
+        .collect()
 }
 
 /// What a member reports without a comparison to the others.

@@ -71,6 +71,9 @@ struct VersionsJson<'a> {
     own: SupportJson<'a>,
     /// On the leader: what each member has answered; null for those that do not.
     members: BTreeMap<u64, Option<SupportJson<'a>>>,
+    /// On the leader: the members with `--hold_cluster_version`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    held_by: Vec<u64>,
 }
 
 fn versions_json<'a>(cluster: u32, own: &'a Support, survey: &'a Survey, status: &Status) -> VersionsJson<'a> {
@@ -79,6 +82,7 @@ fn versions_json<'a>(cluster: u32, own: &'a Support, survey: &'a Survey, status:
     VersionsJson {
         cluster,
         own: own.into(),
+        held_by: Vec::new(),
         members: members
             .map(|(node_id, support)| (*node_id, support.as_ref().map(SupportJson::from)))
             .collect(),
@@ -237,7 +241,10 @@ pub(super) async fn status(
     let status = context.log.status().peek().clone();
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
-    let versions = versions_json(published.registry.version(), &own, &survey, &status);
+    let versions = VersionsJson {
+        held_by: crate::agreement::version_holders(&context.log.descriptions()),
+        ..versions_json(published.registry.version(), &own, &survey, &status)
+    };
     let applied = (published.applied.index, published.registry.state_hash());
     let began_with = published.registry.restoration();
     let mut warnings = exposure::warnings(&context.config);

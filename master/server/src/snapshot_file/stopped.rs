@@ -41,7 +41,11 @@ pub enum ReadStoppedError {
 /// Reads the state from the `--work_dir` of a master that does not run, and changes nothing there. `scratch` is an empty directory for a copy
 /// of the log. Blocks.
 pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Registry), ReadStoppedError> {
-    let member = StoppedMember::read(&work_dir.join(LOG_DIRECTORY), scratch)?;
+    replay_stopped(StoppedMember::read(&work_dir.join(LOG_DIRECTORY), scratch)?)
+}
+
+/// The state after the last entry of a log that was read or salvaged. Blocks.
+pub fn replay_stopped(member: StoppedMember) -> Result<(SnapshotHead, Registry), ReadStoppedError> {
     let mut registry = member.snapshot::<ReplicatedRegistry>()?.unwrap_or_default();
     for (position, entry) in member.commands() {
         let unreadable = |why| ReadStoppedError::Command {

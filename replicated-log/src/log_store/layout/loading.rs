@@ -1,15 +1,15 @@
-//! Reading the log back: whose it is, whether it is whole, and what it holds. Anything unexpected stops the start;
+//! Reading the log back: whose it is, whether it is whole, and what it holds. Anything unexpected is an error;
 //! nothing is ever repaired here.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use planted::{Bug, is_planted};
 use serde::de::DeserializeOwned;
 
 use super::super::codec::{decode_record, decode_value, encode_value, parse_part};
 use super::super::keys::{Format, LogKey};
+use super::super::large::{LargeValues, Place};
 use super::super::{NodeRecord, Recovered, keys};
 use super::{Layout, Record, Trees, VALUE_BYTES_MAX, record_error};
 use crate::type_config::{Entry, LogId};
@@ -36,6 +36,32 @@ pub(crate) enum OpenError {
 impl From<io::Error> for OpenError {
     fn from(error: io::Error) -> Self {
         OpenError::Io(error)
+    }
+}
+
+impl From<OpenError> for io::Error {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Io(error) => error,
+            OpenError::Damaged(reason) => invalid(reason),
+            OpenError::Format { found, .. } => invalid(format!("it has the unknown format {found}")),
+            OpenError::Foreign { what, found, .. } => invalid(format!("it belongs to {what} '{found}'")),
+        }
+    }
+}
+
+impl OpenError {
+    /// Whether stored data is wrong or unreadable. File systems report a bad block or checksum with one of these codes.
+    pub(crate) fn is_damage(&self) -> bool {
+        use nix::libc::{EBADMSG, EIO, EUCLEAN};
+        match self {
+            OpenError::Damaged(_) => true,
+            OpenError::Io(error) => {
+                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+                    || matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+            }
+            OpenError::Foreign { .. } | OpenError::Format { .. } => false,
+        }
     }
 }
 
@@ -78,7 +104,7 @@ fn stored_format(trees: &impl Trees) -> Result<Option<Format>, OpenError> {
 }
 
 /// Compares what is stored with what is configured.
-fn check_node(stored: &NodeRecord, node: &NodeRecord) -> Result<(), OpenError> {
+pub(crate) fn check_node(stored: &NodeRecord, node: &NodeRecord) -> Result<(), OpenError> {
     if stored.cluster_name != node.cluster_name {
         return Err(OpenError::Foreign {
             what: "cluster",
@@ -96,37 +122,48 @@ fn check_node(stored: &NodeRecord, node: &NodeRecord) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Number of the last write.
-pub(in super::super) fn writes(trees: &impl Trees) -> Result<u64, OpenError> {
-    Ok(get(trees, keys::WRITES)?.unwrap_or(0))
+/// Number of the last write, and the last entry after it if that was noted.
+pub(in super::super) fn last_write(trees: &impl Trees) -> Result<(u64, Option<LogId>), OpenError> {
+    let noted =
+        get(trees, keys::WRITES).or_else(|_| get(trees, keys::WRITES).map(|it| it.map(|writes| (writes, None))));
+    Ok(noted?.unwrap_or_default())
+}
+
+/// Everything but the entries.
+pub(in super::super) fn read_meta(trees: &impl Trees) -> Result<Recovered, OpenError> {
+    Ok(Recovered {
+        cluster: get(trees, keys::CLUSTER)?,
+        format: stored_format(trees)?.unwrap_or_default(),
+        vote: get(trees, keys::VOTE)?,
+        committed: get::<Option<_>>(trees, keys::COMMITTED)?.flatten(),
+        purged: get::<Option<_>>(trees, keys::PURGED)?.flatten(),
+        ..Recovered::default()
+    })
 }
 
 /// Reads and checks everything, and removes what is left of records that a crash kept from being written or removed.
-pub(in super::super) fn load<T: Trees>(mut trees: T) -> Result<(Layout<T>, Recovered), OpenError> {
-    let purged = get::<Option<LogId>>(&trees, keys::PURGED)?.flatten();
-    let purged_upto = purged.map(|purged| purged.index);
+pub(in super::super) fn load<T: Trees>(
+    mut trees: T,
+    mut large: LargeValues,
+) -> Result<(Layout<T>, Recovered), OpenError> {
+    let mut recovered = read_meta(&trees)?;
+    let (format, purged_upto) = (recovered.format, recovered.purged.map(|purged| purged.index));
     let Log {
         records,
         entries,
         unfinished,
         has_larger_values,
-    } = read_log(&trees, purged_upto)?;
+    } = read_log(&trees, &mut large, purged_upto)?;
     for key in unfinished {
         trees.change_log(key, None)?;
     }
-    let mut recovered = Recovered {
-        cluster: get(&trees, keys::CLUSTER)?,
-        vote: get(&trees, keys::VOTE)?,
-        committed: get::<Option<_>>(&trees, keys::COMMITTED)?.flatten(),
-        purged,
-        entries,
-        torn: false,
-    };
+    recovered.entries = entries;
     check_continuity(&recovered)?;
-    let format = stored_format(&trees)?.unwrap_or(Format::LargeInParts);
     let layout = Layout {
         format,
-        writes: writes(&trees)?,
+        vote: recovered.vote,
+        writes: last_write(&trees)?.0,
+        large,
         trees,
         records,
         purged_upto,
@@ -160,12 +197,14 @@ struct Log {
 }
 
 /// Reads every record in order and checks that no index is missing between them, unless it is purged.
-fn read_log(trees: &impl Trees, purged_upto: Option<u64>) -> Result<Log, OpenError> {
+fn read_log(trees: &impl Trees, large: &mut LargeValues, purged_upto: Option<u64>) -> Result<Log, OpenError> {
     let mut log = Log::default();
     // The record whose parts are expected, and how many of them.
     let mut expected = (0, 0);
     for item in trees.log_values() {
-        let (key, value) = item?;
+        let (key, stored) = item?;
+        Place::parse(&stored).into_iter().for_each(|place| large.count(place));
+        let value = large.resolve(stored)?;
         let damaged =
             |reason: String| OpenError::Damaged(format!("log record {:?}: {reason}", keys::parse_log_key(&key)));
         let Some((first_index, part)) = keys::parse_log_key(&key) else {
@@ -187,12 +226,9 @@ fn read_log(trees: &impl Trees, purged_upto: Option<u64>) -> Result<Log, OpenErr
         expected = (first_index, parts.saturating_sub(1));
         let found = match parts {
             1 => decode_whole(first_index, body),
-            _ => read_record(trees, first_index, parts),
+            _ => read_record(trees, large, first_index),
         };
-        let found = match found {
-            Err(_) if is_planted(Bug::CutDamagedLog) => break,
-            found => found.map_err(|error| damaged(error.to_string()))?,
-        };
+        let found = found.map_err(|error| damaged(error.to_string()))?;
         log.add(found, parts, purged_upto).map_err(damaged)?;
     }
     if expected.1 != 0 {
@@ -207,7 +243,7 @@ impl Log {
         let (Some(first), Some(last)) = (found.first(), found.last()) else {
             return Err("it has no entries".into());
         };
-        let (first_index, last_index) = (first.log_id.index, last.log_id.index);
+        let (first_index, last) = (first.log_id.index, last.log_id);
         // Earlier releases appended behind what a crash had left of a replaced log.
         let follows_gap = (self.entries.last()).is_some_and(|before| before.log_id.index + 1 < first_index);
         if follows_gap && first_index.checked_sub(1) <= purged_upto {
@@ -219,19 +255,27 @@ impl Log {
                 return Err(format!("index {index} is missing, {} follows", entry.log_id.index));
             }
         }
-        self.records.insert(first_index, Record { last_index, parts });
+        self.records.insert(first_index, Record { last, parts });
         self.entries.extend(found);
         Ok(())
     }
 }
 
 /// Reads and checks one record.
-pub(super) fn read_record(trees: &impl Trees, first_index: u64, parts: u16) -> io::Result<Vec<Entry>> {
-    let mut bytes = Vec::new();
-    for part in 0..parts {
+pub(in super::super) fn read_record(
+    trees: &impl Trees,
+    large: &LargeValues,
+    first_index: u64,
+) -> io::Result<Vec<Entry>> {
+    let read = |part| {
         let value = trees.log_value(&keys::log_key(first_index, part))?;
-        let value = value.ok_or_else(|| invalid(format!("part {part} of {parts} is missing")))?;
-        let (count, body) = parse_part(value).map_err(|error| invalid(error.to_string()))?;
+        let value = value.ok_or_else(|| invalid(format!("part {part} is missing")))?;
+        parse_part(large.resolve(value)?).map_err(|error| invalid(error.to_string()))
+    };
+    let (parts, first) = read(0)?;
+    let mut bytes = first.to_vec();
+    for part in 1..parts {
+        let (count, body) = read(part)?;
         if count != parts {
             return Err(invalid(format!(
                 "part {part} is one of {count}, the first one of {parts}"

@@ -2,15 +2,17 @@
 
 use std::io;
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
-use super::super::codec::encode_value;
-use super::super::keys;
-use super::{Contents, MemoryStore, Step, without_what_lies_apart};
+use super::super::layout::TREES_FILE;
+use super::super::mark::MARK_FILE;
+use super::files::NameChange;
+use super::{Contents, MemoryStore};
+use crate::directory::{LOG, SNAPSHOTS};
 
 /// Pause between two looks at a stalled disk.
 pub(super) const STALL_POLL: Duration = Duration::from_millis(5);
@@ -89,7 +91,7 @@ impl Random {
         (self.next() % (limit.max(1) as u64)) as usize
     }
 
-    fn coin(&mut self) -> bool {
+    pub(super) fn coin(&mut self) -> bool {
         self.next() & 1 == 1
     }
 }
@@ -171,7 +173,13 @@ impl MemoryStore {
 
     /// Changes of the log, and of what is beside it, that would be lost with the power.
     pub fn unsynced(&self) -> usize {
-        self.contents().unsynced.len()
+        let contents = self.contents();
+        let log = contents
+            .files
+            .names
+            .iter()
+            .filter(|(path, _)| path.starts_with(LOG) && !path.ends_with(MARK_FILE));
+        log.map(|(_, file)| file.unsynced()).sum()
     }
 
     /// How often a start has dropped a torn end.
@@ -202,7 +210,55 @@ impl MemoryStore {
     /// Flips one bit of what is durable, in a record of the log, a value beside it or a snapshot, as `entropy` chooses.
     /// A replica must refuse to start on it. Returns which bit, or `None` when nothing is stored.
     pub fn corrupt(&self, entropy: u64) -> Option<String> {
-        self.contents().flip_a_bit(&mut Random::new(entropy))
+        let mut random = Random::new(entropy);
+        // Only the newest snapshot counts. One of the empty state has no index in its name, and is not loaded.
+        let is_snapshot =
+            |name: &str| name.starts_with(&format!("{SNAPSHOTS}/0")) && name.ends_with(crate::snapshot::FINAL);
+        let snapshot = self
+            .files()
+            .into_iter()
+            .rfind(|path| path.to_str().is_some_and(is_snapshot));
+        let path = snapshot
+            .filter(|_| random.coin())
+            .unwrap_or_else(|| Path::new(LOG).join(TREES_FILE));
+        let note = self.edit_file(&Path::new(LOG).join(MARK_FILE), |note| note.first_chunk().copied())??;
+        self.edit_file(&path, |bytes| {
+            let length = match path.ends_with(TREES_FILE) {
+                true => super::trees::needed_length(bytes, u64::from_le_bytes(note)),
+                false => bytes.len(),
+            };
+            let bit = random.below(length * 8);
+            *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
+            Some(format!("bit {bit} of the file '{}'", path.display()))
+        })?
+    }
+
+    /// The files that are not empty, as in a data directory.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let contents = self.contents();
+        let files = contents.files.names.iter().filter(|(_, file)| file.len() > 0);
+        files.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// Changes a file behind the replica's back, after making everything durable. `None` if there is no such file.
+    pub fn edit_file<T>(&self, path: &Path, edit: impl FnOnce(&mut Vec<u8>) -> T) -> Option<T> {
+        let contents = self.contents();
+        contents.files.names.values().for_each(|file| file.sync(false));
+        Some(contents.files.names.get(path)?.edit(edit))
+    }
+
+    /// Removes a file, or a directory with its content.
+    pub fn remove_file(&self, path: &Path) {
+        let mut contents = self.contents();
+        contents.files.change(NameChange::Remove(path.to_owned()));
+        contents.files.sync_names();
+    }
+
+    /// Replaces all files by a copy of those of another disk. A replica that runs here can write no more.
+    pub fn copy_from(&self, image: &MemoryStore) {
+        let files = image.contents().files.copy();
+        let mut contents = self.contents();
+        (contents.files, contents.mount) = (files, contents.mount + 1);
     }
 }
 
@@ -223,81 +279,6 @@ impl Contents {
         self.mount += 1;
         self.faults.power_loss = None;
         self.faults.power_lost = true;
-        let steps = std::mem::take(&mut self.unsynced);
-        self.reported = 0;
-        let kept = random.below(steps.len() + 1);
-        let mut steps = steps.into_iter();
-        for step in steps.by_ref().take(kept) {
-            self.durable.apply(without_what_lies_apart(step));
-        }
-        // Nothing of the next step, or a part of it with whole ones behind it.
-        if let Some(next) = steps.next()
-            && random.coin()
-        {
-            self.tail.push(tear(&encoded(next), &mut random));
-            let behind = steps.map(|step| match random.coin() {
-                true => encoded(step),
-                false => Vec::new(),
-            });
-            self.tail.extend(behind);
-        }
-        self.visible = self.durable.clone();
-        // The note is never synced: it may be older than the log.
-        self.mark = random.below(usize::try_from(self.mark).unwrap_or(usize::MAX - 1) + 1) as u64;
         self.files.lose_power(&mut random);
     }
-
-    fn flip_a_bit(&mut self, random: &mut Random) -> Option<String> {
-        // A newer value on its way to the disk would undo the damage.
-        for step in std::mem::take(&mut self.unsynced) {
-            self.durable.apply(step);
-        }
-        self.reported = 0;
-        let log = self.durable.log.len();
-        let places = log + self.durable.meta.len();
-        // Only the newest one counts, and names are in the log's order. One of the empty state has no index in its name, and is not loaded.
-        let mut snapshots = self.files.names().into_iter().rev();
-        let counts = |name: &String| name.ends_with(crate::snapshot::FINAL) && name.starts_with(char::is_numeric);
-        let snapshot = snapshots.find(counts);
-        let place = match places + usize::from(snapshot.is_some()) {
-            0 => return None,
-            all => random.below(all),
-        };
-        if let Some(name) = snapshot.filter(|_| place == places) {
-            let bytes = self.files.durable_bytes(&name)?;
-            let bit = random.below(bytes.len() * 8);
-            *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
-            return Some(format!("bit {bit} of the file '{name}'"));
-        }
-        let (what, value) = if place < log {
-            let (key, value) = self.durable.log.iter_mut().nth(place)?;
-            (format!("log record {:?}", keys::parse_log_key(key)), value)
-        } else {
-            let (key, value) = self.durable.meta.iter_mut().nth(place - log)?;
-            (format!("the stored {key}"), value)
-        };
-        let mut bytes = value.to_vec();
-        let bit = random.below(bytes.len() * 8);
-        *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
-        *value = Bytes::from(bytes);
-        self.visible = self.durable.clone();
-        Some(format!("bit {bit} of {what}"))
-    }
-}
-
-fn encoded(step: Step) -> Vec<u8> {
-    encode_value(&without_what_lies_apart(step)).expect("a step has only byte strings, which can always be encoded")
-}
-
-/// A part of the bytes: cut, or with a hole where sectors were not written.
-fn tear(bytes: &[u8], random: &mut Random) -> Vec<u8> {
-    let mut torn = bytes.to_vec();
-    let at = random.below(torn.len());
-    if random.coin() {
-        torn.truncate(at);
-    } else {
-        let end = at + 1 + random.below(torn.len() - at);
-        torn[at..end].fill(0);
-    }
-    torn
 }

@@ -1,139 +1,180 @@
-//! Files beside the log: their bytes and their names become durable separately, as on a real file system.
+//! Simulated files: their bytes and their names become durable separately, as on a real file system.
 
 use std::collections::BTreeMap;
-use std::io;
-
-use bytes::{Bytes, BytesMut};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::faults::Random;
 
-/// All files of the disk; a name stands for a number, so that a renamed file stays the same.
-#[derive(Debug, Default)]
-pub(super) struct Files {
-    contents: BTreeMap<u64, Content>,
-    names: BTreeMap<String, u64>,
-    durable_names: BTreeMap<String, u64>,
-    /// Changes from `durable_names` to `names`, in order.
-    changes: Vec<NameChange>,
-    last_number: u64,
+/// A write of this size is never torn.
+const ATOMIC_BYTES: usize = 16;
+
+/// A file, or a directory, which is an empty file here. Clones are the same file.
+#[derive(Clone, Default)]
+pub(crate) struct Inode(Arc<Mutex<Content>>);
+
+impl std::fmt::Debug for Inode {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} bytes", self.len())
+    }
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Content {
-    bytes: BytesMut,
-    /// How many of them are durable.
-    durable: usize,
+    bytes: Vec<u8>,
+    unsynced: Vec<Write>,
+    /// How many of those a disk that reports early has reported.
+    reported: usize,
 }
 
-#[derive(Debug)]
-enum NameChange {
-    Create(String, u64),
-    Rename(String, String),
-    Remove(String),
+struct Write {
+    offset: usize,
+    bytes: Vec<u8>,
+    overwritten: Vec<u8>,
+    former_length: usize,
 }
 
-fn apply(names: &mut BTreeMap<String, u64>, change: &NameChange) {
-    match change {
-        NameChange::Create(name, number) => {
-            names.insert(name.clone(), *number);
+fn put(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+    file.resize(file.len().max(offset + bytes.len()), 0);
+    file[offset..offset + bytes.len()].copy_from_slice(bytes);
+}
+
+impl Inode {
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.content().bytes.len()
+    }
+
+    pub(crate) fn read(&self, offset: usize, length: usize) -> Vec<u8> {
+        let content = self.content();
+        let rest = content.bytes.get(offset..).unwrap_or_default();
+        rest[..length.min(rest.len())].to_vec()
+    }
+
+    pub(super) fn write(&self, offset: usize, bytes: &[u8]) {
+        let write = Write {
+            offset,
+            bytes: bytes.to_vec(),
+            overwritten: self.read(offset, bytes.len()),
+            former_length: self.len(),
+        };
+        let mut content = self.content();
+        content.unsynced.push(write);
+        put(&mut content.bytes, offset, bytes);
+    }
+
+    pub(super) fn unsynced(&self) -> usize {
+        self.content().unsynced.len()
+    }
+
+    pub(super) fn sync(&self, reports_early: bool) {
+        let mut content = self.content();
+        let durable = if reports_early {
+            content.reported
+        } else {
+            content.unsynced.len()
+        };
+        content.unsynced.drain(..durable);
+        content.reported = content.unsynced.len();
+    }
+
+    /// Changes the content atomically and durably.
+    pub(super) fn edit<T>(&self, edit: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        self.sync(false);
+        edit(&mut self.content().bytes)
+    }
+
+    /// Keeps the unsynced writes up to a random one. That one may be torn, and any of the later ones may survive it.
+    fn lose_power(&self, random: &mut Random) {
+        let Content {
+            mut bytes, unsynced, ..
+        } = std::mem::take(&mut *self.content());
+        let lost = &unsynced[random.below(unsynced.len() + 1)..];
+        for write in lost.iter().rev() {
+            put(&mut bytes, write.offset, &write.overwritten);
+            bytes.truncate(write.former_length);
         }
-        NameChange::Rename(from, to) => {
-            if let Some(number) = names.remove(from) {
-                names.insert(to.clone(), number);
+        if let [torn, later @ ..] = lost
+            && torn.bytes.len() > ATOMIC_BYTES
+            && random.coin()
+        {
+            let hole = random.below(torn.bytes.len());
+            let end = hole + 1 + random.below(torn.bytes.len() - hole);
+            put(&mut bytes, torn.offset, &torn.bytes[..hole]);
+            if random.coin() {
+                put(&mut bytes, torn.offset + end, &torn.bytes[end..]);
+            }
+            for write in later.iter().filter(|_| random.coin()) {
+                put(&mut bytes, write.offset, &write.bytes);
             }
         }
-        NameChange::Remove(name) => {
-            names.remove(name);
+        self.content().bytes = bytes;
+    }
+}
+
+type Names = BTreeMap<PathBuf, Inode>;
+
+/// All files of the disk.
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    pub(super) names: Names,
+    durable_names: Names,
+    /// Changes from `durable_names` to `names`, in order.
+    changes: Vec<NameChange>,
+}
+
+/// A rename or removal includes all that is below the name.
+#[derive(Debug)]
+pub(super) enum NameChange {
+    Create(PathBuf, Inode),
+    Rename(PathBuf, PathBuf),
+    Remove(PathBuf),
+}
+
+fn apply(names: &mut Names, change: &NameChange) {
+    match change {
+        NameChange::Create(name, inode) => drop(names.insert(name.clone(), inode.clone())),
+        NameChange::Rename(from, to) => {
+            for (name, inode) in Vec::from_iter(names.extract_if(.., |name, _| name.starts_with(from))) {
+                names.insert(to.iter().chain(name.iter().skip(from.iter().count())).collect(), inode);
+            }
         }
+        NameChange::Remove(removed) => names.retain(|name, _| !name.starts_with(removed)),
     }
 }
 
 impl Files {
-    pub(super) fn names(&self) -> Vec<String> {
-        self.names.keys().cloned().collect()
-    }
-
-    fn change(&mut self, change: NameChange) {
+    pub(super) fn change(&mut self, change: NameChange) {
         apply(&mut self.names, &change);
         self.changes.push(change);
-    }
-
-    fn number(&self, name: &str) -> io::Result<u64> {
-        let number = self.names.get(name).copied();
-        number.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("there is no file '{name}'")))
-    }
-
-    fn content(&mut self, name: &str) -> io::Result<&mut Content> {
-        let number = self.number(name)?;
-        Ok(self.contents.entry(number).or_default())
-    }
-
-    pub(super) fn read(&self, name: &str) -> io::Result<Bytes> {
-        let number = self.number(name)?;
-        let content = self.contents.get(&number);
-        Ok(content.map_or_else(Bytes::new, |content| Bytes::copy_from_slice(&content.bytes)))
-    }
-
-    pub(super) fn create(&mut self, name: &str) {
-        self.last_number += 1;
-        self.contents.insert(self.last_number, Content::default());
-        self.change(NameChange::Create(name.to_owned(), self.last_number));
-    }
-
-    pub(super) fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.content(name)?.bytes.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    pub(super) fn sync(&mut self, name: &str) -> io::Result<()> {
-        let content = self.content(name)?;
-        content.durable = content.bytes.len();
-        Ok(())
-    }
-
-    pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        self.number(from)?;
-        self.change(NameChange::Rename(from.to_owned(), to.to_owned()));
-        Ok(())
     }
 
     pub(super) fn sync_names(&mut self) {
         self.changes.clear();
         self.durable_names.clone_from(&self.names);
-        self.forget_unnamed();
     }
 
-    pub(super) fn remove(&mut self, name: &str) -> io::Result<()> {
-        self.number(name)?;
-        self.change(NameChange::Remove(name.to_owned()));
-        Ok(())
-    }
-
-    /// The bytes that were not durable are there in part, and the changes of names up to some one.
-    pub(super) fn lose_power(&mut self, random: &mut Random) {
-        for content in self.contents.values_mut() {
-            let lost = content.bytes.len() - content.durable;
-            let kept = content.durable + random.below(lost + 1);
-            content.bytes.truncate(kept);
-            content.durable = kept;
+    /// An independent copy, in which everything is durable.
+    pub(super) fn copy(&self) -> Files {
+        let mut copy = Files::default();
+        for (name, inode) in &self.names {
+            let new = copy.names.entry(name.clone()).or_default();
+            new.edit(|bytes| *bytes = inode.read(0, usize::MAX));
         }
+        copy.sync_names();
+        copy
+    }
+
+    /// The changes of names survive up to a random one.
+    pub(super) fn lose_power(&mut self, random: &mut Random) {
         let kept = random.below(self.changes.len() + 1);
         for change in self.changes.drain(..).take(kept) {
             apply(&mut self.durable_names, &change);
         }
         self.names.clone_from(&self.durable_names);
-        self.forget_unnamed();
-    }
-
-    /// The bytes of a file that shall be damaged.
-    pub(super) fn durable_bytes(&mut self, name: &str) -> Option<&mut [u8]> {
-        let number = self.durable_names.get(name)?;
-        Some(&mut self.contents.get_mut(number)?.bytes)
-    }
-
-    fn forget_unnamed(&mut self) {
-        let (names, durable) = (&self.names, &self.durable_names);
-        self.contents
-            .retain(|number, _| names.values().chain(durable.values()).any(|named| named == number));
+        self.names.values().for_each(|inode| inode.lose_power(random));
     }
 }

@@ -1,12 +1,15 @@
 //! The disk as the replica that runs on it sees it.
 
 use std::io;
+use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-
-use super::super::keys::LogKey;
-use super::super::layout::Trees;
-use super::{Contents, MemoryStore, Step};
+use super::files::NameChange;
+use super::{Contents, Inode, MemoryStore};
+#[cfg(test)]
+use crate::{
+    directory::{Directory, LOG},
+    log_store,
+};
 
 /// The right to use the disk, until another takes it or the power is lost. Clones are the same.
 #[derive(Clone, Debug)]
@@ -36,109 +39,93 @@ impl Mount {
         }
     }
 
-    /// Names of all files.
-    pub(crate) fn file_names(&self) -> Vec<String> {
-        self.with(|contents, _| contents.files.names())
+    /// An operation that may fail, or lose the power.
+    fn operate<T>(&self, work: impl FnOnce(&mut Contents) -> io::Result<T>) -> io::Result<T> {
+        self.with(|contents, number| contents.operate(number).and_then(|()| work(contents)))
     }
 
-    /// The bytes of a file.
-    pub(crate) fn read_file(&self, name: &str) -> io::Result<Bytes> {
-        self.with(|contents, _| contents.files.read(name))
+    fn change(&self, change: NameChange) -> io::Result<()> {
+        self.operate(|contents| contents.faults.fail_write().map(|()| contents.files.change(change)))
     }
 
-    /// Creates an empty file, in the place of one of that name.
-    pub(crate) fn create_file(&self, name: &str) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.faults.fail_write()?;
-            contents.files.create(name);
-            Ok(())
+    pub(crate) fn is_full(&self) -> bool {
+        self.with(|contents, _| contents.faults.full)
+    }
+
+    pub(crate) fn count_torn_tail(&self) {
+        self.with(|contents, _| contents.torn_tails += 1);
+    }
+
+    pub(crate) fn names(&self, directory: &Path) -> Vec<String> {
+        self.with(|contents, _| {
+            let paths = contents
+                .files
+                .names
+                .keys()
+                .filter(|path| path.parent() == Some(directory));
+            paths
+                .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
+                .collect()
         })
     }
 
-    /// Appends to a file.
-    pub(crate) fn append_to_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.faults.fail_write()?;
-            if contents.faults.full {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            contents.files.append(name, bytes)
+    pub(crate) fn open(&self, path: &Path) -> io::Result<Inode> {
+        let found = self.with(|contents, _| contents.files.names.get(path).cloned());
+        found.ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("there is no file '{}'", path.display()),
+            )
         })
     }
 
-    /// Makes the bytes of a file durable, not its name.
-    pub(crate) fn sync_file(&self, name: &str) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.faults.fail_sync()?;
-            contents.files.sync(name)
+    pub(crate) fn open_or_create(&self, path: &Path) -> io::Result<Inode> {
+        if self.open(path).is_err() {
+            self.change(NameChange::Create(path.to_owned(), Inode::default()))?;
+        }
+        self.open(path)
+    }
+
+    pub(crate) fn create_directory(&self, path: &Path) -> io::Result<()> {
+        for directory in Vec::from_iter(path.ancestors()).into_iter().rev() {
+            self.open_or_create(directory)?;
+        }
+        self.sync_names()
+    }
+
+    pub(crate) fn rename(&self, from: PathBuf, to: PathBuf) -> io::Result<()> {
+        self.open(&from)?;
+        self.change(NameChange::Rename(from, to))
+    }
+
+    pub(crate) fn remove(&self, path: PathBuf) -> io::Result<()> {
+        self.open(&path)?;
+        self.change(NameChange::Remove(path))
+    }
+
+    pub(crate) fn write(&self, file: &Inode, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        self.operate(|contents| contents.faults.fail_write().map(|()| file.write(offset, bytes)))
+    }
+
+    pub(crate) fn sync(&self, file: &Inode) -> io::Result<()> {
+        self.operate(|contents| {
+            contents
+                .faults
+                .fail_sync()
+                .map(|()| file.sync(contents.faults.reports_early))
         })
     }
 
-    /// Gives a file another name, in the place of one of that name.
-    pub(crate) fn rename_file(&self, from: &str, to: &str) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.faults.fail_write()?;
-            contents.files.rename(from, to)
-        })
-    }
-
-    /// Makes all names durable.
+    /// Makes all names of the disk durable.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.faults.fail_sync()?;
-            contents.files.sync_names();
-            Ok(())
-        })
+        self.operate(|contents| contents.faults.fail_sync().map(|()| contents.files.sync_names()))
     }
 
-    /// Removes a file.
-    pub(crate) fn remove_file(&self, name: &str) -> io::Result<()> {
-        self.with(|contents, number| {
-            contents.operate(number)?;
-            contents.files.remove(name)
-        })
-    }
-}
-
-/// The log's trees. Reads see what was written, durable or not.
-impl Trees for Mount {
-    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()> {
-        let step = Step {
-            log: Some((key, value.map(Bytes::from))),
-            meta: Vec::new(),
-        };
-        self.with(|contents, number| contents.step(number, step))
-    }
-
-    fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>> {
-        Ok(self.with(|contents, _| contents.visible.log.get(key).cloned()))
-    }
-
-    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
-        let all = self.with(|contents, _| contents.visible.log.clone());
-        all.into_iter()
-            .map(|(key, value)| Ok((Bytes::copy_from_slice(&key), value)))
-    }
-
-    fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()> {
-        let meta = values.into_iter().map(|(key, value)| (key.to_owned(), value.into()));
-        let step = Step {
-            log: None,
-            meta: meta.collect(),
-        };
-        self.with(|contents, number| contents.step(number, step))
-    }
-
-    fn meta_value(&self, key: &str) -> io::Result<Option<Bytes>> {
-        Ok(self.with(|contents, _| contents.visible.meta.get(key).cloned()))
-    }
-
-    fn are_empty(&self) -> bool {
-        self.with(|contents, _| contents.visible.log.is_empty() && contents.visible.meta.is_empty())
+    #[cfg(test)]
+    pub(crate) fn open_log(
+        &self,
+        node: &log_store::NodeRecord,
+    ) -> Result<(log_store::LogDisk<super::ModelTrees>, log_store::Recovered), log_store::OpenError> {
+        log_store::LogDisk::open(&Directory::from(self.clone()).child(LOG), node)
     }
 }

@@ -124,6 +124,14 @@ fn each_damaged_file_is_named_or_does_no_harm() {
                 }
                 Err(OpenError::Damaged(reason)) => {
                     assert!(reason.contains(&format!("file '{name}'")), "{name} {how}: {reason}");
+                    let (_, left) = crate::log_store::salvage(&directory.as_path().into()).unwrap();
+                    assert!(
+                        left.entries.values().all(|entry| expected.entries.contains(entry)),
+                        "{name} {how}"
+                    );
+                    assert!(left.is_exact || !name.starts_with("large."), "{name} {how}");
+                    let is_right = left.vote == expected.vote && left.last == Some(entry(59).log_id);
+                    assert!(is_right || !left.is_exact, "{name} {how}");
                     refused.push(format!("{name} {how}"));
                 }
                 Err(error) => panic!("{name} {how}: {error:?}"),

@@ -6,11 +6,11 @@
 
 use std::fs;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use super::super::layout::OpenError;
-use super::SLED_FILE;
+use super::super::damage::damaged;
+use super::super::layout::{OpenError, TREES_FILE};
+use crate::directory::Directory;
 
 /// What sled was told when the directory was made.
 const SETTINGS_FILE: &str = "conf";
@@ -20,16 +20,14 @@ const SETTINGS_BYTES_MIN: usize = 9;
 const INDEX_PREFIX: &str = "snap.";
 /// Ending of one that was not finished when the process died. sled would take it for the newest.
 const UNFINISHED: &str = ".generating";
-/// How a reason begins that names its file.
-const NAMED: &str = "file '";
 /// Length and checksum at the end of such a file.
 const INDEX_TAIL_BYTES: usize = 12;
 
 /// Checks what has a checksum of its own. `was_durable`: some write had become durable, so that all files were there.
 pub(super) fn check(directory: &Path, was_durable: bool) -> Result<(), OpenError> {
-    let log = read_length(&directory.join(SLED_FILE))?;
+    let log = read_length(&directory.join(TREES_FILE))?;
     if was_durable && log.is_none_or(|bytes| bytes == 0) {
-        return Err(damaged(SLED_FILE, "it is missing or empty"));
+        return Err(damaged(TREES_FILE, "it is missing or empty"));
     }
     match fs::read(directory.join(SETTINGS_FILE)) {
         Ok(settings) if settings.len() >= SETTINGS_BYTES_MIN => {
@@ -69,37 +67,11 @@ pub(super) fn check(directory: &Path, was_durable: bool) -> Result<(), OpenError
     Ok(())
 }
 
-/// Reads what sled keeps in its log file. sled panics at some of what it does not expect there.
-pub(super) fn reading<T>(read: impl FnOnce() -> Result<T, OpenError>) -> Result<T, OpenError> {
-    let read = catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-        let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-        let text = text.unwrap_or_else(|| "it panics".to_owned());
-        Err(damaged(SLED_FILE, &format!("sled cannot read it: {text}")))
-    });
-    read.map_err(|error| match error {
-        OpenError::Damaged(reason) => named(reason),
-        OpenError::Io(error) if error.kind() == io::ErrorKind::InvalidData => named(error.to_string()),
-        other => other,
-    })
-}
-
-/// What is wrong in the trees is wrong in sled's file, unless the reason names another.
-fn named(reason: String) -> OpenError {
-    match reason.starts_with(NAMED) {
-        true => OpenError::Damaged(reason),
-        false => damaged(SLED_FILE, &reason),
-    }
-}
-
-/// A file is not what was written.
-pub(super) fn damaged(file: &str, what: &str) -> OpenError {
-    OpenError::Damaged(invalid(file, what).to_string())
-}
-
-/// The same for who can only tell of I/O.
-pub(super) fn invalid(file: &str, what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{NAMED}{file}': {what}"))
+/// Removes the files that sled can do without, so that their damage does not hide the rest. For copies only.
+pub(crate) fn remove_derived(directory: &Directory) -> io::Result<()> {
+    let mut derived = directory.names()?;
+    derived.retain(|name| name == SETTINGS_FILE || name.starts_with(INDEX_PREFIX));
+    derived.iter().try_for_each(|name| directory.remove(name))
 }
 
 fn read_length(path: &Path) -> io::Result<Option<u64>> {

@@ -15,23 +15,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::super::layout::OpenError;
-use super::super::{Change, Disk, NodeRecord, Recovered};
+use super::super::{NodeRecord, Recovered};
 use super::SledDisk;
-use super::open::open_as_it_is;
 use crate::durable;
 
 /// Ending of a directory that is not complete.
 const NEW: &str = "new";
 /// Ending of one whose place was taken.
 const OLD: &str = "old";
-/// Entries of one write.
-const ENTRIES_PER_WRITE: usize = 1024;
-
-/// Whether there is a log that belongs into `directory`.
-pub(crate) fn exists(directory: &Path) -> io::Result<bool> {
-    finish_rewriting(directory)?;
-    Ok(directory.exists())
-}
 
 /// Where the log is that belongs into `directory`, for who changes nothing.
 pub(crate) fn place_of(directory: &Path) -> PathBuf {
@@ -62,8 +53,7 @@ pub(super) fn rewrite(directory: &Path, node: &NodeRecord, recovered: &Recovered
     );
     let (new, old) = (directory.with_extension(NEW), directory.with_extension(OLD));
     remove(&new)?;
-    let written = open_as_it_is(&new, node).and_then(|(disk, _)| Ok(write(disk, recovered)?));
-    if let Err(error) = written {
+    if let Err(error) = SledDisk::create(&new.as_path().into(), node, recovered) {
         // It may have filled the disk.
         remove(&new)?;
         return Err(error);
@@ -72,30 +62,6 @@ pub(super) fn rewrite(directory: &Path, node: &NodeRecord, recovered: &Recovered
     fs::rename(&new, directory)?;
     sync_parent(directory)?;
     Ok(remove(&old)?)
-}
-
-fn write(mut disk: SledDisk, recovered: &Recovered) -> io::Result<()> {
-    let written = write_all(&mut disk, recovered);
-    if written.is_err() {
-        disk.abandon();
-    }
-    written
-}
-
-fn write_all(disk: &mut SledDisk, recovered: &Recovered) -> io::Result<()> {
-    let beside = [
-        recovered.cluster.clone().map(Change::Cluster),
-        recovered.vote.map(Change::Vote),
-        recovered.purged.map(Change::Purge),
-    ];
-    disk.write(&beside.into_iter().flatten().collect::<Vec<_>>())?;
-    disk.make_durable()?;
-    for entries in recovered.entries.chunks(ENTRIES_PER_WRITE) {
-        disk.write(&[Change::Append(entries.to_vec())])?;
-        disk.make_durable()?;
-    }
-    disk.write(&[Change::Committed(recovered.committed)])?;
-    disk.make_durable()
 }
 
 fn remove(directory: &Path) -> io::Result<()> {
@@ -117,8 +83,9 @@ mod tests {
     use tempfile::TempDir;
 
     use super::super::super::codec::{encode_record, split_record};
-    use super::super::super::{ClusterId, ClusterRecord, keys};
+    use super::super::super::{Change, ClusterId, ClusterRecord, Disk, keys};
     use super::super::open;
+    use super::super::open::open_as_it_is;
     use super::*;
     use crate::type_config::{CommandGroup, Entry, log_id, vote};
 
@@ -209,9 +176,9 @@ mod tests {
             for name in left {
                 fs::create_dir_all(root.path().join(name)).unwrap();
             }
-            assert!(exists(&log).unwrap(), "{left:?}");
+            finish_rewriting(&log).unwrap();
+            assert!(log.exists(), "{left:?}");
             assert_is_whole(&root, &log);
         }
-        assert!(!exists(Path::new("/there/is/no/log")).unwrap());
     }
 }

@@ -3,6 +3,7 @@
 use super::super::super::Change;
 use super::*;
 use crate::log_store::Disk;
+use crate::log_store::layout::Trees;
 
 /// What survived of a log whose first `acknowledged` entries were acknowledged and whose others were being written.
 async fn after_power_loss(disk: &MemoryStore, acknowledged: u64, entropy: u64) -> Result<Recovered, OpenError> {
@@ -76,7 +77,7 @@ async fn on_a_disk_that_reports_early_an_acknowledged_entry_is_lost() {
             Ok(recovered) => lost += u64::from(end_of(&recovered) < 5 || recovered.vote != Some(vote(4))),
             // The note beside the log may have survived.
             Err(OpenError::Damaged(reason)) => {
-                assert!(reason.contains("the end of the log is missing"), "{reason}");
+                assert!(reason.contains("its end is missing"), "{reason}");
                 refused += 1;
             }
             Err(other) => panic!("{other:?}"),
@@ -181,7 +182,7 @@ async fn a_log_goes_on_behind_a_snapshot_whose_purge_the_power_ended() {
         let disk = MemoryStore::new();
         let (mut memory_disk, _) = disk.mount().open_log(&node()).unwrap();
         for index in 0..6 {
-            memory_disk.write(&[append(index..index + 1)]).unwrap();
+            memory_disk.layout.write(&[append(index..index + 1)]).unwrap();
         }
         memory_disk.sync().await.unwrap();
         disk.lose_power_after(operation, entropy);
@@ -192,8 +193,8 @@ async fn a_log_goes_on_behind_a_snapshot_whose_purge_the_power_ended() {
             Some(_) => cut_short += 1,
             None => memory_disk.write(&[Change::Purge(log_id(19))]).unwrap(),
         }
-        memory_disk.write(&[append(20..22)]).unwrap();
-        let records = disk.contents().visible.log.len();
+        memory_disk.layout.write(&[append(20..22)]).unwrap();
+        let records = memory_disk.layout.trees.log_values().count();
         assert_eq!(records, 1, "operation {operation}, seed {entropy}");
         memory_disk.sync().await.unwrap();
         assert!(recover(&disk).unwrap().entries == [entry(20), entry(21)]);

@@ -2,6 +2,7 @@
 
 use super::super::Mount;
 use super::*;
+use crate::directory::{Directory, SNAPSHOTS};
 use crate::type_config::SnapshotMeta;
 
 fn read_text(input: &mut dyn std::io::Read) -> std::io::Result<String> {
@@ -38,6 +39,7 @@ fn a_snapshot_replaces_the_one_before_or_leaves_it_whichever_operation_the_power
         disk.lose_power_after(operation, entropy);
         let kept = keep(&store, 9, "the new one");
         assert_eq!(kept.is_err(), disk.has_lost_power());
+        disk.crash(entropy);
         match read(disk.mount()).unwrap().as_deref() {
             Some("the old one") => {
                 assert!(kept.is_err(), "a snapshot that was kept is lost");
@@ -55,15 +57,17 @@ fn a_snapshot_without_a_durable_name_may_be_lost_but_is_never_torn() {
     let mut found = std::collections::BTreeSet::new();
     for entropy in 0..50 {
         let disk = MemoryStore::new();
-        let mount = disk.mount();
-        mount.create_file("0.partial").unwrap();
-        mount.append_to_file("0.partial", &[7; 100]).unwrap();
+        let directory = || Directory::from(disk.mount()).child(SNAPSHOTS);
+        directory()
+            .open_or_create("0.partial")
+            .unwrap()
+            .write_at(0, &[7; 100])
+            .unwrap();
         disk.crash(entropy);
-        let mount = disk.mount();
-        found.insert(mount.read_file("0.partial").map_or(0, |bytes| bytes.len()));
+        found.insert(directory().read("0.partial").unwrap());
         // What was not finished is removed by the next start.
-        assert_eq!(read(mount.clone()).unwrap(), None);
-        assert_eq!(mount.file_names(), [] as [&str; 0]);
+        assert_eq!(read(disk.mount()).unwrap(), None);
+        assert_eq!(directory().names().unwrap(), [] as [&str; 0]);
     }
     assert!(found.len() > 3, "{found:?}");
 }

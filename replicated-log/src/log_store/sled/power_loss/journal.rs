@@ -1,8 +1,9 @@
 //! Entries that only the journal has.
 
-use super::super::journal::JOURNAL_FILE;
 use super::super::{SledDisk, read};
 use super::*;
+use crate::log_store::journal::JOURNAL_FILE;
+use crate::log_store::layout::Trees;
 use crate::log_store::{Change, Disk, OpenError, keys};
 
 /// Several fillings of the journal, and a part of one.

@@ -1,6 +1,6 @@
 //! Values that are too large for sled lie in files beside it, and sled holds their places.
 //!
-//! sled writes each value some five times, and needs a sync for each 72 KiB (`trees`). Here a value is written once, and one sync is
+//! sled writes each value some five times, and needs a sync for each 72 KiB (`sled/trees.rs`). Here a value is written once, and one sync is
 //! enough for any number of them.
 //!
 //! ```text
@@ -11,17 +11,14 @@
 //! leaves of a write has no place in sled, and every place that sled knows holds what was written. A start never appends to an old file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::io;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::files::invalid;
-use crate::durable;
+use super::damage::invalid;
+use crate::directory::{Directory, File, if_present};
 
-const PREFIX: &str = "large.";
+pub(super) const PREFIX: &str = "large.";
 /// The next file is begun at this size. Space is given back in such steps; tests get to see many of them.
 const FILE_BYTES: u64 = if cfg!(test) { 1 << 20 } else { 16 << 20 };
 /// The first byte of a place; that of a value is the version of its record.
@@ -50,6 +47,24 @@ impl Place {
         })
     }
 
+    pub(super) fn file_name(self) -> String {
+        name(self.file)
+    }
+
+    /// Reads and checks the value; `file` is `None` if it does not exist.
+    pub(super) fn read_from(self, file: Option<&File>) -> io::Result<Bytes> {
+        let problem = match file
+            .map(|file| file.read_at(self.offset, self.length as usize))
+            .transpose()?
+        {
+            None => "it is missing".to_owned(),
+            Some(value) if value.len() < self.length as usize => "its end is missing".to_owned(),
+            Some(value) if crc32fast::hash(&value) == self.checksum => return Ok(value.into()),
+            Some(_) => format!("the checksum of the entry at byte {} is wrong", self.offset),
+        };
+        Err(invalid(&self.file_name(), &problem))
+    }
+
     fn encode(self) -> Vec<u8> {
         let mut stored = Vec::with_capacity(PLACE_BYTES);
         stored.put_u8(TAG);
@@ -70,7 +85,7 @@ struct Newest {
 
 /// The files of one store.
 pub(super) struct LargeValues {
-    directory: PathBuf,
+    directory: Directory,
     /// For each file, how many of its values sled knows.
     known: BTreeMap<u64, usize>,
     newest: Option<Newest>,
@@ -82,19 +97,17 @@ fn name(number: u64) -> String {
 
 impl LargeValues {
     /// Finds the files, and changes nothing. The caller [counts](LargeValues::count) what sled knows.
-    pub(super) fn find(directory: &Path) -> io::Result<Self> {
-        let mut known = BTreeMap::new();
-        for entry in fs::read_dir(directory)? {
-            let name = entry?.file_name();
-            if let Some(number) = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.parse().ok()) {
-                known.insert(number, 0);
-            }
-        }
+    pub(super) fn find(directory: &Directory) -> io::Result<Self> {
+        let uncounted = |name: &String| Some((name.strip_prefix(PREFIX)?.parse().ok()?, 0));
         Ok(LargeValues {
-            directory: directory.to_owned(),
-            known,
+            directory: directory.clone(),
+            known: directory.names()?.iter().filter_map(uncounted).collect(),
             newest: None,
         })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.known.is_empty()
     }
 
     /// Makes the values durable, and leaves in each what sled is to hold in its stead.
@@ -108,7 +121,7 @@ impl LargeValues {
             None => self.begin_file()?,
         };
         for value in values {
-            newest.file.write_all(value)?;
+            newest.file.write_at(newest.length, value)?;
             let place = Place {
                 file: newest.number,
                 offset: newest.length,
@@ -120,13 +133,13 @@ impl LargeValues {
             self.count(place);
             *value = place.encode();
         }
-        self.newest.insert(newest).file.sync_data()
+        self.newest.insert(newest).file.sync()
     }
 
     fn begin_file(&mut self) -> io::Result<Newest> {
         let number = self.known.last_key_value().map_or(1, |(last, _)| last + 1);
-        let file = durable::with_descriptor(|| File::create_new(self.directory.join(name(number))))?;
-        durable::sync_directory(&self.directory)?;
+        let file = self.directory.open_or_create(&name(number))?;
+        self.directory.sync()?;
         Ok(Newest {
             number,
             file,
@@ -134,18 +147,22 @@ impl LargeValues {
         })
     }
 
-    pub(super) fn read(&self, place: Place) -> io::Result<Bytes> {
-        let name = name(place.file);
-        let mut value = vec![0; place.length as usize];
-        let read = File::open(self.directory.join(&name)).and_then(|file| file.read_exact_at(&mut value, place.offset));
-        let problem = match read {
-            Ok(()) if crc32fast::hash(&value) == place.checksum => return Ok(value.into()),
-            Ok(()) => format!("the checksum of the entry at byte {} is wrong", place.offset),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".to_owned(),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "its end is missing".to_owned(),
-            Err(error) => return Err(error),
+    /// The value for what sled holds.
+    pub(super) fn resolve(&self, stored: Bytes) -> io::Result<Bytes> {
+        match Place::parse(&stored) {
+            Some(place) => place.read_from(if_present(self.directory.open(&place.file_name()))?.as_ref()),
+            None => Ok(stored),
+        }
+    }
+
+    /// As much of that value as can be read, damaged or not.
+    pub(super) fn unchecked(&self, stored: &Bytes) -> Bytes {
+        let read = |place: Place| {
+            self.directory
+                .open(&place.file_name())?
+                .read_at(place.offset, place.length as usize)
         };
-        Err(invalid(&name, &problem))
+        Place::parse(stored).map_or_else(|| stored.clone(), |place| read(place).unwrap_or_default().into())
     }
 
     /// sled knows this place.
@@ -165,7 +182,7 @@ impl LargeValues {
             .known
             .extract_if(.., |number, count| *count == 0 && Some(*number) != newest);
         for (number, _) in forgotten {
-            fs::remove_file(self.directory.join(name(number)))?;
+            self.directory.remove(&name(number))?;
         }
         Ok(())
     }

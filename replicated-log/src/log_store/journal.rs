@@ -4,24 +4,23 @@
 //! appends in bulk: when the journal is full, before any other change, when the store is closed, and at a start after a crash.
 //!
 //! ```text
-//! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote]) | 0 u32
+//! records × (length u32 | value of meta: number of the write, committed id, record of the log, [vote, [last id]]) | 0 u32
 //! ```
-//! Only [`Format::Packed`] has votes here. Its backlog takes sled two syncs, for which an election should not wait.
+//! Only [`Format::Packed`] has votes here. Its backlog takes sled two syncs, for which an election should not wait. Each of
+//! its records repeats the vote and the id of the log's last entry, so that damage to an earlier record can be repaired.
 //!
 //! Records count as long as their numbers follow that of sled's last write. The file is begun anew only when sled has made them durable.
 
-use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use bytes::Bytes;
 
-use super::super::Change;
-use super::super::codec::{decode_record, decode_value, encode_record, encode_value};
-use super::super::keys::Format;
-use super::super::layout::{OpenError, VALUE_BYTES_MAX};
-use super::files::damaged;
+use super::Change;
+use super::codec::{decode_record, decode_value, encode_record, encode_value, frames};
+use super::damage::damaged;
+use super::keys::Format;
+use super::layout::{Layout, OpenError, Trees, VALUE_BYTES_MAX};
+use crate::directory::{Directory, File};
 use crate::type_config::{Entry, LogId, Vote, payload_bytes};
 
 pub(super) const JOURNAL_FILE: &str = "journal";
@@ -34,11 +33,12 @@ const END: [u8; 4] = [0; 4];
 
 type Record = (u64, Option<LogId>, Bytes);
 
-fn decode(stored: &[u8]) -> Option<(Record, Option<Vote>)> {
-    match decode_value(stored) {
-        Ok((record, vote)) => Some((record, Some(vote))),
-        Err(_) => Some((decode_value(stored).ok()?, None)),
-    }
+fn decode(stored: &[u8]) -> Option<(Record, Option<Vote>, Option<LogId>)> {
+    decode_value(stored)
+        .map(|(record, vote, last)| (record, Some(vote), last))
+        .or_else(|_| decode_value(stored).map(|(record, vote)| (record, Some(vote), None)))
+        .or_else(|_| decode_value(stored).map(|record| (record, None, None)))
+        .ok()
 }
 
 /// What the journal has and sled has not.
@@ -48,30 +48,37 @@ pub(super) struct Backlog {
     pub(super) entries: Vec<Entry>,
     pub(super) committed: Option<LogId>,
     pub(super) vote: Option<Vote>,
+    /// The log's last entry, if the last record that was read names it.
+    pub(super) last: Option<LogId>,
+    /// Whether a damaged record was skipped.
+    pub(super) has_gap: bool,
+    /// Whether an unreadable record follows the last one.
+    pub(super) is_torn: bool,
 }
 
 impl Backlog {
-    /// What was written after sled's write of this number. A record that is not whole is the end: the mark tells whether it was torn
-    /// or is damaged.
-    pub(super) fn read(directory: &Path, after: u64) -> Result<Self, OpenError> {
-        let bytes = match fs::read(directory.join(JOURNAL_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            bytes => bytes?,
-        };
-        let (mut backlog, mut rest) = (Backlog::default(), &bytes[..]);
-        while let Some((length, behind)) = rest.split_first_chunk()
-            && let Some((record, behind)) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)
-            && let Some(((number, committed, entries), vote)) = decode(record)
-            && number == after + backlog.writes + 1
-        {
+    /// What was written after sled's write of this number. If the last record is unreadable, the mark tells whether it was torn or
+    /// is damaged.
+    pub(super) fn read(directory: &Directory, after: u64) -> Result<Self, OpenError> {
+        let bytes = directory.read(JOURNAL_FILE)?.unwrap_or_default();
+        let mut backlog = Backlog::default();
+        for (count, stored) in (1..).zip(frames(&bytes)) {
+            let Some(((number, committed, entries), vote, last)) = decode(stored) else {
+                backlog.is_torn = true;
+                continue;
+            };
+            if number != after + count {
+                break;
+            }
             let entries = decode_record(entries).map_err(|error| damaged(JOURNAL_FILE, &error.to_string()))?;
             backlog.extend(Backlog {
-                writes: 1,
                 entries,
                 committed,
                 vote,
+                ..Backlog::default()
             });
-            rest = behind;
+            backlog.has_gap |= std::mem::take(&mut backlog.is_torn);
+            (backlog.writes, backlog.last) = (count, last);
         }
         Ok(backlog)
     }
@@ -122,14 +129,10 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Gives the file its whole length. The caller makes that durable, and all that sled has, before the first append.
-    pub(super) fn open(directory: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(directory.join(JOURNAL_FILE))?;
-        let length = file.metadata()?.len();
-        file.write_all_at(&vec![0; JOURNAL_BYTES.saturating_sub(length as usize)], length)?;
+    pub(super) fn open(directory: &Directory) -> io::Result<Self> {
+        let file = directory.open_or_create(JOURNAL_FILE)?;
+        let length = file.len()?;
+        file.write_at(length, &vec![0; JOURNAL_BYTES.saturating_sub(length as usize)])?;
         Ok(Journal {
             file,
             offset: Some(0),
@@ -138,13 +141,20 @@ impl Journal {
         })
     }
 
+    pub(super) fn was_used(directory: &Directory) -> io::Result<bool> {
+        Ok(directory
+            .read(JOURNAL_FILE)?
+            .is_some_and(|bytes| bytes != vec![0; bytes.len()]))
+    }
+
     /// Writes that sled does not have.
     pub(super) fn writes(&self) -> u64 {
         self.backlog.writes
     }
 
     /// Writes the changes, if they are appends or votes that fit. Says whether it has.
-    pub(super) fn append(&mut self, number: u64, changes: &[Change], format: Format) -> io::Result<bool> {
+    pub(super) fn append(&mut self, changes: &[Change], layout: &Layout<impl Trees>) -> io::Result<bool> {
+        let (number, format) = (layout.writes + self.writes() + 1, layout.format);
         let Some(write) = Backlog::of(changes, format) else {
             return Ok(false);
         };
@@ -164,16 +174,21 @@ impl Journal {
             write.committed,
             encode_record(&write.entries).map_err(io::Error::other)?.into(),
         );
-        let record = write
+        let vote = write
             .vote
-            .map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote)));
+            .or(self.backlog.vote)
+            .or(layout.vote)
+            .filter(|_| format == Format::Packed);
+        let last = write.entries.last().or(self.backlog.entries.last());
+        let last = last.map(|entry| entry.log_id).or_else(|| layout.last());
+        let record = vote.map_or_else(|| encode_value(&record), |vote| encode_value(&(&record, vote, last)));
         let record = record.map_err(io::Error::other)?;
         let bytes = [&(record.len() as u32).to_le_bytes()[..], &record, &END].concat();
         let sled_bytes = self.sled_bytes + bytes.len() - END.len() - aside;
         if offset + bytes.len() > JOURNAL_BYTES || (format != Format::Packed && sled_bytes > SLED_BYTES_MAX) {
             return Ok(false);
         }
-        self.file.write_all_at(&bytes, offset as u64)?;
+        self.file.write_at(offset as u64, &bytes)?;
         self.offset = Some(offset + bytes.len() - END.len());
         self.sled_bytes = sled_bytes;
         self.backlog.extend(write);
@@ -181,7 +196,7 @@ impl Journal {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.file.sync()
     }
 
     /// Nothing is appended until [`Journal::begin_anew`].

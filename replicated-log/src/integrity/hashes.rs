@@ -1,0 +1,171 @@
+//! Compares this replica's state hashes with the other members'.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use planted::RepairBug;
+use seams::Peek;
+
+use super::quarantine::Quarantine;
+use crate::NodeId;
+use crate::network::server::Context;
+use crate::network::{proto, wire};
+use crate::status::Status;
+use crate::type_config::LogId;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Rounds before a dispute is reported. The hash that decides it may only be late.
+const DISPUTE_ROUNDS: u32 = 6;
+/// The last so many multiples of each power of two are kept.
+const MULTIPLES_KEPT: u64 = 4;
+const EXPONENT_MAX: u32 = 14;
+
+/// This replica's hashes after recent entries, oldest first. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Hashes(Arc<Mutex<Vec<(LogId, u128)>>>);
+
+impl Hashes {
+    pub(crate) fn record(&self, applied: LogId, hash: u128) {
+        let mut hashes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        hashes.retain(|(id, _)| {
+            applied.index < id.index + (MULTIPLES_KEPT << id.index.trailing_zeros().min(EXPONENT_MAX))
+        });
+        hashes.push((applied, hash));
+    }
+
+    /// A snapshot has replaced the state.
+    pub(crate) fn clear(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    pub(super) fn to_wire(&self) -> Vec<proto::StateHash> {
+        let encode = |(id, hash): &(LogId, u128)| proto::StateHash {
+            log_id: Some(wire::log_id(id)),
+            high: (hash >> 64) as u64,
+            low: *hash as u64,
+        };
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .map(encode)
+            .collect()
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Verdict {
+    /// Also if there is nothing to compare.
+    Agreed,
+    /// Hashes differ, and none has a majority.
+    Disputed(String),
+    /// A majority of the voters shares another hash.
+    Outvoted(String),
+}
+
+/// Judges by the latest entry at which a majority agrees, and by the differences after it.
+pub(super) fn compare(own: &proto::Summary, others: &BTreeMap<NodeId, proto::Summary>, status: &Status) -> Verdict {
+    let mut verdict = Verdict::Agreed;
+    for hash in own.hashes.iter().rev() {
+        let own_value = (hash.high, hash.low);
+        let mut holders = BTreeMap::from([(own_value, vec![status.node_id])]);
+        for (member, summary) in others
+            .iter()
+            .filter(|(id, it)| status.voters.contains_key(id) && it.release == own.release)
+        {
+            if let Some(theirs) = summary.hashes.iter().find(|theirs| theirs.log_id == hash.log_id) {
+                holders.entry((theirs.high, theirs.low)).or_default().push(*member);
+            }
+        }
+        let index = hash.log_id.map_or(0, |id| id.index);
+        let votes = |members: &[NodeId]| members.iter().filter(|id| status.voters.contains_key(id)).count();
+        match holders
+            .iter()
+            .find(|(_, members)| 2 * votes(members) > status.voters.len())
+        {
+            Some((value, _)) if *value == own_value => break,
+            Some((_, members)) => {
+                return Verdict::Outvoted(format!(
+                    "its state after entry {index} differs from that of the majority {members:?}"
+                ));
+            }
+            None if holders.len() > 1 => {
+                let groups = Vec::from_iter(holders.into_values());
+                verdict = Verdict::Disputed(format!(
+                    "the states of nodes {groups:?} differ after entry {index}, and none has a majority"
+                ));
+            }
+            None => {}
+        }
+    }
+    verdict
+}
+
+pub(crate) async fn run(context: Context) {
+    let (guard, mut rounds) = (context.peers.guard(), 0_u32);
+    while !RepairBug::HashesIgnored.is_injected() {
+        tokio::time::sleep(INTERVAL).await;
+        let dispute = match guard.verdict(&context.status.peek()) {
+            Verdict::Agreed => None,
+            Verdict::Disputed(reason) => Some(reason),
+            Verdict::Outvoted(reason) => return guard.quarantine(Quarantine::Wrong(reason)),
+        };
+        rounds = if dispute.is_some() { rounds.saturating_add(1) } else { 0 };
+        if rounds == DISPUTE_ROUNDS {
+            tracing::error!(
+                node_id = context.config.node_id,
+                dispute,
+                "the members disagree about the state"
+            );
+        }
+        guard.state().dispute = dispute.filter(|_| rounds >= DISPUTE_ROUNDS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::log_id;
+
+    /// A member whose hash has been `value` since entry 100.
+    fn member(release: &str, applied: u64, value: u128) -> proto::Summary {
+        let hashes = Hashes::default();
+        (0..=applied).for_each(|index| hashes.record(log_id(1, index), if index < 100 { 0 } else { value }));
+        proto::Summary {
+            release: release.into(),
+            hashes: hashes.to_wire(),
+            ..Default::default()
+        }
+    }
+
+    /// Of node 1 among three voters; further members are learners.
+    fn verdict(members: &[proto::Summary]) -> Verdict {
+        let status = Status {
+            node_id: 1,
+            voters: [1, 2, 3].map(|id| (id, String::new())).into(),
+            ..Status::default()
+        };
+        compare(&members[0], &(2..).zip(members[1..].to_vec()).collect(), &status)
+    }
+
+    #[test]
+    fn members_that_are_far_apart_still_share_an_index() {
+        let members = [member("a", 90_001, 1), member("a", 70_003, 2), member("a", 80_007, 2)];
+        assert!(members[0].hashes.len() <= 32);
+        assert!(matches!(verdict(&members), Verdict::Outvoted(_)));
+    }
+
+    #[test]
+    fn only_a_majority_of_voters_of_the_same_release_decides() {
+        let at = |value| member("a", 101, value);
+        assert!(matches!(verdict(&[at(1), at(1), at(2)]), Verdict::Agreed));
+        assert!(matches!(verdict(&[at(1), at(2), at(2)]), Verdict::Outvoted(_)));
+        assert!(matches!(verdict(&[at(1), at(2)]), Verdict::Disputed(_)));
+        assert!(matches!(
+            verdict(&[at(1), at(2), at(3), at(2), at(2)]),
+            Verdict::Disputed(_)
+        ));
+        assert!(matches!(verdict(&[member("b", 101, 1), at(2), at(2)]), Verdict::Agreed));
+    }
+}

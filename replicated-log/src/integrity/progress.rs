@@ -1,0 +1,58 @@
+//! What a member has stored for good. One that has less than it once reported runs on an older copy of its disk.
+
+use planted::RepairBug;
+use serde::{Deserialize, Serialize};
+
+use crate::log_store::Change;
+use crate::network::{parse_log_id, proto, wire};
+use crate::type_config::LogId;
+
+/// Neither a truncation nor a repair takes any of this back.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The last term in which it knew a leader.
+    pub(crate) term: u64,
+    committed: Option<LogId>,
+}
+
+impl Progress {
+    pub(crate) fn advance(&mut self, durable: &Change) {
+        match durable {
+            Change::Vote(vote) if vote.committed => self.term = self.term.max(vote.leader_id.term),
+            Change::Committed(committed) => self.committed = self.committed.max(*committed),
+            _ => {}
+        }
+    }
+
+    /// Whether a member with this term and last entry has gone back.
+    pub(crate) fn exceeds(self, term: u64, last: Option<LogId>) -> bool {
+        // This check would also stop a member that votes with an empty log.
+        let is_off = RepairBug::OlderImageTrusted.is_injected() || RepairBug::RecoveringVotes.is_injected();
+        (term < self.term || last < self.committed) && !is_off
+    }
+}
+
+impl std::fmt::Display for Progress {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (index, term) = self.committed.map_or((0, 0), |id| (id.index, id.leader_id.term));
+        write!(formatter, "entry {index} and term {}", self.term.max(term))
+    }
+}
+
+impl From<Progress> for proto::Progress {
+    fn from(progress: Progress) -> Self {
+        proto::Progress {
+            term: progress.term,
+            committed: progress.committed.as_ref().map(wire::log_id),
+        }
+    }
+}
+
+impl From<proto::Progress> for Progress {
+    fn from(progress: proto::Progress) -> Self {
+        Progress {
+            term: progress.term,
+            committed: progress.committed.map(parse_log_id),
+        }
+    }
+}

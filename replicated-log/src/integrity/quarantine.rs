@@ -1,0 +1,74 @@
+//! Stops a replica whose files are readable but wrong, and keeps its next start from trusting them.
+
+use std::io;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::directory::{Directory, LOG};
+use crate::log_store::codec::{decode_value, encode_value};
+use crate::network::server::Context;
+
+/// In the log's directory, so that it moves aside with the log.
+const FILE: &str = "quarantine";
+/// The replica serves until the file is written.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Each with its reason. Variants are stored by number.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Quarantine {
+    /// The data is outdated or wrong, and is to be replaced.
+    Wrong(String),
+    /// The directory is empty, although the cluster knows this member.
+    Empty(String),
+    /// It has a committed entry that the cluster has lost.
+    Conflict(String),
+}
+
+impl Quarantine {
+    pub(crate) fn reason(&self) -> &str {
+        let (Quarantine::Wrong(reason) | Quarantine::Empty(reason) | Quarantine::Conflict(reason)) = self;
+        reason
+    }
+
+    /// Blocks.
+    pub(crate) fn read(log: &Directory) -> io::Result<Option<Quarantine>> {
+        let torn = |_| Quarantine::Wrong(format!("file '{FILE}' is unreadable"));
+        Ok(log.read(FILE)?.map(|bytes| decode_value(&bytes).unwrap_or_else(torn)))
+    }
+
+    /// Blocks.
+    pub(crate) fn lift(log: &Directory) -> io::Result<()> {
+        log.remove(FILE)?;
+        log.sync()
+    }
+
+    /// Asks for a restart once the cause is stored. Without automatic repair the replica only fails.
+    pub(crate) async fn store(self, context: &Context) {
+        let Some(repair) = &context.options.repair else { return };
+        let write = move |data: &Directory| {
+            let (log, partial) = (data.child(LOG), format!("{FILE}.new"));
+            log.ensure()?;
+            log.remove(&partial)?;
+            log.write_durably(&partial, &encode_value(&self).map_err(io::Error::other)?)?;
+            log.rename(&partial, &log, FILE)?;
+            log.sync()
+        };
+        let written = timeout(WRITE_TIMEOUT, context.peers.guard().data().unblock(write)).await;
+        match written.map_err(io::Error::from).flatten() {
+            Ok(()) => repair.request_restart(),
+            Err(error) => tracing::error!(%error, "cannot mark the data directory for repair"),
+        }
+    }
+}
+
+pub(crate) async fn run(context: Context) {
+    let mut causes = context.peers.guard().quarantine.subscribe();
+    let cause = causes.wait_for(Option::is_some).await.map(|cause| cause.clone());
+    if let Ok(Some(cause)) = cause {
+        let reason = cause.reason().to_owned();
+        cause.store(&context).await;
+        context.store.fail(reason);
+    }
+}

@@ -1,0 +1,305 @@
+//! Completes a damaged log from the other members, and writes it again.
+
+mod transfer;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::entry::RaftEntry;
+use planted::RepairBug;
+use seams::{Peek, Seams};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use self::transfer::Peer;
+use super::source::Damaged;
+use super::staging::{self, History};
+use super::{Fragments, Repair};
+use crate::config::Config;
+use crate::directory::{Directory, LOG, SNAPSHOTS};
+use crate::error::StartError;
+use crate::log_store::{self, ClusterRecord};
+use crate::network::{Connections, reason, server};
+use crate::notices::{Matter, Notices};
+use crate::snapshot::SnapshotStore;
+use crate::{removed, type_config};
+
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+/// After an error of the local disk. Each attempt may cost the leader a whole transfer.
+const DISK_RETRY_MAX: Duration = Duration::from_secs(300);
+/// How long a replica that knows no other member waits for one to call.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a start has found.
+pub(crate) struct Damage {
+    pub(crate) reason: String,
+    pub(crate) log: Fragments,
+    /// The files may be the last copy of a committed write, so an operator must decide.
+    pub(crate) needs_operator: bool,
+}
+
+/// Why an attempt has not succeeded.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{0}")]
+    Waiting(String),
+    #[error("the transfer failed: {}", reason(.0))]
+    Peer(#[from] Status),
+    #[error("cannot write the new files: {0}")]
+    Disk(#[from] io::Error),
+}
+
+struct Recovery<'a> {
+    config: &'a Config,
+    seams: &'a Seams,
+    own: Damaged,
+    reason: String,
+    connections: Connections,
+    notices: Notices,
+}
+
+/// Returns when the directory is repaired. Meanwhile the Raft port serves only the repairs of other members.
+pub(crate) async fn run(
+    config: &Config,
+    seams: &Seams,
+    data: &Directory,
+    repair: &Repair,
+    damage: Damage,
+) -> Result<(), StartError> {
+    let listener = server::listen(config, seams).await?;
+    let stop = CancellationToken::new();
+    let recovery = Recovery {
+        config,
+        seams,
+        own: Damaged {
+            node: config.node(),
+            run: seams.random_u64(),
+            data: data.clone(),
+            repair: repair.clone(),
+            addresses: watch::Sender::new(known_addresses(config, &damage.log)),
+            log: watch::Sender::new(damage.log),
+        },
+        reason: damage.reason,
+        connections: Connections::new(Arc::clone(&seams.network), stop.clone()),
+        notices: Notices::default(),
+    };
+    tracing::error!(
+        node_id = config.node_id,
+        reason = recovery.reason,
+        "the data directory needs repair"
+    );
+    recovery.show("starting");
+    let serving = server::serve_damaged(recovery.own.clone(), listener, stop.clone());
+    let repairing = async {
+        let _stops_serving = stop.drop_guard();
+        if damage.needs_operator {
+            recovery.warn("its files are kept: save them with `mesoraft snapshot save --work_dir`, then restart it with an empty directory");
+            std::future::pending::<()>().await;
+        }
+        recovery.retry().await
+    };
+    let (repaired, ()) = tokio::join!(repairing, serving);
+    repair.progress.send_replace(None);
+    repaired
+}
+
+fn known_addresses(config: &Config, log: &Fragments) -> BTreeSet<String> {
+    let in_snapshot = || Some(log.snapshot.as_ref()?.0.last_membership.membership().clone());
+    let membership = log
+        .entries
+        .values()
+        .rev()
+        .find_map(RaftEntry::get_membership)
+        .or_else(in_snapshot);
+    let configured = config
+        .initial_members
+        .iter()
+        .map(|(id, address)| (*id, address.as_str()));
+    let members = membership.iter().flat_map(removed::members).chain(configured);
+    let others = members.filter(|(id, _)| *id != config.node_id);
+    others
+        .map(|(_, address)| address.to_owned())
+        .chain(config.join.clone())
+        .collect()
+}
+
+impl Recovery<'_> {
+    fn show(&self, step: &str) {
+        self.own
+            .repair
+            .progress
+            .send_replace(Some(format!("{}{}; {step}", Repair::PREFIX, self.reason)));
+    }
+
+    fn warn(&self, step: &str) {
+        self.show(step);
+        self.notices.say(
+            self.config.node_id,
+            Matter::Damage,
+            format!("the repair is not done: {step}"),
+        );
+    }
+
+    async fn retry(&self) -> Result<(), StartError> {
+        let (began, mut pause) = (Instant::now(), RETRY_MIN);
+        let give_up = |cause: &str| StartError::Damaged {
+            directory: self.own.data.to_string(),
+            reason: format!("{}; {cause}", self.reason),
+            node_id: self.config.node_id,
+        };
+        while let Err(failure) = self.attempt().await {
+            if let Err(error) = self.own.data.unblock(staging::discard).await {
+                tracing::warn!(%error, "cannot remove the files of a failed repair");
+            }
+            let is_alone = self.own.addresses.peek().is_empty() && !self.own.log.peek().is_complete();
+            pause = pause.min(match &failure {
+                Failure::Peer(status) if matches!(status.code(), Code::FailedPrecondition | Code::NotFound) => {
+                    return Err(give_up(status.message()));
+                }
+                _ if is_alone && began.elapsed() > CALLER_TIMEOUT => return Err(give_up("no other member is known")),
+                Failure::Disk(_) => DISK_RETRY_MAX,
+                Failure::Waiting(_) | Failure::Peer(_) => RETRY_MAX,
+            });
+            self.warn(&failure.to_string());
+            sleep(pause).await;
+            pause *= 2;
+        }
+        tracing::warn!(node_id = self.config.node_id, took = ?began.elapsed(), "repaired the data directory");
+        Ok(())
+    }
+
+    async fn attempt(&self) -> Result<(), Failure> {
+        let (data, now) = (&self.own.data, self.seams.clock.now_micros());
+        let prepare = move |data: &Directory| {
+            if let Some(limit) = History::read(data)?.limit(data, now) {
+                return Err(Failure::Waiting(limit));
+            }
+            if !data.has_space()? {
+                return Err(Failure::Waiting("waiting for free disk space".into()));
+            }
+            let staged = staging::begin(data)?;
+            Ok((Arc::new(SnapshotStore::open(staged.child(SNAPSHOTS))?), staged))
+        };
+        let (snapshots, staged) = data.unblock(prepare).await?;
+        let log = self.complete(&snapshots).await?;
+        self.show("writing the new files");
+        let (node, reason) = (self.own.node.clone(), self.reason.clone());
+        let install = move |data: &Directory| {
+            match log.snapshot.clone() {
+                Some((meta, image)) if image.is_partial() => drop(snapshots.keep(&meta, image)?),
+                Some(_) => staged.remove(SNAPSHOTS)?,
+                None => {}
+            }
+            log_store::create(&staged.child(LOG), &node, &log.to_log())?;
+            staging::record(data, now, &reason)?;
+            staging::commit(data)
+        };
+        Ok(data.unblock(install).await?)
+    }
+
+    /// A whole log. A snapshot that it has received is still partial in `snapshots`.
+    async fn complete(&self, snapshots: &Arc<SnapshotStore>) -> Result<Fragments, Failure> {
+        let mut log = self.own.log.peek().clone();
+        if log.is_complete() {
+            return Ok(log);
+        }
+        let peers = self.find_peers(&log).await;
+        if RepairBug::RecoveringVotes.is_injected()
+            && let Some(peer) = peers.first()
+        {
+            log = Fragments::default();
+            log.cluster = Some(ClusterRecord::adopted(peer.cluster_id));
+            return Ok(log);
+        }
+        if log.is_exact && !RepairBug::NeedsLeader.is_injected() {
+            self.fill_gaps(&mut log, &peers, snapshots).await?;
+            if log.is_complete() {
+                return Ok(log);
+            }
+        }
+        let mut failure = Failure::Waiting(format!(
+            "waiting for a leader of release 0.5.0 or later ({} other members respond). If no majority is left, restore a \
+             backup or use `mesoraft snapshot save --work_dir --salvage`",
+            peers.len()
+        ));
+        // A deposed leader may not know that yet.
+        for leader in peers.iter().filter(|peer| peer.leads) {
+            match self.copy_leader(&log, leader, snapshots).await {
+                Ok(copy) => return Ok(copy),
+                // It had not been added yet, so it begins to join again.
+                Err(Failure::Peer(status)) if status.code() == Code::NotFound && !self.config.join.is_empty() => {
+                    return Ok(Fragments::default());
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn find_peers(&self, log: &Fragments) -> Vec<Peer> {
+        let addresses = self.own.addresses.peek().clone();
+        let peers = join_all(addresses.iter().map(|address| self.describe(address))).await;
+        let is_ours = |peer: &Peer| log.cluster.as_ref().is_none_or(|own| own.id == peer.cluster_id);
+        peers.into_iter().flatten().filter(is_ours).collect()
+    }
+
+    /// Asks for entries first, because a snapshot is much larger.
+    async fn fill_gaps(
+        &self,
+        log: &mut Fragments,
+        peers: &[Peer],
+        snapshots: &Arc<SnapshotStore>,
+    ) -> Result<(), Failure> {
+        for accepts_snapshot in [false, true] {
+            for peer in peers {
+                if log.is_complete() {
+                    break;
+                }
+                let received = match self.fetch(peer, Some(log.gaps(accepts_snapshot)), snapshots).await {
+                    Err(failure @ Failure::Peer(_)) => {
+                        tracing::info!(member = peer.node_id, "{failure}");
+                        continue;
+                    }
+                    received => received?,
+                };
+                log.entries.extend(received.entries);
+                if received.snapshot.is_some() {
+                    log.set_snapshot(received.snapshot);
+                    // No candidate ever counts this vote. It only rejects the leaders of earlier terms.
+                    let term = received.vote.map_or(0, |vote| vote.leader_id.term);
+                    if log.vote.is_none_or(|own| own.leader_id.term < term) {
+                        log.vote = Some(type_config::vote(term, peer.node_id, false));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_leader(
+        &self,
+        own: &Fragments,
+        leader: &Peer,
+        snapshots: &Arc<SnapshotStore>,
+    ) -> Result<Fragments, Failure> {
+        let mut copy = self.fetch(leader, None, snapshots).await?;
+        (copy.is_exact, copy.committed) = (true, copy.last);
+        if !copy.is_complete() {
+            return Err(Status::unavailable("the leader has purged its log meanwhile").into());
+        }
+        if own.is_exact && own.vote > copy.vote {
+            copy.vote = own.vote;
+        }
+        copy.cluster = Some(match self.config.join.is_empty() {
+            true => ClusterRecord::adopted(leader.cluster_id),
+            false => ClusterRecord::joining(leader.cluster_id),
+        });
+        Ok(copy)
+    }
+}
