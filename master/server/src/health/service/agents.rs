@@ -19,11 +19,14 @@ use tokio::sync::mpsc;
 use super::evidence::Reach;
 use super::sample::{SAMPLE_SIZE, Sample};
 use crate::actor::{self, Context};
+use crate::exposure::Protection;
 
 /// Drawing a sample walks over all agents, so it is kept for one more round for each so many.
 const AGENTS_PER_ROUND: usize = 1000;
 /// A new leader first sends plain pings over its ordinary links. Others would compete with the failover for handshakes.
-const FAILOVER_ROUNDS: u32 = 3;
+const FAILOVER_ROUNDS: u32 = 1;
+/// With TLS. Each such round delays the detection of dropped large packets.
+const TLS_FAILOVER_ROUNDS: u32 = 3;
 /// No agent knows this field, so all skip it.
 const PADDING_FIELD: u32 = 1000;
 const PING: PingSlaveMessage = PingSlaveMessage { connected: true };
@@ -75,7 +78,9 @@ impl AgentProbes {
 
     pub(super) fn start_round(&self, context: &Context, leads: bool) {
         let pids = self.next_round(&context.published.load().registry, leads);
-        let (links, ping) = if (1..=FAILOVER_ROUNDS).contains(&self.state().rounds_led) {
+        let has_tls = context.config.encryption.api != Protection::Plain;
+        let failover_rounds = if has_tls { TLS_FAILOVER_ROUNDS } else { FAILOVER_ROUNDS };
+        let (links, ping) = if (1..=failover_rounds).contains(&self.state().rounds_led) {
             (context.links.clone(), PING.encode_to_vec().into())
         } else {
             for pid in &pids {
