@@ -115,7 +115,12 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_run_twice_to_the_last_byte() {
-        for seed in [3, crate::lifecycle::FIRST_SEED, crate::partial::FIRST_SEED] {
+        for seed in [
+            3,
+            crate::lifecycle::FIRST_SEED,
+            crate::partial::FIRST_SEED,
+            crate::storage::FIRST_SEED,
+        ] {
             let request = Request {
                 seed,
                 ..Request::default()

@@ -7,7 +7,7 @@ use chaos::fault::FaultKind;
 use chaos::lifecycle::{Check, Operation};
 
 use crate::plan::injectable;
-use crate::{lifecycle, partial};
+use crate::{lifecycle, partial, storage};
 
 /// Things to be reached besides the faults.
 const EVENTS: &[&str] = &[
@@ -64,6 +64,9 @@ pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> 
     if has(partial::COUNTERS) {
         names.extend(partial::KINDS.map(|(kind, _)| format!("{}{}", partial::COUNTERS, kind.name())));
         names.extend(chaos::partial::CHECKS.map(|check| format!("check/{check}")));
+    }
+    if has(storage::COUNTERS) {
+        names.extend(storage::expected());
     }
     if !names.is_empty() && !has("workload/") {
         names.retain(|name| !reached(name));

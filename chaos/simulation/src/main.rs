@@ -20,6 +20,7 @@ mod partial;
 mod plan;
 mod random;
 mod run;
+mod storage;
 mod time;
 mod trace;
 

@@ -177,6 +177,9 @@ impl Run<'_> {
 /// # Errors
 /// The harness failed: the run says nothing about the product.
 pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
+    if request.seed >= crate::storage::FIRST_SEED {
+        return Ok((crate::storage::run(request)?, History { records: Vec::new() }));
+    }
     let kinds = crate::plan::kinds_or_all(&request.kinds);
     let mut plan = Plan::of(request.seed, request.masters, &kinds);
     if let Some(only) = &request.only {

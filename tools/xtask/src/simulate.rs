@@ -16,6 +16,8 @@ const SEEDS: &[&str] = &["--seed=2001", "--seeds=300", "--minutes=1"];
 const LIFECYCLE_SEEDS: &[&str] = &["--seed=1000000", "--seeds=600", "--minutes=1"];
 /// The same with partial failures.
 const PARTIAL_SEEDS: &[&str] = &["--seed=1000000000", "--seeds=300", "--minutes=1"];
+/// The same with damaged disks.
+const STORAGE_SEEDS: &[&str] = &["--seed=2000000000", "--seeds=60", "--minutes=1"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "snapshot-not-synced",
@@ -54,6 +56,12 @@ const CHEAP_BUGS: &[&str] = &[
     "partial-small-probes",
     "partial-blind-status",
     "partial-hasty-handover",
+    "repair-recovering-votes",
+    "repair-no-fence",
+    "repair-fills-by-index",
+    "repair-needs-leader",
+    "repair-older-image-trusted",
+    "repair-hashes-ignored",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
 /// Planted bugs that few seeds of certain faults find.
@@ -75,7 +83,7 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
     let mut results = Vec::new();
     if parts.contains(&Part::Fixed) {
         results.push(shell::succeeds(&mut cargo("test"))?);
-        for seeds in [SEEDS, LIFECYCLE_SEEDS, PARTIAL_SEEDS] {
+        for seeds in [SEEDS, LIFECYCLE_SEEDS, PARTIAL_SEEDS, STORAGE_SEEDS] {
             results.push(shell::succeeds(simulator().arg("many").args(seeds))?);
         }
     }

@@ -23,7 +23,8 @@ pub(crate) struct Arguments {
     /// How many seeds; without it, as many as there is time for
     #[arg(long, required_unless_present = "minutes")]
     seeds: Option<u64>,
-    /// The first seed; those from 1000000 on have real agents and an operator, those from 1000000000 on partial failures
+    /// The first seed; those from 1000000 on have real agents and an operator, those from 1000000000 on partial failures,
+    /// and those from 2000000000 on damaged disks
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Begins no further seed after so many minutes

@@ -83,7 +83,7 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let is_useful = |seed: &u64| {
         let plan = Plan::of(*seed, None, &kinds);
         match bug {
-            Defect::FixedTimers => true,
+            Defect::FixedTimers | Defect::Repair(_) => true,
             Defect::Zk(_) => !plan.is_long() && !plan.zk_workloads.is_empty(),
             _ => !plan.is_long(),
         }
@@ -91,6 +91,7 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let first = match bug {
         Defect::Agent(_) => arguments.seed.max(lifecycle::FIRST_SEED),
         Defect::Partial(_) => arguments.seed.max(crate::partial::FIRST_SEED),
+        Defect::Repair(_) => arguments.seed.max(crate::storage::FIRST_SEED),
         _ => arguments.seed,
     };
     let mut left = (first..).filter(is_useful).take(usize::try_from(arguments.seeds_max)?);
