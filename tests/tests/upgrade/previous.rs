@@ -99,7 +99,7 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
     cluster.masters[1].start()?;
     cluster.wait_until_follows(1)?;
     install(&mut cluster, 1, &old)?;
-    check_same_state(&mut cluster)?;
+    check_same_state(&cluster)?;
     install(&mut cluster, 1, &new)?;
     wait_for_survey(&mut cluster)?;
     ensure!(version(&cluster, 0)? == CLUSTER_VERSION);
