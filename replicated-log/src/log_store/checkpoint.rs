@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::damage::reading;
+use super::damage::{damaged, reading};
 use super::disk::open_trees;
+use super::journal::JOURNAL_FILE;
 use super::keys;
 use super::large::{self, LargeValues, Place};
 use super::layout::{self, OpenError, Trees};
@@ -52,6 +53,10 @@ impl Checkpoint {
 
     /// `scratch` is an empty directory. Blocks.
     pub(crate) fn verify(&self, scratch: &Directory) -> Result<(), OpenError> {
+        // Even if it is empty now, the next writes would be lost.
+        if !self.copies.contains_key(JOURNAL_FILE) {
+            return Err(damaged(JOURNAL_FILE, "it is missing"));
+        }
         for (name, content) in &self.copies {
             scratch.open_or_create(name)?.write_at(0, content)?;
         }

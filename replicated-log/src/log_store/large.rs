@@ -117,8 +117,9 @@ impl LargeValues {
             return Ok(());
         }
         let mut newest = match self.newest.take().filter(|newest| newest.length < FILE_BYTES) {
-            Some(newest) => newest,
-            None => self.begin_file()?,
+            // A file that somebody has deleted would still accept writes.
+            Some(newest) if if_present(self.directory.open(&name(newest.number)))?.is_some() => newest,
+            _ => self.begin_file()?,
         };
         for value in values {
             newest.file.write_at(newest.length, value)?;
@@ -185,5 +186,21 @@ impl LargeValues {
             self.directory.remove(&name(number))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_is_appended_to_a_deleted_file() {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = Directory::from(scratch.path());
+        let (mut large, mut values) = (LargeValues::find(&directory).unwrap(), [vec![1], vec![2]]);
+        large.set_aside(values[..1].iter_mut()).unwrap();
+        directory.remove("large.1").unwrap();
+        large.set_aside(values[1..].iter_mut()).unwrap();
+        assert_eq!(large.resolve(values[1].clone().into()).unwrap(), [2][..]);
     }
 }
