@@ -1,5 +1,5 @@
 //! `bench-restart`: real masters that find a large registry in their data directories: from the start of the process until
-//! it answers and leads, or has caught up; its memory; how fast it tells its whole state.
+//! it answers and leads, or has caught up; its memory; how fast a lost directory is repaired; how fast it tells its whole state.
 
 use std::fs::File;
 use std::io::Read;
@@ -21,6 +21,8 @@ use master_core::{Command, Registry, Timestamp};
 
 /// The goal for the restart of a replica.
 const RESTART_GOAL: Duration = Duration::from_secs(2);
+/// The same with an empty directory.
+const REPAIR_GOAL: Duration = Duration::from_secs(30);
 /// Longest wait for a master that starts.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Longest wait for one answer of a master that starts.
@@ -101,6 +103,9 @@ fn main() -> Result<()> {
         let leader = masters::settle(&mut cluster)?;
         for path in ["/state", "/tasks?limit=1000000000", "/state-summary"] {
             tell(&cluster, leader, path, &mut states)?;
+        }
+        if cluster.masters.len() > 2 {
+            repair(&mut cluster, &mut goals)?;
         }
         cluster.passed()?;
     }
@@ -195,6 +200,43 @@ fn among_others(arguments: &Arguments, cluster: &mut Cluster, table: &mut Table,
         table.row(row(what, size, limit, answers, caught_up, cluster, follower)?);
     }
     Ok(slowest)
+}
+
+/// A follower that has lost its directory, while a client writes: from its start until it has caught up.
+fn repair(cluster: &mut Cluster, goals: &mut Table) -> Result<()> {
+    let leader = masters::settle(cluster)?;
+    let (leader_port, follower) = (cluster.port(leader), (leader + 1) % cluster.masters.len());
+    cluster.masters[follower].kill9()?;
+    std::fs::remove_dir_all(cluster.master_folder(follower))?;
+    let (begin, mut writes, mut slowest) = (Instant::now(), 0, Duration::ZERO);
+    cluster.masters[follower].start()?;
+    loop {
+        let target = masters::metric(leader_port, "raft/commit_index")?;
+        let (sent, body) = (Instant::now(), format!(r#"[{{"role":"r","weight":{}}}]"#, writes + 2));
+        let answer = http::request(leader_port, "PUT", "/weights", &[], body.as_bytes(), PATIENCE)?;
+        ensure!(
+            answer.status == 200,
+            "a write failed during the repair: {}",
+            answer.text()
+        );
+        (writes, slowest) = (writes + 1, slowest.max(sent.elapsed()));
+        if metric(cluster.port(follower), "raft/applied_index") >= Some(target) {
+            break;
+        }
+        ensure!(begin.elapsed() < PATIENCE, "the repair took more than {PATIENCE:?}");
+        std::thread::sleep(POLL);
+    }
+    let took = millis(begin.elapsed());
+    goals.row([
+        "repair ≤ 30 s: a follower with an empty directory".to_owned(),
+        format!(
+            "{} ms; the slowest of {writes} writes took {} ms",
+            show(took),
+            show(millis(slowest))
+        ),
+        verdict(took, millis(REPAIR_GOAL)).to_owned(),
+    ]);
+    Ok(())
 }
 
 fn row(
