@@ -30,7 +30,7 @@ pub(crate) async fn run(context: Context) {
     let mut purged_upto = 0;
     let (mut applied_before, mut calm_looks) = (None, 0);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        context.peers.tick(LOOK_EVERY).await;
         release_purge(&context);
         let (snapshot, applied) = {
             let status = status.peek();

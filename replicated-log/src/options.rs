@@ -20,7 +20,7 @@ const PURGE_BATCH: u64 = 5000;
 /// A state of some GB takes hours on a slow link. A transfer that has stopped is ended by the probes.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Heartbeats renew the leader's lease and tell a restarted follower what is committed. Failures are detected by the probes.
-pub(crate) const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
+pub(crate) const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// openraft's timers, a fallback for the heartbeats and elections of `liveness`. Its leader accepts no write unless a quorum has replied
 /// within `election_max`, and a campaign ends after `election_min`, so they have to cover the longest round trip and some syncs.

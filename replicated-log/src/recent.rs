@@ -3,32 +3,31 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The last `N` samples.
+/// The last `N` samples and their median, which is read far more often than it changes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recent<const N: usize>(VecDeque<Duration>);
+pub(crate) struct Recent<const N: usize> {
+    samples: VecDeque<Duration>,
+    median: Option<Duration>,
+}
 
 impl<const N: usize> Recent<N> {
     pub(crate) fn push(&mut self, sample: Duration) {
-        if self.0.len() == N {
-            self.0.pop_front();
+        if self.samples.len() == N {
+            self.samples.pop_front();
         }
-        self.0.push_back(sample);
+        self.samples.push_back(sample);
+        let mut sorted = Vec::from(self.samples.clone());
+        sorted.sort_unstable();
+        self.median = Some(sorted[(sorted.len() - 1) / 2]);
     }
 
     pub(crate) fn last(&self) -> Option<Duration> {
-        self.0.back().copied()
+        self.samples.back().copied()
     }
 
     /// Unlike a mean it is not moved by one stall, and it follows a lasting change after half of the samples.
     pub(crate) fn median(&self) -> Option<Duration> {
-        let mut sorted = [Duration::ZERO; N];
-        let sorted = &mut sorted[..self.0.len()];
-        sorted
-            .iter_mut()
-            .zip(&self.0)
-            .for_each(|(place, sample)| *place = *sample);
-        sorted.sort_unstable();
-        sorted.get(sorted.len().checked_sub(1)? / 2).copied()
+        self.median
     }
 }
 

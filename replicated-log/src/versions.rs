@@ -27,6 +27,8 @@ use crate::status::Status;
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two rounds, unless the members change before: a member comes back with another program at any time.
 const PAUSE: Duration = Duration::from_millis(500);
+/// So many pauses while no member has restarted: only a reload can change its answer.
+const STEADY_PAUSES: u32 = 4;
 
 /// What a replica says of its program.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -232,13 +234,18 @@ pub(crate) async fn ask_members(peers: Peers, mut status: watch::Receiver<Status
             survey.members.insert(node_id, support);
             descriptions.extend(description.map(|description| (node_id, description)));
         }
+        let is_complete = survey.supported_by_all().is_some();
         peers.versions().0.descriptions.send_replace(descriptions);
         peers.versions().0.survey.send_replace(survey);
         compare_settings(&peers);
         let is_other =
             |status: &Status| (status.term, &status.voters, &status.learners) != (now.term, &now.voters, &now.learners);
-        // Whatever comes first: then they are asked again.
-        drop(tokio::time::timeout(PAUSE, status.wait_for(is_other)).await);
+        for _ in 0..STEADY_PAUSES {
+            let changed = tokio::time::timeout_at(peers.contact().next_tick(PAUSE), status.wait_for(is_other));
+            if changed.await.is_ok() || !is_complete || !peers.links().all_follow(peers.store().vote()) {
+                break;
+            }
+        }
     }
 }
 

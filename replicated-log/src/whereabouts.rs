@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use seams::Peek;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::sightings::{Finding, Sighting};
 use crate::NodeId;
@@ -45,9 +45,11 @@ pub(crate) async fn run(context: Context) {
     };
     let mut pause = PAUSE_MIN;
     loop {
-        sleep(PAUSE_MIN).await;
-        // Either a member says that it has moved, or it is time to ask again.
-        drop(timeout(pause - PAUSE_MIN, search.context.peers.book().news()).await);
+        search.context.peers.tick(PAUSE_MIN).await;
+        if pause > PAUSE_MIN {
+            // Either a member says that it has moved, or it is time to ask again.
+            drop(timeout(pause - PAUSE_MIN, search.context.peers.book().news()).await);
+        }
         let status = search.context.status.peek().clone();
         if search.is_due(&status) {
             search.round(&status).await;

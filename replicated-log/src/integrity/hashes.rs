@@ -105,7 +105,7 @@ pub(super) fn compare(own: &proto::Summary, others: &BTreeMap<NodeId, proto::Sum
 pub(crate) async fn run(context: Context) {
     let (guard, mut rounds) = (context.peers.guard(), 0_u32);
     while !RepairBug::HashesIgnored.is_injected() {
-        tokio::time::sleep(INTERVAL).await;
+        context.peers.tick(INTERVAL).await;
         let dispute = match guard.verdict(&context.status.peek()) {
             Verdict::Agreed => None,
             Verdict::Disputed(reason) => Some(reason),

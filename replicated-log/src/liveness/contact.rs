@@ -1,7 +1,8 @@
 //! How long the leader has been silent, and how long is too long.
 //!
-//! A follower probes its leader every heartbeat interval. Only a reply in which the leader says that it can commit counts as a sign
-//! of life: it proves the link in both directions, and a leader that is cut off from its quorum or has resigned gives none.
+//! A sign of life is a reply to a probe in which the leader says that it can commit, or a commit index that has advanced. A leader that
+//! is cut off from its quorum or has resigned gives none. Probes leave every heartbeat interval, or less often while the leader is
+//! near and punctual. The timeout runs from the last sign of life, so rarer probes never delay detection.
 //!
 //! The timeout is what the timers say plus time for a lost packet, or twice the longest gap between two replies in the last minute or
 //! two if that is more. So jitter, retransmissions and a busy leader raise it by themselves, as in an accrual failure detector
@@ -47,6 +48,11 @@ pub(super) fn election_time(step_time: Duration) -> Duration {
     ELECTION_TIME + 3 * step_time
 }
 
+/// Between two probes of a leader that is near and punctual. It leaves the leader `election_max` to reply.
+pub(super) fn quiet_interval(timers: Timers) -> Duration {
+    timers.election_min.min(4 * timers.heartbeat)
+}
+
 /// A silence beside its timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Silence {
@@ -85,6 +91,8 @@ struct State {
     /// The longest gap since `gaps_since`, and in the period before.
     gaps: [Duration; 2],
     gaps_since: Instant,
+    /// By how much the next probe is later than a heartbeat interval.
+    unprobed: Duration,
     /// The vote of a leader whose process is gone, until there is a next one: the timers need not be waited for.
     dead: Option<Vote>,
     /// Elections that this replica has asked for since there was a leader.
@@ -92,9 +100,9 @@ struct State {
 }
 
 impl State {
-    fn silence(&mut self, heartbeat: Duration, voted_at: Instant) -> Duration {
+    fn silence(&mut self, timers: Timers, voted_at: Instant) -> Duration {
         let now = Instant::now();
-        let paused = now.saturating_duration_since(self.ticked + 2 * heartbeat);
+        let paused = now.saturating_duration_since(self.ticked + quiet_interval(timers) + timers.heartbeat);
         self.ticked = now;
         self.silent_since = (self.silent_since + paused).max(voted_at).min(now);
         if now - self.gaps_since >= GAP_MEMORY {
@@ -119,6 +127,7 @@ impl LeaderContact {
             ticked: now,
             gaps: Default::default(),
             gaps_since: now,
+            unprobed: Duration::ZERO,
             dead: None,
             attempts: 0,
         };
@@ -137,6 +146,34 @@ impl LeaderContact {
         self.timers
     }
 
+    /// The next multiple of `period` since the start. Periodic work that waits for these shares its wake-ups, which cost an idle
+    /// replica more than the work.
+    pub(crate) fn next_tick(&self, period: Duration) -> Instant {
+        let now = Instant::now();
+        now + period - Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos())
+    }
+
+    /// Whether this round trip is short, and no recent delay has raised the timeout.
+    pub(super) fn is_quiet(&self, round_trip: Duration) -> bool {
+        let timers = self.timers;
+        round_trip < timers.heartbeat / 3 && self.state().gap_allowance() <= timers.election_min + timers.election_max
+    }
+
+    /// When the next probe is due after a sign of life, if it may be later than a heartbeat interval.
+    pub(super) fn defer_probe(&self, round_trip: Duration) -> Option<Instant> {
+        let timers = self.timers;
+        self.is_quiet(round_trip).then(|| {
+            let due = self.next_tick(quiet_interval(timers));
+            self.state().unprobed = due.saturating_duration_since(Instant::now() + timers.heartbeat);
+            due
+        })
+    }
+
+    /// Whether the last sign of life is at least a heartbeat interval old.
+    pub(super) fn is_confirmation_due(&self) -> bool {
+        self.state().silent_since.elapsed() >= self.timers.heartbeat
+    }
+
     /// Something came from a leader.
     pub(crate) fn heard(&self) {
         self.state().heard = Some(Instant::now());
@@ -145,12 +182,20 @@ impl LeaderContact {
     /// The leader that the stored vote names can commit. It may be this replica.
     pub(super) fn confirmed(&self, conditions: Conditions) {
         let mut state = self.state();
-        let gap = state.silence(self.timers.heartbeat, conditions.voted_at);
+        let silence = state.silence(self.timers, conditions.voted_at);
+        // The time for which nothing was asked is no delay of the leader.
+        let gap = silence.saturating_sub(std::mem::take(&mut state.unprobed));
         let is_same_leader = std::mem::replace(&mut state.confirmed, conditions.vote) == conditions.vote;
         if is_same_leader && gap <= GAP_MAX + 4 * conditions.round_trip {
             state.gaps[0] = state.gaps[0].max(gap);
         }
         (state.silent_since, state.dead, state.attempts) = (state.ticked, None, 0);
+    }
+
+    /// This replica leads and can commit. Called every [`quiet_interval`].
+    pub(super) fn leads(&self, conditions: Conditions) {
+        self.confirmed(conditions);
+        self.state().unprobed = quiet_interval(self.timers) - self.timers.heartbeat;
     }
 
     /// The process of the leader with this vote is gone.
@@ -177,15 +222,15 @@ impl LeaderContact {
         state.attempts
     }
 
-    /// The silence now. Has to be called every heartbeat interval: a longer time between two calls counts as a pause of this process.
+    /// The silence now. Has to be called every [`quiet_interval`]: a longer time between two calls counts as a pause of this process.
     pub(crate) fn assess(&self, conditions: Conditions) -> Silence {
         let Timers {
-            heartbeat,
             election_min,
             election_max,
+            ..
         } = self.timers;
         let mut state = self.state();
-        let elapsed = state.silence(heartbeat, conditions.voted_at);
+        let elapsed = state.silence(self.timers, conditions.voted_at);
         let follows = |vote: Vote| vote.committed && vote.leader_id.voted_for != conditions.node_id;
         let (configured, election) = (election_max + election_min, election_time(conditions.step_time));
         let (timeout, margin) = if conditions.vote.is_some_and(follows) && conditions.vote != state.dead {
@@ -279,6 +324,19 @@ mod tests {
             assert_eq!(contact.assess(conditions).timeout, millis(timeout));
         }
         assert_eq!(run_for(&contact, conditions, 2 * GAP_MEMORY).await.timeout, millis(150));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_near_and_punctual_leader_is_probed_less_often_and_its_timeout_stays() {
+        let (contact, conditions) = follower(Duration::ZERO);
+        assert_eq!(contact.defer_probe(millis(30)), None);
+        for (delay, timeout) in [(0, 150), (50, 150), (80, 190)] {
+            assert_eq!(contact.defer_probe(millis(1)), Some(Instant::now() + millis(50)));
+            run_for(&contact, conditions, millis(50 + delay)).await;
+            contact.confirmed(conditions);
+            assert_eq!(contact.assess(conditions).timeout, millis(timeout));
+        }
+        assert_eq!(contact.defer_probe(millis(1)), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
 use seams::Peek;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::contact::election_time;
 use super::report::{Report, conditions};
@@ -156,10 +156,13 @@ impl Elector {
     /// Tells the failure detector that this process runs, and while it leads, that there is a leader.
     async fn tick(&self) {
         loop {
-            if self.report().leads {
-                self.peers.contact().confirmed(conditions(&self.peers));
+            let (contact, is_leader) = (self.peers.contact(), self.status.peek().is_leader());
+            if is_leader && self.report().leads {
+                contact.leads(conditions(&self.peers));
+            } else {
+                contact.assess(conditions(&self.peers));
             }
-            sleep(self.peers.contact().timers().heartbeat).await;
+            self.peers.tick(super::contact::quiet_interval(contact.timers())).await;
         }
     }
 
@@ -171,7 +174,11 @@ impl Elector {
             if !wait.is_zero() {
                 poll_interval = timers.heartbeat;
                 // The timeout may shrink meanwhile.
-                sleep(wait.min(timers.election_min).min(POLL_INTERVAL_MAX)).await;
+                let tick = self
+                    .peers
+                    .contact()
+                    .next_tick(timers.election_min.min(POLL_INTERVAL_MAX));
+                sleep_until(tick.min(Instant::now() + wait.min(POLL_INTERVAL_MAX))).await;
                 continue;
             }
             let vote = self.peers.store().vote();

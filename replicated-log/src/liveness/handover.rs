@@ -184,7 +184,9 @@ pub(crate) async fn run(context: Context) {
     let mut status = context.status.clone();
     let mut slow_since: Option<(u64, Instant)> = None;
     while status.wait_for(Status::is_leader).await.is_ok() {
-        sleep(slow_since.map_or(CHECK_INTERVAL, |_| RECHECK_INTERVAL)).await;
+        peers
+            .tick(slow_since.map_or(CHECK_INTERVAL, |_| RECHECK_INTERVAL))
+            .await;
         let now = status.peek().clone();
         let verdict = Voters::survey(peers, &now).judge(now.node_id, timers.heartbeat * 2 / 3);
         // A snapshot may fill the uplink, and the next leader would have to send it again.

@@ -1,22 +1,26 @@
-//! Sends extra heartbeats while a member runs a release up to 0.2.0, which campaigns when it misses them.
+//! Adds to openraft's rare heartbeats while a member needs them: to learn the leader and the commit index after an outage, or
+//! because it runs a release up to 0.2.0, which campaigns when it misses them.
+
+use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::log::Raft;
 use crate::network::Peers;
-use crate::options::HEARTBEAT_INTERVAL_MIN;
 use crate::status::Status;
+
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs on every replica; acts while it leads.
 pub(crate) async fn run(raft: Raft, peers: Peers, mut status: watch::Receiver<Status>) {
-    let configured = peers.contact().timers().heartbeat;
+    let (configured, links) = (peers.contact().timers().heartbeat, peers.links());
     while status.wait_for(Status::is_leader).await.is_ok() {
-        if !peers.links().has_older_release() {
-            sleep(HEARTBEAT_INTERVAL_MIN).await;
-        } else if raft.trigger().heartbeat().await.is_ok() {
-            sleep(configured).await;
-        } else {
+        let interval = match links.has_older_release() {
+            true => configured,
+            false => configured.max(INTERVAL),
+        };
+        peers.tick(interval).await;
+        if !links.all_follow(peers.store().vote()) && raft.trigger().heartbeat().await.is_err() {
             // The core has stopped, and the status says why.
             return;
         }

@@ -12,6 +12,7 @@ use crate::NodeId;
 use crate::config::Timers;
 use crate::recent::Recent;
 use crate::status::Status;
+use crate::type_config::Vote;
 
 /// Interval of the probes to members other than the leader, unless the heartbeat interval is longer.
 const SLOW_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,6 +34,8 @@ struct Link {
     added: Instant,
     /// The last reply of any kind; before the first one, when probing began.
     replied: Instant,
+    /// When probing began or last failed.
+    interrupted: Instant,
     round_trips: Recent<15>,
     /// Why the last probe failed, until the next reply.
     error: Option<String>,
@@ -65,6 +68,7 @@ impl Links {
         let link = Link {
             added: Instant::now(),
             replied: Instant::now(),
+            interrupted: Instant::now(),
             round_trips: Recent::default(),
             error: None,
             report: None,
@@ -96,7 +100,7 @@ impl Links {
     /// A probe has failed.
     pub(super) fn failed(&self, member: NodeId, reason: String) {
         if let Some(link) = self.links().get_mut(&member) {
-            link.error = Some(reason);
+            (link.error, link.interrupted) = (Some(reason), Instant::now());
             link.evidence.clear();
         }
     }
@@ -206,6 +210,24 @@ impl Links {
     pub(super) fn has_older_release(&self) -> bool {
         let is_older = |link: &Link| link.report.is_none() && link.round_trips.last().is_some();
         self.links().values().any(is_older)
+    }
+
+    /// Whether every member has been reachable for a while, and follows the leader with this vote.
+    pub(crate) fn all_follow(&self, vote: Option<Vote>) -> bool {
+        let follows = |report: &Report| report.vote == vote && !report.wants_election;
+        let is_steady = |link: &Link| !self.is_down(link) && link.interrupted.elapsed() > SILENCE_MIN;
+        let links = self.links();
+        links
+            .values()
+            .all(|link| is_steady(link) && link.report.as_ref().is_some_and(follows))
+    }
+
+    /// Whether the member that this vote names responds, and has last reported that it leads with it.
+    pub(super) fn claims_to_lead(&self, vote: Vote) -> bool {
+        let links = self.links();
+        let link = links.get(&vote.leader_id.voted_for).filter(|link| !self.is_down(link));
+        link.and_then(|link| link.report.as_ref())
+            .is_some_and(|report| report.leads && report.vote == Some(vote))
     }
 
     /// Whether a member is in a later term than this one.

@@ -16,9 +16,9 @@ use tonic::Code;
 
 use super::report::{Report, conditions};
 use crate::NodeId;
-use crate::log_store::LogStore;
 use crate::network::{Lane, Peers, proto, reason};
 use crate::status::Status;
+use crate::type_config::Vote;
 
 /// Time to open the stream, and for a reply of an older release. A dead connection is found sooner, by its keepalive.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,6 +30,8 @@ const LANE_INTERVAL: Duration = Duration::from_secs(1);
 const LANE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A little less than TCP carries at 300 ms and 2 % loss.
 const SLOW_LINK_BYTES_PER_SECOND: usize = 32 << 10;
+/// Between two followers that are near each other. Half the silence after which a member is unreachable.
+const FOLLOWER_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a probe is padded. The first one always is.
@@ -80,10 +82,21 @@ pub(crate) async fn run(peers: Peers, mut status: watch::Receiver<Status>) {
     }
 }
 
+/// The leader with this vote has advanced the commit index, which proves more than a probe does.
+pub(crate) fn saw_commit(peers: &Peers, vote: Vote) {
+    if peers.contact().is_confirmation_due() && !peers.contact().is_dead() && peers.links().claims_to_lead(vote) {
+        let conditions = conditions(peers);
+        if conditions.vote == Some(vote) {
+            peers.contact().confirmed(conditions);
+        }
+    }
+}
+
 /// Measures the disk while nothing else is written to it.
-pub(crate) async fn measure_disk(store: LogStore) {
+pub(crate) async fn measure_disk(peers: Peers) {
+    let store = peers.store();
     loop {
-        sleep(DISK_INTERVAL).await;
+        peers.tick(DISK_INTERVAL).await;
         if store.needs_sample() {
             store.sample_disk().await;
         }
@@ -106,7 +119,7 @@ async fn guard_entries_lane(peers: &Peers, member: NodeId, address: &str) -> Inf
             peers.close(address, Lane::Entries);
             last_took = Duration::ZERO;
         }
-        sleep(LANE_INTERVAL).await;
+        peers.tick(LANE_INTERVAL).await;
     }
 }
 
@@ -163,10 +176,14 @@ impl Prober {
     }
 
     fn interval(&mut self) -> Duration {
-        if *self.leader.peek_and_update() == Some(self.member) {
-            self.peers.contact().timers().heartbeat
-        } else {
-            self.peers.links().slow_interval()
+        let (leader, contact, links) = (*self.leader.peek_and_update(), self.peers.contact(), self.peers.links());
+        match leader {
+            Some(leader) if leader == self.member => contact.timers().heartbeat,
+            // Nothing depends on a link between followers before the next election, whose poll tests it.
+            Some(leader) if leader != self.peers.node_id() && contact.is_quiet(links.round_trip(self.member)) => {
+                links.slow_interval().max(FOLLOWER_INTERVAL)
+            }
+            _ => links.slow_interval(),
         }
     }
 
@@ -187,20 +204,25 @@ impl Prober {
                     let reply = reply?.ok_or_else(|| tonic::Status::unavailable("the member closed the probe stream"))?;
                     let sent: Option<Instant> = in_flight.pop_front();
                     let sent = sent.ok_or_else(|| tonic::Status::internal("a reply without a probe"))?;
-                    self.record(sent.elapsed(), reply);
+                    if self.record(sent.elapsed(), reply) && in_flight.is_empty() {
+                        let round_trip = self.peers.links().round_trip(self.member);
+                        due = self.peers.contact().defer_probe(round_trip).unwrap_or(due);
+                    }
                 }
                 () = sleep_until(due) => {
                     if in_flight.len() < IN_FLIGHT_MAX && requests.try_send(request(&mut padding_due)).is_ok() {
                         in_flight.push_back(Instant::now());
                     }
-                    due = Instant::now() + self.interval();
+                    let interval = self.interval();
+                    due = self.peers.contact().next_tick(interval);
                 }
                 Ok(()) = self.leader.changed() => due = Instant::now(),
             }
         }
     }
 
-    fn record(&self, round_trip: Duration, reply: proto::ProbeReply) {
+    /// Returns whether the reply is a sign of life of the leader.
+    fn record(&self, round_trip: Duration, reply: proto::ProbeReply) -> bool {
         for (term, reason) in reply.endings {
             self.peers.endings().record(term, &reason);
         }
@@ -211,22 +233,24 @@ impl Prober {
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);
         self.peers.links().probed(self.member, round_trip, Some(report));
-        self.confirm(leads_in);
+        self.confirm(leads_in)
     }
 
     /// Tells the failure detector if the member leads in the term in which this replica follows it.
-    fn confirm(&self, leads_in: Option<u64>) {
+    fn confirm(&self, leads_in: Option<u64>) -> bool {
         let Some(term) = leads_in else {
-            return;
+            return false;
         };
         let conditions = conditions(&self.peers);
         let followed = conditions
             .vote
             .map(|vote| (vote.leader_id.term, vote.leader_id.voted_for));
-        if followed == Some((term, self.member)) {
+        let is_followed = followed == Some((term, self.member));
+        if is_followed {
             self.peers.contact().heard();
             self.peers.contact().confirmed(conditions);
         }
+        is_followed
     }
 
     /// Releases up to 0.2.0 know no probes, but say whether they lead. Returns `Ok` once the member runs a later one.

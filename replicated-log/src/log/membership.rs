@@ -182,7 +182,7 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
         let mut voters: BTreeSet<NodeId> = now.membership().voter_ids().collect();
         let changes = if voters.remove(&node_id) {
             if let Err(error) = quorum_answered(raft, peers, &voters, tries.start) {
-                tries.again_or(error).await?;
+                tries.again_or(raft, error).await?;
                 continue;
             }
             // Without `retain` the node leaves the membership as a whole with the voters' change.
@@ -199,7 +199,7 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
         };
         let changes = ChangeMembers::Batch(vec![changes, removed::remember(now.membership(), node_id)]);
         match change_from(raft, &now, changes).await {
-            Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(error).await?,
+            Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(raft, error).await?,
             done => return done,
         }
     }
@@ -288,11 +288,11 @@ async fn change_if(
             return Ok(());
         };
         if let Err(error) = works(now.membership(), tries.start) {
-            tries.again_or(error).await?;
+            tries.again_or(raft, error).await?;
             continue;
         }
         match change_from(raft, &now, changes).await {
-            Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(error).await?,
+            Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(raft, error).await?,
             done => return done,
         }
     }
@@ -368,8 +368,12 @@ impl Tries {
     }
 
     /// Waits until the next try is due; `error` if there is none.
-    async fn again_or(&mut self, error: MembershipError) -> Result<(), MembershipError> {
+    async fn again_or(&mut self, raft: &Raft, error: MembershipError) -> Result<(), MembershipError> {
         if self.start.elapsed() > READY_PATIENCE {
+            return Err(error);
+        }
+        // A change waits for fresh responses of the members, and the periodic heartbeats are rare.
+        if self.count == 0 && raft.trigger().heartbeat().await.is_err() {
             return Err(error);
         }
         self.count += 1;

@@ -195,7 +195,7 @@ impl Replica {
     fn start_loops(&self, context: server::Context) {
         let (peers, status) = (&self.peers, &self.status);
         self.keep(probes::run(peers.clone(), status.clone()));
-        self.keep(probes::measure_disk(self.store.clone()));
+        self.keep(probes::measure_disk(peers.clone()));
         self.keep(heartbeats::run(self.raft.clone(), peers.clone(), status.clone()));
         self.keep(context.elector.clone().run());
         if self.config.takeover_on_disconnect {

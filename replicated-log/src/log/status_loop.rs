@@ -27,7 +27,7 @@ use crate::type_config::{LogId, TypeConfig, Vote, position};
 
 /// Those who watch the status are woken at most this often for the mere progress of the log: it changes several times with each
 /// write, and most of them are on other threads. Whoever looks sees it at once.
-const PROGRESS_PAUSE: Duration = Duration::from_millis(10);
+const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Says that the replica does nothing any more.
 pub(super) fn stopped(status: &watch::Sender<Status>) {
@@ -117,7 +117,7 @@ pub(super) fn status_loop(
             let due = if is_untold {
                 told_at + PROGRESS_PAUSE
             } else {
-                Instant::now() + interval
+                peers.contact().next_tick(interval)
             };
             if due != look.deadline() {
                 look.as_mut().reset(due);
@@ -151,8 +151,15 @@ fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &
     let limit = contact.limit() + 4 * peers.step_time();
     // A leader that has just won has heard of nobody.
     if led_for > limit {
-        let members = status.members().map(|(member, _)| member);
-        status.silent = silent_for(metrics, members, limit).into_iter().collect();
+        // Probes are more frequent than heartbeats, but a member with a hung disk still responds to them.
+        let members = || status.members().map(|(member, _)| member);
+        let unreachable = silent_for(
+            metrics,
+            members().filter(|member| links.silence(*member) > limit),
+            limit,
+        );
+        let hung = silent_for(metrics, members(), limit + crate::options::HEARTBEAT_INTERVAL_MIN);
+        status.silent = unreachable.into_iter().chain(hung).collect();
     }
 }
 

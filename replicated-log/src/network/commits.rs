@@ -49,6 +49,20 @@ pub(super) fn piggybacked<R: Send>(
     })
 }
 
+/// The same for the replies. The one to an empty request only repeats its predecessor.
+pub(super) fn without_repeats<R: Clone + PartialEq + Send, E: Send>(
+    replies: impl Stream<Item = Result<R, E>> + Send + Unpin,
+) -> impl Stream<Item = Result<R, E>> + Send {
+    let mut last = None;
+    let marked = replies.map(move |reply| {
+        let is_repeat = reply
+            .as_ref()
+            .is_ok_and(|reply| last.replace(reply.clone()).as_ref() == Some(reply));
+        (reply, is_repeat)
+    });
+    piggybacked(marked, Arc::default(), |(_, is_repeat)| *is_repeat).map(|(reply, _)| reply)
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::stream;
@@ -68,5 +82,12 @@ mod tests {
             is_empty,
         );
         assert_eq!(idle.take(expected.len()).collect::<Vec<_>>().await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_reply_is_left_out_unless_it_is_the_last() {
+        let replies = stream::iter([Ok(1), Ok(1), Ok(2), Ok(2), Err(()), Ok(2)]).chain(stream::pending());
+        let sent: Vec<_> = without_repeats(replies).take(4).collect().await;
+        assert_eq!(sent, [Ok(1), Ok(2), Err(()), Ok(2)]);
     }
 }

@@ -288,9 +288,16 @@ impl Peer for PeerService {
         let peers = self.context.peers.clone();
         let status = self.context.status.clone();
         // The first broken message ends the stream; what came before it counts.
-        let requests = messages.scan((), move |(), message| {
+        let requests = messages.scan(None, move |committed, message| {
             peers.contact().heard();
             let mut parsed = message.and_then(|message| screening::append(&peers, message));
+            if let Ok(request) = &parsed
+                && committed
+                    .replace(request.leader_commit)
+                    .is_some_and(|before| before < request.leader_commit)
+            {
+                crate::liveness::probes::saw_commit(&peers, request.vote);
+            }
             if is_planted(Bug::SkipTermCheck) {
                 parsed = parsed.map(|request| crate::planted_bugs::as_of_leader(request, status.peek().vote));
             }
@@ -310,7 +317,9 @@ impl Peer for PeerService {
             }
             Err(fatal) => Err(unavailable(fatal)),
         });
-        Ok(Response::new(Box::pin(replies)))
+        Ok(Response::new(Box::pin(super::commits::without_repeats(Box::pin(
+            replies,
+        )))))
     }
 
     async fn install_snapshot(

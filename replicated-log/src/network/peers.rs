@@ -173,6 +173,11 @@ impl Peers {
         self.0.links.step_time(own_sync)
     }
 
+    /// Sleeps until [`LeaderContact::next_tick`].
+    pub(crate) fn tick(&self, period: Duration) -> tokio::time::Sleep {
+        tokio::time::sleep_until(self.contact().next_tick(period))
+    }
+
     /// A snapshot counts as in flight until the result is dropped.
     pub(super) fn sending_snapshot(&self) -> Arc<()> {
         Arc::clone(&self.0.snapshots)
