@@ -14,6 +14,7 @@ mod duration;
 mod flags;
 mod hangup;
 mod host_flags;
+mod huge_pages;
 mod logging;
 mod output;
 mod patient_network;
@@ -132,6 +133,10 @@ fn main() -> ExitCode {
             .is_some_and(|first| first == agent::LAUNCH || std::path::Path::new(first).is_absolute())
     {
         return commands::agent_executor::main(commands::agent_executor::Args { args: rest.to_vec() });
+    }
+    // Before the parser, which touches memory of many sizes.
+    if arguments.first().is_some_and(|name| name == "master") {
+        huge_pages::defer();
     }
     let is_status = arguments.first().is_some_and(|name| name == "status");
     let variables =

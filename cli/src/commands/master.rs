@@ -46,8 +46,8 @@ use crate::size;
 /// Raft, its network and apply share one thread, because a switch between threads costs more than most steps of a write.
 const LOG_THREADS: usize = 1;
 
-/// Threads of the detection sessions.
-const DETECTION_THREADS: usize = 2;
+/// The ZooKeeper sessions share a lock. A second thread would be woken for each write, and find nothing to do.
+const DETECTION_THREADS: usize = 1;
 
 /// Of how many open files one may be a detection session, so that these cannot lock out agents.
 const DETECTION_SHARE: u64 = 2;
@@ -357,6 +357,7 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         runtime.shutdown_background();
     }
     if repair.needs_restart() && !matches!(code, Ok(ExitCode::SUCCESS)) {
+        crate::huge_pages::restore();
         return Err(repair::restart());
     }
     code
