@@ -26,6 +26,8 @@ pub use self::spec::TaskSpec;
 const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
 /// How long declined resources are not offered again; REVIVE ends it when there is something to launch.
 const REFUSE_SECONDS: f64 = 3600.0;
+/// Concurrent calls each take a connection, so a large fleet is declined in few.
+const OFFERS_PER_DECLINE: usize = 1_000;
 /// Unanswered reconciliation is asked for again after this time.
 const RECONCILE_AGAIN: Duration = Duration::from_secs(2);
 
@@ -292,9 +294,15 @@ impl Framework {
         if let Some(offers) = event.offers {
             // Spread over the agents, but never so thinly that something waits that could run.
             let (mut left, pending_before) = (offers.offers.len(), self.pending.len());
+            let mut unused = Vec::new();
             for offer in offers.offers {
-                self.take_offer(offer, self.pending.len().div_ceil(left));
+                unused.extend(self.take_offer(offer, self.pending.len().div_ceil(left)));
                 left -= 1;
+            }
+            for offer_ids in unused.chunks(OFFERS_PER_DECLINE).map(<[_]>::to_vec) {
+                self.call("DECLINE", |scheduler| async move {
+                    scheduler.decline(offer_ids, Some(filters())).await
+                });
             }
             // Without a launch, the same offers would only be declined again.
             if (1..pending_before).contains(&self.pending.len()) {
@@ -330,8 +338,8 @@ impl Framework {
         }
     }
 
-    /// Launches what fits into an offer, at most `tasks_max`; declines it when there is nothing.
-    fn take_offer(&mut self, offer: Offer, tasks_max: usize) {
+    /// Launches what fits into an offer, at most `tasks_max`. Returns the offer's id if nothing does.
+    fn take_offer(&mut self, offer: Offer, tasks_max: usize) -> Option<proto::v1::OfferId> {
         let mut available = match Resources::from_proto(&offer.resources) {
             Ok(resources) => resources.unallocated(),
             Err(error) => {
@@ -373,18 +381,16 @@ impl Framework {
             };
             self.tasks.insert(record.spec.id.clone(), record);
         }
-        let offer_ids = vec![offer.id];
         if infos.is_empty() {
-            return self.call("DECLINE", |scheduler| async move {
-                scheduler.decline(offer_ids, Some(filters())).await
-            });
+            return Some(offer.id);
         }
         let scheduler = self.scheduler.clone();
         self.calls.spawn(async move {
-            let outcome = scheduler.launch(offer_ids, infos, Some(filters())).await;
+            let outcome = scheduler.launch(vec![offer.id], infos, Some(filters())).await;
             log_unless_accepted("ACCEPT", &outcome);
             Some((launched, outcome))
         });
+        None
     }
 
     fn after_launch(&mut self, launched: Launched, outcome: &CallOutcome) {
