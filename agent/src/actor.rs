@@ -494,14 +494,16 @@ impl Actor {
             }
             return;
         }
-        let (Some(leader), Some(registration)) = (&self.leader, &mut self.registration) else {
+        let (Some(leader), Some(registration)) = (&mut self.leader, &mut self.registration) else {
             return;
         };
         // Their ports and executor ids would be offered while they are still in use.
         if now < self.cleanup_deadline && self.book.has_abandoned_processes() {
             return registration.put_off(now + CLEANUP_POLL);
         }
-        let (name, body) = self.book.registration();
+        let (name, body) = self.book.registration(leader.digest_attempts > 0);
+        leader.digest_attempts = leader.digest_attempts.saturating_sub(1);
+        let leader = leader.clone();
         let is_exhausted = registration.is_exhausted();
         registration.attempted(now, body.len(), self.seams.random_u64());
         if self.unanswered.is_due(now) {

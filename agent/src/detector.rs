@@ -19,6 +19,10 @@ const GET_MASTER_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 /// Pause before a leader that does not describe itself is looked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// A busy leader drops a retry only if it equals the first attempt. Later ones are full reports, because the master may have
+/// been downgraded since it described itself.
+const DIGEST_ATTEMPTS: u32 = 3;
+
 /// A leading master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
@@ -26,6 +30,8 @@ pub(crate) struct Leader {
     pub(crate) pid: Upid,
     /// Its `host:port`, for suspicions.
     pub(crate) address: String,
+    /// How many more attempts to reregister may carry a digest in place of the running tasks.
+    pub(crate) digest_attempts: u32,
 }
 
 /// Runs until nobody listens.
@@ -45,7 +51,20 @@ pub(crate) async fn follow(
         match pid_of(&address, limit, &finder, &seams).await {
             Some(pid) => {
                 limit = GET_MASTER_TIMEOUT_MIN;
-                if leaders.send(Leader { pid, address }).await.is_err() {
+                let digest_attempts = if finder.accepts_digests(&address) {
+                    DIGEST_ATTEMPTS
+                } else {
+                    0
+                };
+                if leaders
+                    .send(Leader {
+                        pid,
+                        address,
+                        digest_attempts,
+                    })
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }

@@ -2,8 +2,6 @@
 
 /// Agent to master: first registration.
 pub(crate) const REGISTER: &str = "mesos.internal.RegisterSlaveMessage";
-/// Agent to master: registration of an agent with an id.
-pub(crate) const REREGISTER: &str = "mesos.internal.ReregisterSlaveMessage";
 /// Agent to master: the agent leaves the cluster.
 pub(crate) const UNREGISTER: &str = "mesos.internal.UnregisterSlaveMessage";
 /// Agent to master: totals, operations.

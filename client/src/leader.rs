@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use libprocess::{Request, Response};
 use recurring::{Recurring, WORTH_SAYING};
-use seams::{PeekAndUpdate, Seams};
+use seams::{Peek, PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, interval_at, sleep, timeout};
 use tracing::{info, warn};
@@ -48,6 +48,8 @@ const STALE_LEADER_MAX: Duration = Duration::from_secs(10);
 
 /// The leader that the client has lost: a follower that still names it waits a moment for the next one before it answers.
 const LOST: &str = "Mesoraft-Lost";
+/// The term of the leader that the client follows: a follower holds its response for a second, or until there is another.
+const WATCH: &str = "Mesoraft-Watch";
 /// Addresses learnt from redirects and kept besides those configured: clusters have at most seven members, some under
 /// two names.
 const LEARNT_MAX: usize = 16;
@@ -67,6 +69,20 @@ pub struct LeaderFinder {
     /// That nobody leads.
     leaderless: Arc<Mutex<Recurring>>,
     candidates: Arc<Mutex<Candidates>>,
+    long_poll: Arc<Mutex<Option<LongPoll>>>,
+}
+
+/// The latest long poll. A search takes it over, because a second request to that master would need a new connection.
+#[derive(Debug)]
+struct LongPoll {
+    witness: String,
+    leader: String,
+    response: watch::Receiver<Option<Result<Named, String>>>,
+}
+
+async fn outcome(mut response: watch::Receiver<Option<Result<Named, String>>>) -> Result<Named, String> {
+    let outcome = response.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    outcome.unwrap_or_else(|| Err("cancelled".to_owned()))
 }
 
 /// What a master says about the leader.
@@ -106,6 +122,7 @@ impl LeaderFinder {
             seams,
             found: Arc::default(),
             leaderless: Arc::default(),
+            long_poll: Arc::default(),
         }
     }
 
@@ -120,6 +137,11 @@ impl LeaderFinder {
     /// The address in the pid of the master that is named `host:port` as the leader, if that is known without asking it.
     pub fn pid_address(&self, master: &str) -> Option<SocketAddrV4> {
         master.parse().ok().or_else(|| self.candidates().pid_address(master))
+    }
+
+    /// Whether that master has said that it accepts a digest in place of an agent's running tasks.
+    pub fn accepts_digests(&self, master: &str) -> bool {
+        self.candidates().accepts_digests(master)
     }
 
     fn candidates(&self) -> MutexGuard<'_, Candidates> {
@@ -156,8 +178,39 @@ impl LeaderFinder {
     async fn question(&self, master: &str, lost: Option<&str>, limit: Duration) -> Result<Named, String> {
         let mut request = Request::get("/redirect");
         if let Some(lost) = lost {
+            let is_pending =
+                |poll: &mut LongPoll| poll.witness == master && poll.leader == lost && poll.response.peek().is_none();
+            let pending = self.long_poll().take_if(is_pending);
+            if let Some(poll) = pending
+                && let Ok(named) = outcome(poll.response).await
+                && named.address != lost
+            {
+                return Ok(named);
+            }
             request = request.header(LOST, lost);
         }
+        self.redirect(master, request, limit).await
+    }
+
+    /// Asks `witness` who leads after `leader`. Apache Mesos and releases up to 0.4.0 respond at once.
+    async fn watch(&self, witness: &str, (leader, term): (&str, u64), limit: Duration) -> Result<Named, String> {
+        let (sender, response) = watch::channel(None);
+        *self.long_poll() = Some(LongPoll {
+            witness: witness.to_owned(),
+            leader: leader.to_owned(),
+            response: response.clone(),
+        });
+        let (finder, witness) = (self.clone(), witness.to_owned());
+        let request = Request::get("/redirect").header(WATCH, term.to_string());
+        tokio::spawn(async move { sender.send_replace(Some(finder.redirect(&witness, request, limit).await)) });
+        outcome(response).await
+    }
+
+    fn long_poll(&self) -> MutexGuard<'_, Option<LongPoll>> {
+        self.long_poll.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn redirect(&self, master: &str, request: Request, limit: Duration) -> Result<Named, String> {
         let response = match timeout(limit, self.exchange(master, request)).await {
             // Its last part: the address is said by the caller.
             Ok(response) => {

@@ -108,6 +108,12 @@ impl Actor {
                     }
                 }
             }
+            master_core::decide::TaskDigest::MISMATCH => {
+                if let (Some(leader), Some(registration)) = (&mut self.leader, &mut self.registration) {
+                    leader.digest_attempts = 0;
+                    registration.put_off(Instant::now());
+                }
+            }
             from_master::RUN_TASK => {
                 if let Some(run) = decode::<RunTaskMessage>(message).filter(|_| self.ends_by.is_none()) {
                     self.book.run_task(run);

@@ -1,5 +1,6 @@
 //! What the agent tells a master about itself: registration, reregistration, totals; and reconciliation.
 
+use master_core::decide::TaskDigest;
 use proto::internal::archive;
 use proto::internal::update_slave_message::{Operations, ResourceProviders};
 use proto::internal::{
@@ -32,12 +33,14 @@ const COMPLETED_TASKS_REPORTED_MAX: usize = 100;
 
 impl Book {
     /// The message that (re)registers this agent: its name and encoded body.
-    pub(crate) fn registration(&mut self) -> (&'static str, Vec<u8>) {
+    pub(crate) fn registration(&mut self, with_digest: bool) -> (&'static str, Vec<u8>) {
         use prost::Message as _;
         self.held_exits.get_or_insert_default();
         self.is_drain_current = false;
         if self.info.id.is_some() {
-            (messages::REREGISTER, self.reregister_message().encode_to_vec())
+            let (message, digest) = self.reregister_message(with_digest);
+            let mut body = message.encode_to_vec();
+            (digest.seal(&mut body), body)
         } else {
             (messages::REGISTER, self.register_message().encode_to_vec())
         }
@@ -54,7 +57,8 @@ impl Book {
         }
     }
 
-    fn reregister_message(&self) -> ReregisterSlaveMessage {
+    fn reregister_message(&self, with_digest: bool) -> (ReregisterSlaveMessage, TaskDigest) {
+        let mut digest = TaskDigest::default();
         let mut message = ReregisterSlaveMessage {
             slave: self.announced_info(),
             version: Some(MESOS_VERSION.to_owned()),
@@ -73,6 +77,14 @@ impl Book {
             message.frameworks.push(framework.info.clone());
             for executor in runs() {
                 for entry in executor.tasks.values().filter(|entry| !entry.completed) {
+                    // Its last update was acknowledged, so the registry has it.
+                    if with_digest
+                        && entry.task.state() == proto::v1::TaskState::TaskRunning
+                        && entry.stream.oldest().is_none()
+                    {
+                        digest.add(&entry.task.framework_id.value, &entry.task.task_id.value);
+                        continue;
+                    }
                     message.tasks.push(reported_task(entry));
                     message.tasks_launched_at.push(entry.launched_at.unwrap_or(0));
                 }
@@ -84,7 +96,7 @@ impl Book {
                 }
             }
         }
-        message
+        (message, digest)
     }
 
     fn announced_info(&self) -> AgentInfo {

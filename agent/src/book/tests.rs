@@ -194,7 +194,7 @@ async fn the_flag_of_earlier_releases_ends_the_old_runs_and_no_later_one() {
     agent.settle();
     agent.machine.store_as_0_3_0().unwrap();
     assert_eq!(agent.restart(), 1);
-    let report = ReregisterSlaveMessage::decode(&*agent.book.registration().1).unwrap();
+    let report = ReregisterSlaveMessage::decode(&*agent.book.registration(false).1).unwrap();
     assert_eq!((report.tasks, report.frameworks), (vec![], vec![]));
     agent.exit_all();
     agent.assert_launches();
@@ -248,7 +248,7 @@ async fn a_drain_rejects_launches_after_a_reregistration_only_if_the_master_repe
         agent.run_custom("slow", TaskState::TaskRunning);
         agent.book.drain(DrainConfig::default());
         agent.settle();
-        agent.book.registration();
+        agent.book.registration(false);
         if is_repeated {
             agent.book.drain(DrainConfig::default());
         }
@@ -309,7 +309,7 @@ async fn an_exit_between_the_report_and_its_answer_is_sent_after_the_answer() {
     let mut agent = Stored::new();
     agent.run_custom("t", TaskState::TaskFinished);
     agent.book.disconnected();
-    agent.book.registration();
+    agent.book.registration(false);
     agent.exit_all();
     assert_eq!(agent.sent::<ExitedExecutorMessage>(messages::EXITED_EXECUTOR), []);
     agent.book.registered(AGENT);

@@ -33,6 +33,8 @@ const EVENTS: &[&str] = &[
     "master/updates_held_back",
     "master/leads_doubted",
     "master/slave_reregistrations_recovered",
+    "master/slave_digests_matched",
+    "master/slave_digests_rejected",
     "workload/volumes/GROW_VOLUME",
     "workload/volumes/SHRINK_VOLUME",
     "workload/upkeep/maintenance",

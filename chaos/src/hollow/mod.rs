@@ -23,6 +23,7 @@ mod tests;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::{Encoding, LeaderFinder, MasterList, Operator};
@@ -129,6 +130,7 @@ struct Leader {
     pid: Upid,
     /// As it was found, `host:port`.
     address: String,
+    accepts_digests: bool,
 }
 
 /// A running fleet. Dropping it closes every connection at once, as if all hosts had died.
@@ -137,6 +139,7 @@ pub struct Fleet {
     common: Common,
     hosts: Vec<Mutex<Host>>,
     follower: JoinHandle<()>,
+    sends_digests: Arc<AtomicBool>,
 }
 
 impl Fleet {
@@ -181,12 +184,26 @@ impl Fleet {
             first += count;
         }
         let finder = LeaderFinder::new(&common.config.masters, seams.clone()).for_links(hosts.len());
-        let follower = tokio::spawn(follow_leader(finder, seams, suspicion, suspicions, leader_sender));
+        let sends_digests = Arc::new(AtomicBool::new(true));
+        let follower = tokio::spawn(follow_leader(
+            finder,
+            seams,
+            suspicion,
+            suspicions,
+            leader_sender,
+            sends_digests.clone(),
+        ));
         Ok(Fleet {
             common,
             hosts,
             follower,
+            sends_digests,
         })
+    }
+
+    /// Whether the next leaders get digests, as by default, or all tasks, as from the agents of Apache Mesos.
+    pub fn send_digests(&self, enabled: bool) {
+        self.sends_digests.store(enabled, Ordering::Relaxed);
     }
 
     /// What happens, counted over the whole fleet.
@@ -224,6 +241,7 @@ async fn follow_leader(
     suspicion: mpsc::Sender<String>,
     mut suspicions: mpsc::Receiver<String>,
     leader: watch::Sender<Option<Leader>>,
+    sends_digests: Arc<AtomicBool>,
 ) {
     let mut changes = finder.leaderships();
     loop {
@@ -233,7 +251,12 @@ async fn follow_leader(
                 info!(%pid, "following the leading master");
                 // What other shards have said of the same loss would make all agents register once more.
                 while suspicions.try_recv().is_ok() {}
-                leader.send_replace(Some(Leader { pid, address }));
+                let accepts_digests = sends_digests.load(Ordering::Relaxed) && finder.accepts_digests(&address);
+                leader.send_replace(Some(Leader {
+                    pid,
+                    address,
+                    accepts_digests,
+                }));
             }
             None => {
                 sleep(RETRY_PAUSE).await;

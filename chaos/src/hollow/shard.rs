@@ -25,6 +25,8 @@ use crate::history::Recorder;
 /// Registrations not answered are repeated after this time, doubling up to the maximum, as agents do.
 const REGISTRATION_RETRY_MIN: Duration = Duration::from_secs(2);
 const REGISTRATION_RETRY_MAX: Duration = Duration::from_secs(60);
+/// As in our agent.
+const DIGEST_ATTEMPTS: u32 = 3;
 /// Updates not acknowledged are repeated this often. (Real agents wait longer each time.)
 const UPDATE_RETRY: Duration = Duration::from_secs(10);
 /// Without a ping for so long an agent registers again.
@@ -256,6 +258,10 @@ impl Shard {
                 Some(exited) = exited.recv() => self.exited(exited),
                 () = sleep_until(next_due) => {
                     self.do_what_is_due();
+                    // An agent that is back does not wait for the reports of its neighbors.
+                    while let Ok(mail) = mails.try_recv() {
+                        self.take(mail);
+                    }
                     tokio::task::yield_now().await;
                 }
                 mail = mails.recv() => self.take(mail?),
@@ -486,9 +492,11 @@ impl Shard {
             return;
         }
         self.last_pings[slot] = now;
+        let with_digest =
+            attempt < DIGEST_ATTEMPTS && self.leader.as_ref().is_some_and(|leader| leader.accepts_digests);
         self.with_agent(slot, None, |agent, around| {
             agent.telling_all(&around.observer);
-            vec![agent.registration()]
+            vec![agent.registration(with_digest)]
         });
         let retry = REGISTRATION_RETRY_MIN
             .saturating_mul(1 << attempt.min(8))

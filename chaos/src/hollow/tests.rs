@@ -345,7 +345,7 @@ fn a_reregistration_reports_tasks_and_frameworks_and_pending_updates_follow_it()
     scene.launch("t");
     scene.agent.disconnect(&scene.counts);
     assert_eq!(scene.counts.snapshot().registered, 0);
-    let registration = scene.agent.registration();
+    let registration = scene.agent.registration(false);
     assert_eq!(registration.name, "mesos.internal.ReregisterSlaveMessage");
     let report = ReregisterSlaveMessage::decode(registration.body).unwrap();
     assert_eq!(report.slave.id, Some(AgentId::from("S0")));

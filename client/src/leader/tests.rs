@@ -88,3 +88,24 @@ async fn the_connection_to_a_master_that_answers_after_the_search_is_used_again(
         () = asking => {}
     }
 }
+
+#[tokio::test]
+async fn a_search_takes_over_the_long_poll_in_flight() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let witness = listener.local_addr().unwrap().to_string();
+    let finder = LeaderFinder::new(&witness.parse().unwrap(), Seams::real());
+    let mut stream = tokio::select! {
+        accepted = listener.accept() => accepted.unwrap().0,
+        early = finder.watch(&witness, ("old:5050", 7), TEST_TIMEOUT) => panic!("{early:?}"),
+    };
+    // Nobody accepts a second connection.
+    let respond = async {
+        let mut request = [0; 1024];
+        let length = stream.read(&mut request).await.unwrap();
+        assert!(String::from_utf8_lossy(&request[..length]).contains("Mesoraft-Watch: 7"));
+        let response = "HTTP/1.1 307 Temporary Redirect\r\nLocation: //new:5050\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(response.as_bytes()).await.unwrap();
+    };
+    let (found, ()) = tokio::join!(timeout(TEST_TIMEOUT, finder.find(Some("old:5050"))), respond);
+    assert_eq!(found.unwrap(), "new:5050");
+}

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::{ASK_TIMEOUT, HELD_ASK_TIMEOUT, LeaderFinder, Named};
 
-/// Pause before the next master is asked: one small request each time.
+/// Least time between two requests. Our masters hold theirs for longer, and respond as soon as the leader changes.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Limit of asking a leader in doubt whether it still leads; a paused one does not answer. Neither does a distant one in this
 /// time, so terms decide wherever they are known.
@@ -66,10 +66,11 @@ impl Vigil {
     ///
     /// Cancel safety: may be dropped and called again; what is known of terms is kept.
     pub(super) async fn next_leader(&mut self) -> Named {
+        let mut asked_at = Instant::now();
         loop {
-            sleep(INTERVAL).await;
+            sleep_until(asked_at + INTERVAL).await;
             self.finder.candidates().keep_spares(&self.leader);
-            let asked_at = Instant::now();
+            asked_at = Instant::now();
             if let Some(other) = self.ask_next().await {
                 *self.finder.found() = Some(other.clone());
                 return other;
@@ -89,13 +90,23 @@ impl Vigil {
         let known = self.finder.known();
         let others: Vec<_> = known.iter().filter(|known| **known != self.leader).collect();
         let witness = others.get(self.turn.checked_rem(others.len())?)?;
-        let named = self.finder.question(witness, None, self.timeout).await.ok()?;
+        let named = match self.term {
+            Some(term) => self
+                .finder
+                .watch(witness, (&self.leader, term), self.timeout)
+                .await
+                .ok()?,
+            None => self.finder.question(witness, None, self.timeout).await.ok()?,
+        };
         if named.address == self.leader {
             let is_next = self.counts_terms && self.term.is_some() && named.term > self.term;
             self.term = self.term.max(named.term);
             return is_next.then_some(named);
         }
-        let by_itself = self.finder.question(&named.address, None, self.timeout).await;
+        let by_itself = match named.address == **witness {
+            true => Ok(named.clone()),
+            false => self.finder.question(&named.address, None, self.timeout).await,
+        };
         let other = by_itself.ok().filter(|by_itself| by_itself.address == named.address)?;
         let is_later = match self.term {
             Some(term) if other.term > Some(term) => true,

@@ -300,6 +300,7 @@ pub fn registers(message: &Message) -> bool {
     match message.name.as_str() {
         "mesos.internal.RegisterSlaveMessage"
         | "mesos.internal.ReregisterSlaveMessage"
+        | "mesoraft.ReregisterWithDigest"
         | "mesos.internal.RegisterFrameworkMessage"
         | "mesos.internal.ReregisterFrameworkMessage" => true,
         "mesos.scheduler.Call" => {

@@ -5,7 +5,9 @@
 //! replicated log, encoding of large answers in the readers' own futures.
 
 mod context;
+mod reports;
 
+use std::iter::from_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +41,10 @@ pub(crate) const MAILBOX: usize = 4_096;
 
 /// Inputs handled before applied batches and Raft state are looked at again.
 const INPUTS_PER_TURN: usize = 64;
+
+/// Queued reregistrations handled in a turn without other inputs, and in one with them, so that a busy leader cannot starve them.
+const REPORTS_PER_IDLE_TURN: usize = 64;
+const REPORTS_PER_BUSY_TURN: usize = 8;
 
 /// Pause before a refused announcement is proposed again: about as long as a hand-over takes.
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(10);
@@ -137,6 +143,7 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     raft_changed(&context, &mut state, &mut retired, &first);
     let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
     let mut completions = Vec::with_capacity(INPUTS_PER_TURN);
+    let mut reports = reports::Reports::default();
     let mut idle = pin!(sleep(PROGRESS_INTERVAL));
     loop {
         context.service.note_progress();
@@ -201,14 +208,16 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                     leadership.exited(&exited);
                 }
             }
-            count = inbox.mailbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {
+            count = inbox.mailbox.recv_many(&mut inputs, INPUTS_PER_TURN), if !reports.is_full() => {
                 if count == 0 {
                     return;
                 }
-                for (input, _ticket) in inputs.drain(..) {
-                    handle(&mut state, input);
-                    context.service.note_progress();
-                }
+                let urgent = inputs.drain(..).filter_map(|(input, ticket)| reports.admit(input, ticket));
+                handle_all(&context, &mut state, urgent);
+                handle_all(&context, &mut state, from_fn(|| reports.pop()).take(REPORTS_PER_BUSY_TURN));
+            }
+            () = tokio::task::yield_now(), if !reports.is_empty() => {
+                handle_all(&context, &mut state, from_fn(|| reports.pop()).take(REPORTS_PER_IDLE_TURN));
             }
             () = &mut idle => idle.as_mut().reset(Instant::now() + PROGRESS_INTERVAL),
         }
@@ -230,6 +239,13 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
             *state = State::Refused { again };
         }
         _ => retired.completion(completion),
+    }
+}
+
+fn handle_all(context: &Context, state: &mut State, inputs: impl Iterator<Item = Input>) {
+    for input in inputs {
+        handle(state, input);
+        context.service.note_progress();
     }
 }
 

@@ -96,3 +96,13 @@ pub(crate) async fn known(leader: &mut watch::Receiver<LeaderView>, limit: std::
         _ => LeaderView::Unknown,
     }
 }
+
+/// Waits while this replica has won the election and does not take calls yet. A follower may name it first, and an agent whose
+/// message is dropped retries only after a second or so.
+pub(crate) async fn is_about_to_lead(context: &Context) -> bool {
+    let has_won = context.log.status().peek().is_leader();
+    has_won
+        && known(&mut context.leader.subscribe(), context.config.follower_wait)
+            .await
+            .is_here()
+}

@@ -267,6 +267,7 @@ impl Master {
             decoding: proto::limits::Budget::new(config.max_bodies_bytes),
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),
+            stopping: Default::default(),
             detection: detection_port.as_ref().map(Port::statistics),
             store,
             relay: relay.as_ref().map(|opened| opened.relay.clone()),
@@ -381,6 +382,7 @@ impl Master {
 
     async fn stop(mut self, hand_over: bool) {
         let has_handed_over = hand_over && self.hand_over().await;
+        self.context.stopping.cancel();
         if let Some(relay) = self.relay.take() {
             relay.stop().await;
         }

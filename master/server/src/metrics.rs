@@ -47,6 +47,10 @@ pub(crate) enum Event {
     AgentReregistered,
     /// An agent that a former leadership knew came back to this one.
     RecoveredAgentReregistered,
+    /// An agent's digest matched the registry's tasks.
+    DigestMatched,
+    /// The agent was asked for its full report instead.
+    DigestRejected,
     /// A task that its agent should have was sent to it again.
     LaunchRedelivered,
     /// A kill that its agent has not carried out was sent to it again.
@@ -99,12 +103,14 @@ pub(crate) enum Event {
 
 impl Event {
     /// The metrics, in the order of the variants. Those from `slave_registrations` on, and `slave_reregistrations`, are Mesos's.
-    const NAMES: [&'static str; 29] = [
+    const NAMES: [&'static str; 31] = [
         "master/leaderships_begun",
         "master/leaderships_ended",
         "master/slaves_nudged",
         "master/slave_reregistrations",
         "master/slave_reregistrations_recovered",
+        "master/slave_digests_matched",
+        "master/slave_digests_rejected",
         "master/launches_redelivered",
         "master/kills_redelivered",
         "master/requests_missed",
@@ -259,7 +265,7 @@ fn metric_of_message(name: &str) -> Option<&'static str> {
     Some(match name {
         "AuthenticateMessage" => "authenticate",
         "RegisterSlaveMessage" => "register_slave",
-        "ReregisterSlaveMessage" => "reregister_slave",
+        "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE => "reregister_slave",
         "UnregisterSlaveMessage" => "unregister_slave",
         "StatusUpdateMessage" => "status_update",
         "ExitedExecutorMessage" => "exited_executor",

@@ -26,6 +26,7 @@ mod providers;
 mod quota;
 mod relay;
 mod releases;
+mod reregistration;
 mod reservations;
 mod scheduler_api;
 mod snapshot;

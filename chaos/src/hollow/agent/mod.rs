@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use master_core::decide::TaskDigest;
 use prost::Message;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, DrainSlaveMessage,
@@ -199,7 +200,7 @@ impl HollowAgent {
     }
 
     /// The message that registers this agent, or reregisters it with all it holds.
-    pub(super) fn registration(&self) -> Outgoing {
+    pub(super) fn registration(&self, with_digest: bool) -> Outgoing {
         let resource_version_uuid = Some(Uuid {
             value: self.resource_version.to_vec().into(),
         });
@@ -226,11 +227,19 @@ impl HollowAgent {
             checkpointed_resources: self.operations.checkpointed.clone(),
             ..ReregisterSlaveMessage::default()
         };
-        let mut outgoing = to_master("mesos.internal.ReregisterSlaveMessage", &message);
-        let mut report = Vec::from(outgoing.body);
-        self.tasks.values().for_each(|task| task.add_to(&mut report));
-        outgoing.body = report.into();
-        outgoing
+        let (mut report, mut digest) = (message.encode_to_vec(), TaskDigest::default());
+        for ((framework_id, task_id), task) in &self.tasks {
+            match with_digest && self.deduplicates && task.state() == TaskState::TaskRunning && task.updates.is_empty()
+            {
+                true => digest.add(framework_id, task_id),
+                false => task.add_to(&mut report),
+            }
+        }
+        Outgoing {
+            name: digest.seal(&mut report),
+            body: report.into(),
+            to_sender: false,
+        }
     }
 
     /// Takes a message. `from_leader`: its sender is the master this agent follows.
@@ -244,6 +253,10 @@ impl HollowAgent {
         around: &Surroundings<'_>,
     ) -> Result<Vec<Outgoing>, prost::DecodeError> {
         let body = body.clone();
+        if name == TaskDigest::MISMATCH && from_leader && !self.registered {
+            self.telling_all(&around.observer);
+            return Ok(vec![self.registration(false)]);
+        }
         let Some(name) = name.strip_prefix("mesos.internal.") else {
             return Ok(Vec::new());
         };

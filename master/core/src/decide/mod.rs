@@ -1,6 +1,7 @@
 //! Decisions the leader makes before it proposes anything: pure, so that each rule can be tested without a cluster.
 
 mod agent_update;
+mod digest;
 mod facts;
 mod reconcile;
 mod registration;
@@ -10,6 +11,7 @@ mod reregistration;
 mod tests;
 
 pub use agent_update::agent_update;
+pub use digest::TaskDigest;
 pub use facts::{facts_of_registration, facts_of_reregistration};
 pub use reconcile::{Awaited, reconcile_explicit, reconcile_implicit};
 pub use registration::{Registration, describes_itself_the_same, registration};

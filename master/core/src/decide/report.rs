@@ -9,7 +9,8 @@ use proto::limits::{Lease, Rejection};
 use proto::v1;
 use proto::wire::{self, DecodeError, Field, Value, fields};
 
-use super::reregistration::{Reregistration, decide};
+use super::digest::TaskDigest;
+use super::reregistration::{Reregistration, decide, names, names_in_report};
 use crate::ids::AgentId;
 use crate::prefetch::{ends, prefetched};
 use crate::registry::{Registry, Task};
@@ -83,10 +84,7 @@ impl Report {
             return decode_message(decoder, body).map(Report::from);
         };
         let mut message = decode_message(decoder, &rest)?;
-        let agent = message.slave.id.as_ref().and_then(|id| registry.agent(&id.into()));
-        let known: Vec<&Arc<Task>> = agent
-            .filter(|agent| !agent.is_restored() && !is_disconnected(&agent.id))
-            .map_or_else(Vec::new, |agent| fetched(registry.tasks_of_agent(&agent.id)).collect());
+        let known = comparable_tasks(registry, &message, is_disconnected);
         let mut launches = std::mem::take(&mut message.tasks_launched_at).into_iter();
         let owners = Owners::of(&message.frameworks, &message.executor_infos);
         let mut unchanged = Vec::with_capacity(known.len());
@@ -102,6 +100,25 @@ impl Report {
             }
         }
         Ok(Report { message, unchanged })
+    }
+
+    /// Adds the tasks that the [`TaskDigest`] in `body` stands for: those that run according to the registry, and that the report
+    /// does not list. Returns false if the digest differs, and the agent has to send its full report.
+    #[must_use]
+    pub fn resolve_digest(&mut self, registry: &Registry, body: &[u8], is_disconnected: bool) -> bool {
+        let decoded = self.message.tasks.iter().map(names_in_report);
+        let listed = BTreeSet::from_iter(decoded.chain(self.unchanged.iter().map(|task| names(task))));
+        let mut omitted = comparable_tasks(registry, &self.message, |_| is_disconnected);
+        omitted.retain(|task| {
+            task.state == v1::TaskState::TaskRunning && task.launch.is_none() && !listed.contains(&names(task))
+        });
+        let mut digest = TaskDigest::default();
+        for task in &omitted {
+            digest.add(task.framework_id.as_str(), task.id.as_str());
+        }
+        let matches = TaskDigest::of_report(body) == Some(digest);
+        self.unchanged.extend(omitted.into_iter().filter(|_| matches).cloned());
+        matches
     }
 
     /// As [`reregistration`](super::reregistration) of the whole message, for the registry with which it was read.
@@ -123,6 +140,18 @@ impl From<ReregisterSlaveMessage> for Report {
             unchanged: Vec::new(),
         }
     }
+}
+
+/// The agent's tasks in the registry, unless its whole report counts.
+fn comparable_tasks<'a>(
+    registry: &'a Registry,
+    message: &ReregisterSlaveMessage,
+    is_disconnected: impl FnOnce(&AgentId) -> bool,
+) -> Vec<&'a Arc<Task>> {
+    let agent = message.slave.id.as_ref().and_then(|id| registry.agent(&id.into()));
+    agent
+        .filter(|agent| !agent.is_restored() && !is_disconnected(&agent.id))
+        .map_or_else(Vec::new, |agent| fetched(registry.tasks_of_agent(&agent.id)).collect())
 }
 
 /// Nobody has looked at these tasks since the start, and a search would wait for one after the other.

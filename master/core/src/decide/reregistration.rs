@@ -271,11 +271,11 @@ fn decide_admitted(
 }
 
 /// A task's framework and its own id: how the tasks of an agent are ordered.
-fn names(task: &Task) -> (&str, &str) {
+pub(super) fn names(task: &Task) -> (&str, &str) {
     (task.framework_id.as_str(), task.id.as_str())
 }
 
-fn names_in_report(task: &v1::Task) -> (&str, &str) {
+pub(super) fn names_in_report(task: &v1::Task) -> (&str, &str) {
     (&task.framework_id.value, &task.task_id.value)
 }
 

@@ -55,6 +55,8 @@ pub(crate) struct Context {
     pub(crate) leader: watch::Sender<LeaderView>,
     /// The newest leader that could be named to anybody; stays while the next one is elected.
     pub(crate) last_leader: watch::Sender<Option<LeaderRecord>>,
+    /// Ends the long polls, which would delay the exit.
+    pub(crate) stopping: tokio_util::sync::CancellationToken,
     /// Counts of the detection port, if it is open.
     pub(crate) detection: Option<Arc<detection::Statistics>>,
     /// With `--zk_store`.

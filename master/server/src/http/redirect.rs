@@ -18,7 +18,8 @@ pub(super) fn to(address: &str, path: &str, query: Option<&str>) -> HttpResponse
 const TERM: &str = "Mesoraft-Term";
 
 /// Of the same answer: the master that gives it, as `host:port ip:port`. The first is what redirects name when it leads, the second
-/// the address in its pid. Our agents and clients connect there in advance.
+/// the address in its pid. Our agents and clients connect there in advance. The word `digests` follows: it accepts a
+/// [`TaskDigest`](master_core::decide::TaskDigest).
 const MASTER: &str = "Mesoraft-Master";
 
 /// Of the request: the leader that the client has just lost, as `host:port`. Clients notice a death before followers have acted on it.
@@ -27,6 +28,11 @@ const LOST: &str = "mesoraft-lost";
 /// How long a follower waits for another leader before it names the lost one: longer than a takeover needs to begin.
 const LOST_PATIENCE: Duration = Duration::from_millis(100);
 
+/// Of the request: the term of the leader that the client follows. The response waits for the next leader (a long poll).
+const WATCH: &str = "mesoraft-watch";
+/// Shorter than the clients' timeout, after which they turn to another master.
+const WATCH_TIME: Duration = Duration::from_secs(1);
+
 /// `/redirect`: where the leader is, also when it is this replica.
 pub(super) async fn redirect(context: &Context, path: &str, request: &HttpRequest) -> HttpResponse {
     let mut leader = context.leader.subscribe();
@@ -34,6 +40,11 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         let is_other = |view: &LeaderView| !matches!(view, LeaderView::Elsewhere { address, .. } if address == lost);
         // Either way the answer is what is known then.
         drop(tokio::time::timeout(LOST_PATIENCE, leader.wait_for(is_other)).await);
+    }
+    if let Some(followed) = request.headers.get(WATCH).and_then(|term| term.parse::<u64>().ok()) {
+        let is_other = |view: &LeaderView| !matches!(view, LeaderView::Elsewhere { term, .. } if *term == followed);
+        let changed = tokio::time::timeout(WATCH_TIME, leader.wait_for(is_other));
+        Box::pin(context.stopping.run_until_cancelled(changed)).await;
     }
     let view = leader::known(&mut leader, context.config.follower_wait).await;
     let own = format!("{}:{}", context.hostname, context.pid.address.port());
@@ -46,5 +57,5 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
     };
     HttpResponse::redirect(format!("//{address}"))
         .header(TERM, term.to_string())
-        .header(MASTER, format!("{own} {}", context.pid.address))
+        .header(MASTER, format!("{own} {} digests", context.pid.address))
 }

@@ -465,7 +465,8 @@ impl Service for Edge {
                 None => Some(message),
             };
             let Some(message) = message else { return };
-            if !self.context.leader.peek().is_here() {
+            let is_here = self.context.leader.peek().is_here();
+            if !is_here && !Box::pin(leader::is_about_to_lead(&self.context)).await {
                 self.context.metrics.dropped_message();
                 return;
             }

@@ -44,7 +44,7 @@ impl Leadership {
             }
             CONDITION => self.agent_condition(message),
             "RegisterSlaveMessage" => self.decoded::<RegisterSlaveMessage>(message, Self::register),
-            "ReregisterSlaveMessage" => self.report(message),
+            "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE => self.report(message),
             "StatusUpdateMessage" => self.decoded::<StatusUpdateMessage>(message, Self::status_update),
             "ExitedExecutorMessage" => {
                 self.decoded::<ExitedExecutorMessage>(message, |this, from, it| this.exited_executor(from, &it));

@@ -24,6 +24,9 @@ use super::proposals::{Pending, unavailable};
 use super::stream::event;
 use super::subscribe::BEING_REPLACED;
 
+/// Looking through one agent's tasks costs about as much as visiting so many of a framework.
+const TASKS_PER_AGENT_LOOKUP: usize = 2;
+
 impl Leadership {
     /// First the effects, then the caller's answer: whoever hears `202` finds everything under way.
     ///
@@ -360,10 +363,21 @@ impl Leadership {
         let Some(message) = self.framework_update(framework_id) else {
             return;
         };
-        let tasks = self.registry.tasks_of_framework(framework_id);
-        let with_tasks: BTreeSet<&AgentId> = tasks.map(|task| &task.agent_id).collect();
+        // Right after a failover few agents are connected, and a walk over all tasks of a large framework would delay them.
+        let mut tasks = self.registry.tasks_of_framework(framework_id);
+        let some = tasks.by_ref().take(TASKS_PER_AGENT_LOOKUP * self.agents.iter().count());
+        let with_tasks: BTreeSet<&AgentId> = some.map(|task| &task.agent_id).collect();
+        let is_partial = tasks.next().is_some();
         for (agent_id, agent) in self.agents.iter() {
-            if with_tasks.contains(agent_id) || self.registry.has_executors(agent_id, framework_id) {
+            let has_task = || {
+                self.registry
+                    .tasks_of_agent(agent_id)
+                    .any(|task| task.framework_id == *framework_id)
+            };
+            if with_tasks.contains(agent_id)
+                || (is_partial && has_task())
+                || self.registry.has_executors(agent_id, framework_id)
+            {
                 self.send_to_pid(agent.pid(), &message);
             }
         }

@@ -23,7 +23,7 @@ use super::timers::Timer;
 pub(super) const LONG_LINE: usize = 1_000;
 
 /// While they do, one of so many is offered at once.
-const OFFERED_ONE_OF: usize = 8;
+const OFFERED_ONE_OF: usize = 32;
 
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
@@ -40,7 +40,8 @@ impl Leadership {
     /// Agents that wait to be taken back come before offers: until then their tasks cannot be killed, nor report.
     fn agents_wait(&self, now: Instant) -> bool {
         let lately = now - self.context.config.allocation_interval;
-        self.context.mailbox.messages_waiting() >= LONG_LINE && self.roll_call.agents_keep_coming(lately)
+        let is_queued = self.context.mailbox.messages_waiting() >= LONG_LINE;
+        (is_queued || self.roll_call.is_in_burst(now)) && self.roll_call.agents_keep_coming(lately)
     }
 
     /// Offers what the last inputs made available.

@@ -24,6 +24,9 @@ use crate::state_machine::{self, ProposalId};
 /// How often waiting callers are looked at; their deadline is coarser than a failover takes.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Confirmations that share a round while a fleet reregisters.
+const READS_PER_BURST_ROUND: usize = 192;
+
 /// What to do when the command has been applied, or will not be.
 #[derive(Debug)]
 pub(crate) enum Pending {
@@ -190,6 +193,13 @@ impl Leadership {
 
     /// Asks once for all that were to be confirmed in this turn of the actor: a failover brings them by the thousand.
     pub(super) fn ask_for_confirmation(&mut self) {
+        // The next turn follows at once, and a round costs as much as ten reregistrations.
+        if self.proposals.unasked() < READS_PER_BURST_ROUND
+            && self.context.mailbox.messages_waiting() >= READS_PER_BURST_ROUND
+            && self.roll_call.is_in_burst(tokio::time::Instant::now())
+        {
+            return;
+        }
         let reads = self.proposals.take_unasked();
         if reads.is_empty() {
             return;

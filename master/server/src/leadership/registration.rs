@@ -6,6 +6,7 @@
 
 use libprocess::{Message, Upid};
 use master_core::command::{AdmitAgent, KillTask};
+use master_core::decide::TaskDigest;
 use master_core::ids::AgentId;
 use master_core::registry::uuid_bytes;
 use master_core::{CommandKind, decide, validate};
@@ -113,7 +114,7 @@ impl Leadership {
             let read =
                 |this: &Self| decide::Report::read_limited(&this.registry, &message.body, |id| this.has_lost(id));
             self.read_with(message, read, |this, from, report| {
-                this.reregister(from, report, digest)
+                this.reregister(from, report, message, digest)
             });
         }
     }
@@ -123,7 +124,7 @@ impl Leadership {
         self.agents.get(agent_id).is_some_and(|agent| !agent.is_connected())
     }
 
-    fn reregister(&mut self, from: &Upid, mut report: decide::Report, digest: u64) {
+    fn reregister(&mut self, from: &Upid, mut report: decide::Report, sent: &Message, digest: u64) {
         let (pid, message) = (from.to_string(), &mut report.message);
         let is_known = message
             .slave
@@ -148,6 +149,10 @@ impl Leadership {
         if !self.may_come_from(&agent_id, &message.slave.hostname, from) {
             return;
         }
+        if sent.name == TaskDigest::MESSAGE && !self.resolve_digest(&agent_id, from, &mut report, &sent.body) {
+            return;
+        }
+        let message = &mut report.message;
         self.forget_former(message);
         let kills = self.kills_of_revived_tasks(&agent_id, message);
         let version = uuid_bytes(message.resource_version_uuid.as_ref().map(|uuid| &*uuid.value));
@@ -185,6 +190,24 @@ impl Leadership {
             tracing::warn!(%from, task_id = %kill.task_id, "killing a task that runs although it was declared terminal");
             self.propose(kill.into(), Pending::Nobody);
         }
+    }
+
+    /// Completes the report from the registry, or else asks the agent for the full one and returns false.
+    fn resolve_digest(&self, agent_id: &AgentId, from: &Upid, report: &mut decide::Report, body: &[u8]) -> bool {
+        if report.resolve_digest(&self.registry, body, self.has_lost(agent_id)) {
+            self.context.metrics.event(Event::DigestMatched);
+            return true;
+        }
+        self.context.metrics.event(Event::DigestRejected);
+        let (links, actor) = (&self.context.links, self.names.known_to(from));
+        links.send_with_token(
+            actor,
+            from,
+            TaskDigest::MISMATCH,
+            bytes::Bytes::new(),
+            self.token_of(from),
+        );
+        false
     }
 
     /// Kills of the reported tasks whose frameworks were promised that they do not run: a report can be older than a launch that

@@ -30,7 +30,8 @@ const STRAY: [&str; 4] = [
 ];
 
 /// What else only agents send.
-const OF_AGENTS: [&str; 6] = [
+const OF_AGENTS: [&str; 7] = [
+    master_core::decide::TaskDigest::MESSAGE,
     "RegisterSlaveMessage",
     "ReregisterSlaveMessage",
     "UnregisterSlaveMessage",

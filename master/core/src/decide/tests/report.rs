@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::*;
-use crate::decide::Report;
+use crate::decide::{Report, TaskDigest};
 use crate::validate;
 
 /// Tasks with and without executor that run, one whose launch is unconfirmed, and one that has ended.
@@ -88,5 +88,35 @@ fn a_report_that_is_cut_off_or_has_a_task_without_its_fields_is_refused() {
     let body = whole.encode_to_vec();
     for broken in [&body[..body.len() - 1], &[&body[..], b"\x1a\x00"].concat()] {
         assert!(Report::read(&fixture.registry, broken, |_| false).is_err());
+    }
+}
+
+#[test]
+fn a_digest_matches_only_if_the_omitted_tasks_are_no_news() {
+    let (fixture, whole) = busy_cluster();
+    let framework = &whole.tasks[0].framework_id.value;
+    // Each of the five tasks is listed, in the digest, or unknown to the agent. The first three run.
+    for mix in 0..3_usize.pow(5) {
+        let place = |task: usize| mix / 3_usize.pow(task as u32) % 3;
+        let with = |places: &[usize]| ReregisterSlaveMessage {
+            tasks: (0..5)
+                .filter(|at| places.contains(&place(*at)))
+                .map(|at| whole.tasks[at].clone())
+                .collect(),
+            ..whole.clone()
+        };
+        let (mut body, mut digest) = (with(&[0]).encode_to_vec(), TaskDigest::default());
+        for task in with(&[1]).tasks.iter().rev() {
+            digest.add(framework, &task.task_id.value);
+        }
+        let has_digest = digest.seal(&mut body) == TaskDigest::MESSAGE;
+        let matches = has_digest && (0..3).all(|at| place(at) != 2) && (3..5).all(|at| place(at) != 1);
+        let mut report = Report::read_limited(&fixture.registry, &body, |_| false).unwrap();
+        assert!(!report.resolve_digest(&fixture.registry, &body, true), "{mix}");
+        assert_eq!(report.resolve_digest(&fixture.registry, &body, false), matches, "{mix}");
+        if matches {
+            let decision = report.decide(&fixture.registry, PID, OTHER_MASTER, false);
+            assert_eq!(decision, decide(&fixture, &with(&[0, 1]), OTHER_MASTER), "{mix}");
+        }
     }
 }

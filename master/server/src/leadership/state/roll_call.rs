@@ -1,6 +1,6 @@
 //! Who has come back to this leadership, and when that is written into the history of leaderships.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use master_core::Registry;
@@ -15,6 +15,10 @@ const REPORT_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a report is repeated that has not been committed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(10);
 
+/// Agents reregister in a burst while so many have come within this time.
+const BURST_AGENTS: usize = 256;
+const BURST_TIME: Duration = Duration::from_millis(500);
+
 /// The count of one leadership.
 #[derive(Debug)]
 pub(crate) struct RollCall {
@@ -25,6 +29,8 @@ pub(crate) struct RollCall {
     reported: Option<(Instant, Recovery)>,
     /// Agents whose offers wait until the others have been taken back.
     unoffered: BTreeSet<AgentId>,
+    /// When the latest agents came.
+    arrivals: VecDeque<Instant>,
 }
 
 impl RollCall {
@@ -46,6 +52,7 @@ impl RollCall {
             missing_frameworks: registry.frameworks().map(|it| it.id.clone()).collect(),
             reported: None,
             unoffered: BTreeSet::new(),
+            arrivals: VecDeque::new(),
         }
     }
 
@@ -59,6 +66,15 @@ impl RollCall {
     /// An agent that a former leadership admitted is here for the first time.
     pub(crate) fn agent_back(&mut self) {
         count(&mut self.recovery.agents, self.started);
+        self.arrivals.truncate(BURST_AGENTS - 1);
+        self.arrivals.push_front(Instant::now());
+    }
+
+    /// The queue in this process can be short while most of the fleet waits in socket buffers.
+    pub(crate) fn is_in_burst(&self, now: Instant) -> bool {
+        self.arrivals
+            .get(BURST_AGENTS - 1)
+            .is_some_and(|at| now < *at + BURST_TIME)
     }
 
     /// When the latest of them came.
