@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod access;
+mod backup_flags;
 mod commands;
 mod credential;
 mod duration;

@@ -1,7 +1,6 @@
 //! `mesoraft master`: one master replica. Its flags are the fields of [`master_server::Config`].
 
 mod authentication;
-mod backups;
 mod encryption;
 mod leader_detection;
 mod policy;
@@ -24,7 +23,6 @@ use seams::{Peek, Seams};
 use tracing::info;
 
 use self::authentication::AuthenticationFlags;
-use self::backups::BackupFlags;
 use self::encryption::EncryptionFlags;
 use self::leader_detection::DetectionFlags;
 use self::policy::{HistoryFlags, OfferFlags};
@@ -32,6 +30,7 @@ use self::raft::RaftFlags;
 use self::relay::RelayFlags;
 use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
+use crate::backup_flags::BackupFlags;
 use crate::duration::MesosDuration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};

@@ -18,8 +18,8 @@ use tls::Settings;
 use tls::pki::Authority;
 use user_file::Kind;
 
+use crate::backup_flags::BackupFlags;
 use crate::commands::{has_port, run_member};
-use crate::duration::MesosDuration;
 use crate::hangup::Hangups;
 use crate::logging::LogFlags;
 use crate::shutdown::StopSignals;
@@ -97,29 +97,6 @@ pub(super) struct ManagerFlags {
     )]
     executor: String,
 
-    /// Directory to which the active manager writes verified backups of all clusters, preferably on a file system that
-    /// all managers share [default: disabled]
-    #[arg(long = "backup_dir", env = "MESOS_BACKUP_DIR", value_name = "DIR")]
-    backup_dir: Option<PathBuf>,
-
-    /// Time between two backups of a cluster
-    #[arg(
-        long = "backup_interval",
-        env = "MESOS_BACKUP_INTERVAL",
-        value_name = "DURATION",
-        default_value = "1hrs"
-    )]
-    backup_interval: MesosDuration,
-
-    /// Number of backups that are kept of each cluster
-    #[arg(
-        long = "backups_kept",
-        env = "MESOS_BACKUPS_KEPT",
-        value_name = "N",
-        default_value_t = 24
-    )]
-    backups_kept: usize,
-
     #[command(flatten)]
     tls: ServerTlsFlags,
 
@@ -131,6 +108,9 @@ pub(super) struct ManagerFlags {
     /// control planes' agents, and must be the same on all managers
     #[arg(long = "framework_tls_dir", env = "MESOS_FRAMEWORK_TLS_DIR", value_name = "DIR", help_heading = HEADING)]
     framework_tls_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    backups: BackupFlags,
 
     #[command(flatten)]
     log: LogFlags,
@@ -278,8 +258,10 @@ pub(super) fn main(flags: ManagerFlags) -> Result<ExitCode> {
         let verifies_clients = tls
             .as_ref()
             .is_some_and(|tls| tls.require_client_cert && !tls.support_downgrade);
-        let schedule = |directory| BackupSchedule::new(directory, flags.backup_interval.0, flags.backups_kept);
-        let backups = flags.backup_dir.clone().map(schedule).transpose()?;
+        let backups = flags.backups.settings();
+        let backups = backups
+            .map(|it| BackupSchedule::new(it.directory, it.interval, it.kept))
+            .transpose()?;
         Ok(serve(flags.config(tls)?, verifies_clients, backups))
     })
 }

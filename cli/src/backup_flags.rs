@@ -1,4 +1,4 @@
-//! The flags of scheduled backups.
+//! The flags of scheduled backups, of a master and of the Kubernetes manager.
 
 use std::path::PathBuf;
 
@@ -8,8 +8,8 @@ use crate::duration::MesosDuration;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Backups")]
-pub(super) struct BackupFlags {
-    /// Directory to which this master writes verified snapshots, preferably on another disk [default: disabled]
+pub(crate) struct BackupFlags {
+    /// Directory for verified backups, preferably on another disk; Kubernetes managers should share it [default: disabled]
     #[arg(long = "backup_dir", env = "MESOS_BACKUP_DIR", value_name = "DIR")]
     backup_dir: Option<PathBuf>,
 
@@ -22,7 +22,7 @@ pub(super) struct BackupFlags {
     )]
     backup_interval: MesosDuration,
 
-    /// Number of its backups that this master keeps
+    /// Number of backups that are kept of this master, or of each Kubernetes cluster
     #[arg(
         long = "backups_kept",
         env = "MESOS_BACKUPS_KEPT",
@@ -33,7 +33,7 @@ pub(super) struct BackupFlags {
 }
 
 impl BackupFlags {
-    pub(super) fn settings(&self) -> Option<BackupSettings> {
+    pub(crate) fn settings(&self) -> Option<BackupSettings> {
         let mut settings = BackupSettings::new(self.backup_dir.clone()?);
         (settings.interval, settings.kept) = (self.backup_interval.0, self.backups_kept);
         Some(settings)
