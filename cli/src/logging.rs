@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Directive;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
@@ -139,8 +140,15 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
     let text = std::env::var(FILTER_VARIABLE).unwrap_or_else(|_| flags.logging_level.directive().to_owned());
     let filter = EnvFilter::try_new(&text)
         .map_err(|error| anyhow::anyhow!("{FILTER_VARIABLE}='{text}' is not a valid log filter: {error}"))?;
+    // In text, the master's spans would only repeat the fields of each line.
+    let spans: Directive = match flags.log_format {
+        Format::Text => "spans=off",
+        Format::Json => "spans=error",
+    }
+    .parse()?;
+    let with_spans = move |filter: EnvFilter| filter.add_directive(spans.clone());
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(with_spans(filter))
         // It would report a failed write, as on a full disk, with `eprintln!`, which then panics.
         .log_internal_errors(false)
         .with_writer(OneLine(stderr::Stderr::default().and(&RECENT)));
@@ -149,13 +157,13 @@ pub(crate) fn start(flags: &LogFlags) -> anyhow::Result<()> {
         Format::Text => {
             let builder = builder.with_ansi(false).with_filter_reloading();
             let handle = builder.reload_handle();
-            let refilter = move |filter| drop(handle.reload(filter));
+            let refilter = move |filter| drop(handle.reload(with_spans(filter)));
             (builder.try_init(), Box::new(refilter))
         }
         Format::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
-            let refilter = move |filter| drop(handle.reload(filter));
+            let refilter = move |filter| drop(handle.reload(with_spans(filter)));
             (builder.try_init(), Box::new(refilter))
         }
     };

@@ -200,6 +200,10 @@ impl Actor {
         self.unanswered = Recurring::default();
         self.is_registered = true;
         self.book.registered(id);
+        // A busy leader pings late.
+        if !self.condition().is_empty() {
+            self.send_condition();
+        }
         Ok(())
     }
 

@@ -271,6 +271,7 @@ fn handle(state: &mut State, input: Input) {
         }
         return;
     };
+    let _span = leadership.enter();
     match input {
         Input::Scheduler(call) => leadership.scheduler_call(call),
         Input::Message(message, token) => leadership.receive(&message, token),

@@ -30,6 +30,7 @@ mod reregistration;
 mod reservations;
 mod scheduler_api;
 mod snapshot;
+mod spans;
 mod stalled_log;
 mod stalls;
 mod stuck;

@@ -211,6 +211,8 @@ impl Leadership {
         if !self.agents.contains(&agent_id) || !self.is_from_agent(&agent_id, from) {
             return;
         }
+        // It follows the response to a registration, and may come long before the first pong.
+        self.agents.forget_report(&agent_id);
         if let Some(report) = message
             .resource_providers
             .take_if(|_| self.registry.has(RESOURCE_PROVIDERS))

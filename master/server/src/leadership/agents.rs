@@ -22,6 +22,11 @@ use crate::metrics::Event;
 impl Leadership {
     /// The agent is registered, again or for the first time: links to it, offers its resources, starts to ping it.
     pub(super) fn agent_connected(&mut self, agent_id: &AgentId, pid: &Upid) {
+        self.connect_agent(agent_id, pid, Instant::now());
+    }
+
+    /// The same with the time of the first ping.
+    pub(super) fn connect_agent(&mut self, agent_id: &AgentId, pid: &Upid, first_ping: Instant) {
         let link = self.context.links.link(pid.address);
         let registered_at = self.context.seams.clock.now_micros();
         let connected = self.agents.connect(agent_id, pid, link, registered_at);
@@ -40,7 +45,7 @@ impl Leadership {
         self.offer_if_used(agent_id);
         self.note_unavailability(agent_id);
         self.timers
-            .at(Instant::now(), Timer::Ping(agent_id.clone(), connected.registration));
+            .at(first_ping, Timer::Ping(agent_id.clone(), connected.registration));
     }
 
     /// Where the agent is, if the link stands over which it has got all that was sent since it registered.

@@ -57,6 +57,7 @@ mod scenario;
 mod senders;
 pub(crate) mod settings;
 pub(crate) mod soft_state;
+mod spans;
 pub(crate) mod starvation;
 mod state;
 pub(crate) mod stream;
@@ -117,6 +118,7 @@ use timers::{Timer, Timers};
 pub(crate) struct Leadership {
     context: Arc<Context>,
     tenure: Tenure,
+    span: tracing::Span,
     /// State after the last batch seen.
     registry: Registry,
     /// Index of the last entry in `registry`.
@@ -192,6 +194,7 @@ impl Leadership {
             timers: Timers::default(),
             #[cfg(test)]
             proposed: Vec::new(),
+            span: spans::leadership(term),
             tenure,
             registry,
             context,
@@ -221,13 +224,23 @@ impl Leadership {
         self.tenure.term()
     }
 
+    /// Marks what is logged until the result is dropped.
+    pub(crate) fn enter(&self) -> tracing::span::EnteredSpan {
+        self.span.clone().entered()
+    }
+
     /// When [`Leadership::run_timers`] wants to be called next.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.timers.next_deadline()
+        self.timers
+            .next_deadline()
+            .into_iter()
+            .chain(self.roll_call.offers_due())
+            .min()
     }
 
     /// Does everything that is due.
     pub(crate) fn run_timers(&mut self, now: Instant) {
+        let _span = self.enter();
         while let Some(due) = self.timers.next_deadline()
             && let Some(timer) = self.timers.pop_due(now)
         {
@@ -306,6 +319,7 @@ impl Leadership {
 
     /// Takes in what was committed and applied, in log order, and performs its effects.
     pub(crate) fn batch(&mut self, batch: Batch) {
+        let _span = self.enter();
         self.led_at(self.led_when_committing(&batch));
         self.measure_batch(&batch);
         let before = std::mem::replace(&mut self.registry, batch.registry);
@@ -327,6 +341,7 @@ impl Leadership {
 
     /// A proposal that will not come back in a batch, or a confirmed read.
     pub(crate) fn completion(&mut self, completion: Completion) {
+        let _span = self.enter();
         match completion {
             Completion::Failed(id, error) => {
                 if matches!(error, ProposeError::NotLeader { .. }) {
@@ -361,6 +376,7 @@ impl Leadership {
 
     /// The outbound connection to `exited.address` broke.
     pub(crate) fn exited(&mut self, exited: &Exited) {
+        let _span = self.enter();
         // A new link means that the peer has come back, and proved itself again.
         if !self.context.links.is_linked(exited.address) {
             self.sessions.forget_proofs(exited.address);
@@ -371,6 +387,7 @@ impl Leadership {
 
     /// Called once after each turn of the actor, so that bursts coalesce.
     pub(crate) fn end_turn(&mut self) {
+        let _span = self.enter();
         self.ask_for_confirmation();
         self.allocate_requested();
     }

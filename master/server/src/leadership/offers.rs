@@ -28,7 +28,7 @@ const OFFERED_ONE_OF: usize = 32;
 impl Leadership {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
         // This run offers again what was declined.
-        if !self.agents_wait(due) {
+        if !self.agents_wait(due) && !self.roll_call.has_unoffered() {
             self.allocate(None, due);
         }
         self.make_inverse_offers(now);
@@ -49,9 +49,12 @@ impl Leadership {
         self.recount_agents();
         self.reoffer_freed();
         self.offer_declined();
-        if self.roll_call.has_unoffered() && !self.agents_wait(Instant::now()) {
-            let agents = self.roll_call.take_unoffered();
-            self.allocate(Some(&agents), Instant::now());
+        if self.roll_call.offers_due().is_some_and(|due| due <= Instant::now()) {
+            if !self.agents_wait(Instant::now()) {
+                let agents = self.roll_call.take_unoffered();
+                self.allocate(Some(&agents), Instant::now());
+            }
+            self.roll_call.pause_offers();
         }
         let Some(due) = self.note_requested_runs() else { return };
         match self.allocator.take_requested() {

@@ -36,6 +36,8 @@ pub(crate) struct Reregistering {
     pub(super) keeps_resources: bool,
     /// Of the report.
     digest: u64,
+    /// It sent a [`TaskDigest`]. Such an agent reports its condition without a ping.
+    is_short: bool,
 }
 
 impl Leadership {
@@ -47,6 +49,7 @@ impl Leadership {
     }
 
     pub(super) fn register(&mut self, from: &Upid, message: RegisterSlaveMessage) {
+        let _span = super::spans::registration(from, None);
         let pid = from.to_string();
         if self.agents.is_registering(from) {
             return;
@@ -91,6 +94,7 @@ impl Leadership {
 
     /// The agent is in the registry, and does not know it yet.
     pub(super) fn admitted(&mut self, agent_id: &AgentId, pid: &Upid) {
+        let _span = super::spans::registration(pid, Some(agent_id));
         self.agents.end_registration(pid);
         tracing::info!(%agent_id, %pid, "agent registered");
         self.context.metrics.event(Event::AgentRegistered);
@@ -126,30 +130,25 @@ impl Leadership {
 
     fn reregister(&mut self, from: &Upid, mut report: decide::Report, sent: &Message, digest: u64) {
         let (pid, message) = (from.to_string(), &mut report.message);
-        let is_known = message
-            .slave
-            .id
+        let agent_id = message.slave.id.as_ref().map(AgentId::from);
+        let _span = super::spans::registration(from, agent_id.as_ref());
+        // Shared with the registry, it is compared by its address.
+        let known_id = agent_id
             .as_ref()
-            .is_some_and(|id| self.registry.agent(&id.into()).is_some());
-        if !self.may_register(from, &message.slave, is_known) {
+            .and_then(|id| Some(self.registry.agent(id)?.id.clone()));
+        if !self.may_register(from, &message.slave, known_id.is_some()) {
             return;
         }
         if let Err(problem) = validate::reregister_agent(message) {
             tracing::warn!(%from, problem, "dropping the reregistration of an agent");
             return;
         }
-        let Some(agent_id) = message.slave.id.as_ref().map(AgentId::from) else {
-            return;
-        };
-        // Shared with the registry, it is compared by its address.
-        let agent_id = self
-            .registry
-            .agent(&agent_id)
-            .map_or(agent_id.clone(), |agent| agent.id.clone());
+        let Some(agent_id) = known_id.or(agent_id) else { return };
         if !self.may_come_from(&agent_id, &message.slave.hostname, from) {
             return;
         }
-        if sent.name == TaskDigest::MESSAGE && !self.resolve_digest(&agent_id, from, &mut report, &sent.body) {
+        let is_short = sent.name == TaskDigest::MESSAGE;
+        if is_short && !self.resolve_digest(&agent_id, from, &mut report, &sent.body) {
             return;
         }
         let message = &mut report.message;
@@ -176,6 +175,7 @@ impl Leadership {
             pid: from.clone(),
             decision,
             digest,
+            is_short,
         });
         if is_continuous {
             self.agents.begin_repeated_registration(from);
@@ -243,7 +243,9 @@ impl Leadership {
             is_recovered,
             keeps_resources,
             digest,
+            is_short,
         } = reregistering;
+        let _span = super::spans::registration(&pid, Some(&agent_id));
         let is_connected = self.connected_at(&agent_id) == Some(&pid);
         decision.bring_up_to_date(&self.registry, &agent_id);
         if self.is_apache(&agent_id) {
@@ -261,7 +263,11 @@ impl Leadership {
             // Requested, or repeated because the answer took long: what it is offered and how it is pinged stay as they are.
             self.agents.pong(&pid);
         } else {
-            self.agent_connected(&agent_id, &pid);
+            // Pings and pongs would be a third of the messages of a burst.
+            let now = Instant::now();
+            let can_wait = is_short && self.roll_call.is_in_burst(now);
+            let later = now + self.context.config.agent_ping_timeout / 2;
+            self.connect_agent(&agent_id, &pid, if can_wait { later } else { now });
             self.agents.answer_report(&agent_id, digest);
         }
         if !was_here {

@@ -238,6 +238,13 @@ impl Agents {
         }
     }
 
+    /// The agent has got that answer, so its next report is a new one.
+    pub(crate) fn forget_report(&mut self, agent_id: &AgentId) {
+        if let Some(agent) = self.by_id.get_mut(agent_id) {
+            agent.answered_report = None;
+        }
+    }
+
     /// Whether this report has crossed the answer to its twin: it has come before the pong to the ping behind that answer.
     pub(crate) fn has_crossed_answer(&self, pid: &Upid, digest: u64) -> bool {
         let agent = self.at(pid).and_then(|id| self.get(id));

@@ -19,6 +19,10 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(10);
 const BURST_AGENTS: usize = 256;
 const BURST_TIME: Duration = Duration::from_millis(500);
 
+/// Deferred offers are made in steps, with a pause for other inputs. Those of a whole fleet would block the actor for seconds.
+const OFFERS_PER_STEP: usize = 512;
+const OFFER_PAUSE: Duration = Duration::from_millis(5);
+
 /// The count of one leadership.
 #[derive(Debug)]
 pub(crate) struct RollCall {
@@ -29,6 +33,7 @@ pub(crate) struct RollCall {
     reported: Option<(Instant, Recovery)>,
     /// Agents whose offers wait until the others have been taken back.
     unoffered: BTreeSet<AgentId>,
+    next_offers: Instant,
     /// When the latest agents came.
     arrivals: VecDeque<Instant>,
 }
@@ -52,6 +57,7 @@ impl RollCall {
             missing_frameworks: registry.frameworks().map(|it| it.id.clone()).collect(),
             reported: None,
             unoffered: BTreeSet::new(),
+            next_offers: Instant::now(),
             arrivals: VecDeque::new(),
         }
     }
@@ -96,8 +102,20 @@ impl RollCall {
         !self.unoffered.is_empty()
     }
 
+    /// When the next deferred offers are considered, if there are any.
+    pub(crate) fn offers_due(&self) -> Option<Instant> {
+        self.has_unoffered().then_some(self.next_offers)
+    }
+
+    pub(crate) fn pause_offers(&mut self) {
+        self.next_offers = Instant::now() + OFFER_PAUSE;
+    }
+
+    /// The agents of the next step.
     pub(crate) fn take_unoffered(&mut self) -> BTreeSet<AgentId> {
-        std::mem::take(&mut self.unoffered)
+        std::iter::from_fn(|| self.unoffered.pop_first())
+            .take(OFFERS_PER_STEP)
+            .collect()
     }
 
     /// What to propose now, if the history lags behind.
