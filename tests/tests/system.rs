@@ -17,6 +17,7 @@ mod kubernetes_tools;
 mod kubernetes_under_fire;
 mod leader_lost;
 mod mesos_go;
+mod prometheus;
 mod quorum;
 mod relays;
 mod secrets;

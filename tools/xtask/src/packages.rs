@@ -183,6 +183,13 @@ pub(crate) const ETCD: &[Need] = &[Need {
     present: || has("etcd") || Path::new("/usr/bin/etcd").exists(),
 }];
 
+/// Runs the dashboard's queries.
+pub(crate) const PROMETHEUS: &[Need] = &[Need {
+    what: "Prometheus",
+    packages: &["prometheus"],
+    present: || has("prometheus"),
+}];
+
 /// ZooKeeper's own command-line client. The package `zookeeperd` would start a server, this one does not.
 pub(crate) const ZOOKEEPER_CLIENT: &[Need] = &[Need {
     what: "ZooKeeper's command-line client",

@@ -23,6 +23,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
     (packages::PACKAGING, &["install::"]),
     (packages::SERVERS, &["install::"]),
     (packages::BROWSER, &["web_ui::"]),
+    (packages::PROMETHEUS, &["prometheus::"]),
 ];
 
 /// Each with the variable that tells the tests where it is.

@@ -75,6 +75,7 @@ impl Tree {
             "ARCHITECTURE.md",
             "CONTRIBUTING.md",
             "CHANGELOG.md",
+            "SECURITY.md",
             "docs",
         ]
         .map(|name| shell::root().join(name));
