@@ -38,6 +38,12 @@ impl Meter {
     pub fn per(&self, operations: u64) -> Result<String> {
         Ok(per(self.spent()?, operations))
     }
+
+    /// The resident memory of the largest of them.
+    pub fn largest_resident_bytes(&self) -> u64 {
+        let resident = |(process, _): &(u32, Duration)| crate::machine::resident_bytes_of(&process.to_string());
+        self.0.iter().map(resident).max().unwrap_or(0)
+    }
 }
 
 /// A time divided among so many operations, with its unit.

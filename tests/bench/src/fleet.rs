@@ -14,6 +14,7 @@ use master_core::resources::Resources;
 use seams::Seams;
 use tokio::runtime::Runtime;
 
+use crate::failover::tasks::Board;
 use crate::{masters, secured};
 
 /// Resources of a hollow agent.
@@ -63,6 +64,13 @@ impl FilledCluster {
             }
             Ok((since.elapsed() > CALM).then_some(()))
         })
+    }
+
+    /// Starts a framework that launches a task after each failover. On the fleet's runtime it would queue behind the agents.
+    pub fn probe_launches(&self, runtime: &Runtime) -> Result<Board> {
+        let board = Board::start(runtime, secured::masters(&self.cluster)?, 1);
+        wait_for("the probing framework's task runs", || board.long_running() == 1)?;
+        Ok(board)
     }
 
     /// The id of one of the frameworks.

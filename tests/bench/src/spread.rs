@@ -69,6 +69,11 @@ impl Spread {
         self.0.max() as f64 / 1000.0
     }
 
+    /// `p50 / max` in milliseconds.
+    pub fn median_and_max(&self) -> String {
+        format!("{} / {}", show(self.percentile(50.0)), show(self.max()))
+    }
+
     /// `p50 / p99` in milliseconds.
     pub fn short(&self) -> String {
         if self.count() == 0 {

@@ -1,4 +1,4 @@
-//! Tables on the terminal that are Markdown too, so that they can be copied into `docs/benchmarks.md`.
+//! Tables on the terminal that are Markdown too, so that `cargo xtask bench --publish` can put them into `docs/benchmarks.md`.
 
 /// Rows of text under column names.
 #[derive(Debug)]

@@ -1,14 +1,17 @@
 //! `bench`: runs the benchmarks with release binaries. A benchmark is a program that prints its own tables; adding one
 //! means adding a line to [`BENCHES`]. Its tables of goals are gathered and shown together at the end.
 
-mod goals;
+mod against;
+mod publish;
+mod tables;
 
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
-use self::goals::Goals;
+use self::tables::{Table, Tables};
 use crate::{clients, kube, packages, shell};
 
 /// Runs everything small and short: says whether the benchmarks work, not how fast the product is.
@@ -45,6 +48,16 @@ const BENCHES: &[Bench] = &[
         prepare: || Ok(()),
         without: None,
         quick: &["--trials=3"],
+    },
+    Bench {
+        name: "idle",
+        package: "bench",
+        program: "bench-idle",
+        what: "CPU time and memory of three empty masters, beside etcd",
+        needs: packages::ETCD,
+        prepare: || Ok(()),
+        without: None,
+        quick: &["--seconds=3"],
     },
     Bench {
         name: "conditions",
@@ -211,39 +224,74 @@ const BENCHES: &[Bench] = &[
     },
 ];
 
-/// Runs the benchmark named by the first argument with the rest as its arguments, or all of them. All of them run even
-/// when one fails; the goals of all stand in one table at the end.
+/// Runs the benchmark named by the first argument with the rest as its arguments, or all of them. `--against PROGRAM` and
+/// `--publish` may precede the name.
 pub(crate) fn bench(arguments: &[String]) -> Result<bool> {
-    let quick = arguments.iter().any(|argument| argument == QUICK);
-    let mut rest = arguments.iter().filter(|argument| *argument != QUICK);
-    let chosen: Vec<&Bench> = match rest.next() {
-        Some(name) => vec![find(name)?],
-        None => BENCHES.iter().collect(),
+    let mut words = Vec::from_iter(
+        arguments
+            .iter()
+            .flat_map(|argument| match argument.strip_prefix("--against=") {
+                Some(program) => vec!["--against", program],
+                None => vec![argument.as_str()],
+            }),
+    );
+    let mut take = |flag| words.extract_if(.., |word| *word == flag).count() > 0;
+    let (quick, publishes) = (take(QUICK), take("--publish"));
+    ensure!(!(quick && publishes), "the figures of a quick run cannot be published");
+    let run_line = |line: &str, binary: Option<&Path>| {
+        let (words, mut tables) = (Vec::from_iter(line.split(' ')), Tables::default());
+        run(find(words[0])?, quick, &words[1..], binary, &mut tables).map(|()| tables)
     };
-    let further: Vec<&str> = rest.map(String::as_str).collect();
+    match &words[..] {
+        ["--against", rest @ ..] => {
+            let (program, name) = rest
+                .split_first()
+                .context("--against needs the binary of another release")?;
+            ensure!(!quick, "--against has no quick form; name one benchmark instead");
+            ensure!(
+                !publishes || name.is_empty(),
+                "only the whole comparison can be published"
+            );
+            let program = Path::new(program)
+                .canonicalize()
+                .with_context(|| format!("cannot find {program}"))?;
+            let table = against::compare(&program, &name.join(" "), run_line)?.markdown();
+            let output = format!("\nheadline figures\n\n{table}");
+            println!("{output}");
+            Ok(!publishes || publish::publish(|line| line.starts_with("--against"), |_| Ok(Tables::of(&output)))?)
+        }
+        _ if publishes => {
+            let is_chosen = |line: &str| line.starts_with(&words.join(" ")) && !line.starts_with("--against");
+            publish::publish(is_chosen, |line| run_line(line, None))
+        }
+        [name, further @ ..] => Ok(run_all(std::slice::from_ref(find(name)?), quick, further)),
+        [] => Ok(run_all(BENCHES, quick, &[])),
+    }
+}
+
+/// All run even when one fails; their goals stand in one table at the end.
+fn run_all(chosen: &[Bench], quick: bool, arguments: &[&str]) -> bool {
     let begin = Instant::now();
-    let mut goals = Goals::default();
+    let mut goals = Table::new(&["benchmark", "goal", "figure", "limit", "verdict"]);
     let mut failed = Vec::new();
     for bench in chosen {
-        goals.begin(bench.name);
-        match run(bench, quick, &further, &mut goals) {
-            Ok(true) => {}
-            Ok(false) => failed.push(bench.name),
-            Err(error) => {
-                eprintln!("{}: {error:#}", bench.name);
-                failed.push(bench.name);
-            }
+        let mut tables = Tables::default();
+        if let Err(error) = run(bench, quick, arguments, None, &mut tables) {
+            eprintln!("{}: {error:#}", bench.name);
+            failed.push(bench.name);
         }
+        let row = |cells| [bench.name].into_iter().chain(cells).map(str::to_owned).collect();
+        goals.rows.extend(tables.goals().map(row));
     }
     let minutes = begin.elapsed().div_duration_f64(Duration::from_secs(60));
-    println!("\nall goals, after {minutes:.1} minutes\n\n{}", goals.table());
+    println!("\nall goals, after {minutes:.1} minutes\n\n{}", goals.markdown());
     if quick {
         println!("a quick run: it shows that the benchmarks work, its figures mean little");
     }
     if !failed.is_empty() {
         println!("could not measure: {}", failed.join(", "));
     }
-    Ok(failed.is_empty())
+    failed.is_empty()
 }
 
 fn find(name: &str) -> Result<&'static Bench> {
@@ -256,7 +304,8 @@ fn find(name: &str) -> Result<&'static Bench> {
     })
 }
 
-fn run(bench: &Bench, quick: bool, arguments: &[&str], goals: &mut Goals) -> Result<bool> {
+/// Measures `binary`, or else this build.
+fn run(bench: &Bench, quick: bool, arguments: &[&str], binary: Option<&Path>, tables: &mut Tables) -> Result<()> {
     println!("\n{}: {}", bench.name, bench.what);
     let mut all: Vec<&str> = Vec::new();
     if quick {
@@ -279,9 +328,14 @@ fn run(bench: &Bench, quick: bool, arguments: &[&str], goals: &mut Goals) -> Res
     let mut build = shell::cargo(["build", "--release", "--package=mesoraft", "--bin=mesoraft"]);
     shell::must(build.args(["--package", bench.package, "--bin", bench.program]))?;
     let mut command = Command::new(shell::target().join("release").join(bench.program));
-    command
-        .args(all)
-        .current_dir(shell::root())
-        .env("MESORAFT_BIN", shell::target().join("release/mesoraft"));
-    shell::watched(&mut command, |line| goals.see(line))
+    command.args(all).current_dir(shell::root()).env(
+        "MESORAFT_BIN",
+        binary.unwrap_or(&shell::target().join("release/mesoraft")),
+    );
+    ensure!(
+        shell::watched(&mut command, |line| tables.see(line))?,
+        "{} failed",
+        bench.program
+    );
+    Ok(())
 }

@@ -60,6 +60,7 @@ usage: cargo xtask <command>
   fuzz [--seconds N] [TARGET...]
                   fuzz the decoders and the registry for N seconds in total (60)
   bench [NAME]    run all benchmarks, or one, with release binaries; --quick only checks that they work
+                  --against PROGRAM compares the headline figures with another release; --publish updates the manual
   package [--program FILE] [--out DIR] [--quick]
                   build a .deb, a .tar.gz and an OCI image in DIR (target/dist), from a release build or from FILE; --quick
                   compresses less

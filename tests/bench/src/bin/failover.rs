@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use bench::cost::{Meter, per};
 use bench::deployment::Deployment;
 use bench::failover::journal::{Journal, Watch};
-use bench::failover::tasks::{self, Board, Times};
+use bench::failover::tasks::{Board, Times};
 use bench::failover::writer::Writer;
 use bench::picture::{self, Goal};
 use bench::spread::{Spread, show};
@@ -83,7 +83,7 @@ impl Variant {
         match self {
             Variant::Kill => "kill -9",
             Variant::Pause => "SIGSTOP",
-            Variant::HandOver => "planned hand-over (SIGTERM)",
+            Variant::HandOver => "SIGTERM",
         }
     }
 
@@ -111,13 +111,22 @@ impl Variant {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     machine::print_facts();
+    let mut summary = Table::new(&["fault", "next write", "all tasks reconciled", "new task runs"]);
+    let mut task_after_kill = None;
     for variant in &arguments.variants {
         let mut run = Run::start(&arguments)?;
         let figures = run.trials(*variant, &arguments)?;
         run.cluster.passed()?;
         figures.print(*variant, arguments.tasks);
+        figures.print_goals(*variant, task_after_kill);
         figures.draw(*variant, &arguments.pictures)?;
+        let times = [&figures.write, &figures.reconciled, &figures.running].map(Spread::median_and_max);
+        summary.row([variant.title().to_owned()].into_iter().chain(times));
+        if *variant == Variant::Kill {
+            task_after_kill = Some(figures.running.percentile(50.0));
+        }
     }
+    summary.print("milliseconds after the fault (p50 / max)");
     Ok(())
 }
 
@@ -172,16 +181,9 @@ impl Run {
             .enable_all()
             .build()?;
         let journal = Arc::new(Journal::default());
-        let board = Board::default();
-        let list = secured::masters(&cluster)?;
+        let board = Board::start(&runtime, secured::masters(&cluster)?, arguments.tasks);
         // Another network: the writers are not to use up the spare connections of the framework.
         let seams = secured::masters(&cluster)?.seams();
-        let (wanted, at) = (arguments.tasks, board.clone());
-        runtime.spawn(async move {
-            if let Err(error) = tasks::run(list, wanted, at).await {
-                eprintln!("the framework with tasks ended: {error:#}");
-            }
-        });
         let pinned = (0..2 * addresses.len()).map(|number| (number % addresses.len(), true));
         let roaming = (0..arguments.writers).map(|number| (number % addresses.len(), false));
         for (number, (at, is_pinned)) in pinned.chain(roaming).enumerate() {
@@ -360,7 +362,6 @@ impl Figures {
             "processor time of the three masters between faults: {} a write",
             per(self.calm_cost, self.calm_writes)
         );
-        self.print_goals(variant);
     }
 
     fn draw(&self, variant: Variant, folder: &Path) -> Result<()> {
@@ -377,7 +378,8 @@ impl Figures {
         Ok(())
     }
 
-    fn print_goals(&self, variant: Variant) {
+    fn print_goals(&self, variant: Variant, task_after_kill: Option<f64>) {
+        let task = self.running.percentile(50.0);
         let mut goals = Table::new(&["goal", "figure", "verdict"]);
         let mut goal = |text: &str, figure: f64, limit: f64, unit: &str| {
             let text = &format!("{}: {text}", variant.title());
@@ -400,15 +402,17 @@ impl Figures {
                     100.0,
                     " ms",
                 );
-                goal(
-                    "new task running p50 ≤ 50 ms",
-                    self.running.percentile(50.0),
-                    50.0,
-                    " ms",
-                );
+                goal("new task running p50 ≤ 50 ms", task, 50.0, MILLIS);
+                goal("slowest new task ≤ 3 × p50", self.running.max(), 3.0 * task, MILLIS);
             }
-            Variant::Pause => {}
+            Variant::Pause => {
+                let limit = self.write.percentile(50.0) + 50.0;
+                goal("new task running p50 ≤ next write + 50 ms", task, limit, MILLIS);
+            }
             Variant::HandOver => {
+                if let Some(limit) = task_after_kill {
+                    goal("new task running p50 ≤ that after kill -9", task, limit, MILLIS);
+                }
                 goal("write gap p99 ≤ 10 ms", self.gap.percentile(99.0), 10.0, MILLIS);
                 goal("no refused call", self.refused_calls as f64, 0.0, " calls");
                 goal("no call of unknown fate", self.unknown_calls as f64, 0.0, " calls");

@@ -1,12 +1,13 @@
 //! `bench-reregister`: a fleet of hollow agents with tasks; the leading master is killed; how long until every agent has
 //! reregistered with the new one. Also what the whole `/state` of that cluster costs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bench::cost::{Meter, per};
 use bench::deployment::Deployment;
 use bench::download::download;
+use bench::failover::tasks::Board;
 use bench::fleet::{AGENTS_PER_PORT, FilledCluster, come_back, fail_over, wait_for};
 use bench::spread::{Spread, show};
 use bench::table::{Table, verdict};
@@ -26,6 +27,8 @@ const RESTART_GOAL: f64 = 3000.0;
 /// The goals for `/state` with 400,000 tasks, and for `/health` meanwhile.
 const STATE_GOAL: f64 = 300.0;
 const HEALTH_GOAL: f64 = 5.0;
+/// The goal for a new task while the fleet reregisters, in milliseconds.
+const TASK_GOAL: f64 = 250.0;
 /// The goal for TLS: this many times the time without.
 const TLS_GOAL: f64 = 1.5;
 /// How often `/state` is read.
@@ -106,45 +109,48 @@ fn measure(arguments: &Arguments, has_tls: bool, goals: &mut Table) -> Result<f6
         arguments.frameworks,
     )?;
     arguments.deployment.apply_to_clients(&run.cluster)?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let board = run.probe_launches(&runtime)?;
     run.wait_until_calm()?;
     if !has_tls && !arguments.compare_tls {
         read_state(&mut run, goals)?;
     }
-    let mut all = Spread::default();
-    let mut first = Spread::default();
+    let mut kinds = [("digests", true), ("full reports", false)].map(|kind| (kind, <[Spread; 3]>::default()));
     let launches = run.fleet.counts().snapshot().launches;
-    for trial in 0..arguments.trials {
-        let (first_agent, every_agent) = kill_leader(&mut run, arguments)?;
-        first.record(first_agent);
-        all.record(every_agent);
-        println!(
-            "kill {}: first agent back after {} ms, all after {} ms; memory of the masters in MiB {:?}; load average {}",
-            trial + 1,
-            first_agent.as_millis(),
-            every_agent.as_millis(),
-            masters::memory(&run.cluster),
-            machine::load_average()
-        );
+    for trial in 1..=arguments.trials {
+        for ((name, has_digests), spreads) in &mut kinds {
+            run.fleet.send_digests(*has_digests);
+            let times = kill_leader(&mut run, &board, arguments)?;
+            spreads
+                .iter_mut()
+                .zip(times)
+                .for_each(|(spread, time)| spread.record(time));
+            let memory = masters::memory(&run.cluster);
+            println!("kill {trial}, {name}: {times:.2?}; memory of the masters in MiB {memory:?}");
+        }
     }
     let now = run.fleet.counts().snapshot();
     machine::print_facts();
-    let mut table = Table::new(&["from kill -9 of the leader to", "trials", "p50 ms", "p90", "p99", "max"]);
-    for (name, spread) in [
-        ("the first agent reregistered", &first),
-        ("every agent reregistered", &all),
-    ] {
-        let mut cells = vec![name.to_owned()];
-        cells.extend(spread.cells());
-        table.row(cells);
+    let mut table = Table::new(&["agents send", "first agent", "first new task", "last agent"]);
+    for ((name, _), spreads) in &kinds {
+        table.row(
+            [(*name).to_owned()]
+                .into_iter()
+                .chain(spreads.iter().map(Spread::median_and_max)),
+        );
+    }
+    let [(_, [_, task, all]), _] = &kinds;
+    if !arguments.restart {
+        judge(goals, "the first new task", task.percentile(50.0), TASK_GOAL);
     }
     table.print(&format!(
-        "reregistration of {} hollow agents with {} tasks, {} TLS",
+        "reregistration of {} hollow agents with {} tasks, {} TLS: milliseconds after kill -9 (p50 / max)",
         arguments.agents,
         arguments.tasks,
         if has_tls { "with" } else { "without" }
     ));
     println!(
-        "tasks held by the agents: {}; launched again: {}; agents told to stop: {}",
+        "tasks held by the agents: {}; launches, of which one for each kill is new: {}; agents told to stop: {}",
         now.tasks,
         now.launches - launches,
         now.shut_down
@@ -189,8 +195,9 @@ fn read_state(run: &mut FilledCluster, goals: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Kills the leader and waits until the first agent, and every agent, is back.
-fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Duration, Duration)> {
+/// Kills the leader. Returns the times until the first agent is back, a new task runs, and every agent is back.
+fn kill_leader(run: &mut FilledCluster, board: &Board, arguments: &Arguments) -> Result<[Duration; 3]> {
+    run.wait_until_calm()?;
     let (hosts, followers) = (run.fleet.hosts(), run.cluster.masters.len() - 1);
     secured::wait_for_spares(&mut run.cluster, hosts)?;
     wait_for("the agents have their spare connections", || {
@@ -217,7 +224,9 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
     };
     let before = handshakes();
     let master = &mut run.cluster.masters[leader];
-    let (times, spent) = if arguments.restart {
+    board.arm();
+    let killed = Instant::now();
+    let ((first, all), spent) = if arguments.restart {
         let times = come_back(&run.fleet, agents, || master.kill9().and_then(|()| master.start()))?;
         (times, processor_time(master.pid().context("the master ended")?)?)
     } else {
@@ -238,5 +247,6 @@ fn kill_leader(run: &mut FilledCluster, arguments: &Arguments) -> Result<(Durati
         "{served} reregistrations served for {agents} agents; {handshakes} handshakes; processor time of the masters {} an agent",
         per(spent, agents)
     );
-    Ok(times)
+    wait_for("a new task runs", || board.times().running.is_some())?;
+    Ok([first, board.times().running.context("no new task runs")? - killed, all])
 }

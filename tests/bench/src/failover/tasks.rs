@@ -48,6 +48,18 @@ struct Shared {
 pub struct Board(Arc<Mutex<Shared>>);
 
 impl Board {
+    /// Runs the framework with so many long tasks.
+    pub fn start(runtime: &tokio::runtime::Runtime, masters: MasterList, wanted: usize) -> Board {
+        let board = Board::default();
+        let framework = run(masters, wanted, board.clone());
+        runtime.spawn(async move {
+            if let Err(error) = framework.await {
+                eprintln!("the framework with tasks ended: {error:#}");
+            }
+        });
+        board
+    }
+
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -101,9 +101,12 @@ fn throughput(arguments: &Arguments, goals: &mut Table) -> Result<()> {
         ))
     })?;
     let mut table = Table::new(&["load", "system", "per second", "p50 / p99 ms", "servers' CPU each"]);
+    let mut rates = Table::new(&["per second", "mesoraft", "ZooKeeper", "ratio", "goal"]);
     for (index, load) in Load::all().into_iter().enumerate() {
+        let mut row = vec![load.name()];
         for (system, loads) in &results {
             let (figures, cost) = &loads[index];
+            row.push(format!("{:.0}", figures.per_second));
             table.row([
                 &load.name(),
                 system,
@@ -114,15 +117,18 @@ fn throughput(arguments: &Arguments, goals: &mut Table) -> Result<()> {
         }
         if let [(_, ours), (_, theirs)] = &results[..] {
             let ratio = ours[index].0.per_second / theirs[index].0.per_second;
-            let least = if load.writes { 2.0 } else { 1.0 };
+            let least = load.goal();
+            row.extend([format!("{ratio:.2}"), least.to_string()]);
             goals.row([
                 &format!("{} ≥ {least} × ZooKeeper", load.name()),
                 &format!("{ratio:.2} ×"),
                 verdict(least, ratio),
             ]);
         }
+        rates.row(row);
     }
-    table.print(&format!(
+    table.print("latency and cost");
+    rates.print(&format!(
         "setData and getData of {} bytes, one request in flight per client",
         measure::VALUE.len()
     ));

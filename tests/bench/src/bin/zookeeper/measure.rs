@@ -25,7 +25,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(2);
 /// A closed-loop load in which each client has a node of its own.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
-    pub(crate) writes: bool,
+    writes: bool,
     clients: usize,
     /// The server of the first client, counted from the leader. The others follow round-robin.
     first_server: usize,
@@ -42,6 +42,15 @@ impl Load {
             })
         };
         [loads(true), loads(false)].concat()
+    }
+
+    /// The least rate, as a multiple of ZooKeeper's.
+    pub(crate) fn goal(self) -> f64 {
+        match (self.writes, self.clients) {
+            (false, _) => 1.0,
+            (true, 1) => 1.5,
+            (true, _) => 2.0,
+        }
     }
 
     pub(crate) fn name(self) -> String {

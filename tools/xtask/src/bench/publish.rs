@@ -1,0 +1,71 @@
+//! `bench --publish`: runs the commands that the page of benchmarks names, and writes their tables into it.
+//!
+//! `<!-- bench: ARGUMENTS | TITLE -->` and `<!-- end -->` enclose the table whose title begins with TITLE.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+
+use super::tables::Tables;
+use crate::shell;
+
+const PAGE: &str = "docs/benchmarks.md";
+const BEGIN: &str = "<!-- bench: ";
+const END: &str = "<!-- end -->";
+
+/// Runs the chosen commands. The page is saved after each, so that a failure loses only its own figures.
+pub(super) fn publish(is_chosen: impl Fn(&str) -> bool, run: impl Fn(&str) -> Result<Tables>) -> Result<bool> {
+    let path = shell::root().join(PAGE);
+    let page = fs::read_to_string(&path)?;
+    let mut commands = Vec::from_iter(page.lines().filter_map(marker).map(|(command, _)| command));
+    commands.retain(|command| is_chosen(command));
+    commands.dedup();
+    ensure!(!commands.is_empty(), "{PAGE} has no such command");
+    let mut is_complete = true;
+    for command in commands {
+        match run(command).and_then(|tables| fill(&fs::read_to_string(&path)?, command, &tables)) {
+            Ok(page) => fs::write(&path, page)?,
+            Err(error) => {
+                eprintln!("the figures of '{command}' are outdated: {error:#}");
+                is_complete = false;
+            }
+        }
+    }
+    Ok(is_complete)
+}
+
+/// The command and the title.
+fn marker(line: &str) -> Option<(&str, &str)> {
+    line.strip_prefix(BEGIN)?.strip_suffix(" -->")?.split_once(" | ")
+}
+
+fn fill(page: &str, command: &str, tables: &Tables) -> Result<String> {
+    let (mut filled, mut lines) = (String::new(), page.lines());
+    while let Some(line) = lines.next() {
+        filled.extend([line, "\n"]);
+        if let Some((_, title)) = marker(line).filter(|(named, _)| *named == command) {
+            let next = lines.find(|line| *line == END || line.starts_with(BEGIN));
+            next.filter(|line| *line == END)
+                .with_context(|| format!("'{line}' has no '{END}'"))?;
+            filled += &format!("`{command}`\n\n{}{END}\n", tables.find(title)?.markdown());
+        }
+    }
+    Ok(filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_blocks_of_the_command_are_replaced() -> Result<()> {
+        let tables = Tables::of("idle members\n\n| what | ms |\n|---|---|\n| CPU | 40 |\n");
+        let other = "text\n<!-- bench: writes | idle -->\nkept\n<!-- end -->\n";
+        let page = |body: &str| format!("<!-- bench: idle | idle -->\n{body}{other}");
+        let new = "`idle`\n\n| what | ms  |\n| ---- | --- |\n| CPU  | 40  |\n<!-- end -->\n";
+        assert_eq!(fill(&page("old\n<!-- end -->\n"), "idle", &tables)?, page(new));
+        assert!(fill(&page("no end\n"), "idle", &tables).is_err());
+        assert!(fill(&page(new), "idle", &Tables::default()).is_err());
+        Ok(())
+    }
+}
