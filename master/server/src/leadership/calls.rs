@@ -146,7 +146,6 @@ impl Leadership {
         reply: Reply,
     ) {
         let _span = super::spans::call(framework_id, kind, &call);
-        tracing::debug!(%framework_id, call = kind.as_str_name(), "handling a call");
         self.audit_ending(framework_id, peer, kind, &call);
         self.count(framework_id, |it| it.calls.count(kind));
         match kind {

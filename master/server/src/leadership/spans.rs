@@ -16,7 +16,9 @@ pub(super) fn call(framework_id: &FrameworkId, kind: call::Type, call: &Call) ->
     let killed = call.kill.as_ref().map(|it| &it.task_id);
     let task_id = killed.or(call.acknowledge.as_ref().map(|it| &it.task_id));
     let task_id = task_id.map(|id| id.value.as_str());
-    error_span!(target: TARGET, "call", call = kind.as_str_name(), %framework_id, task_id).entered()
+    let span = error_span!(target: TARGET, "call", call = kind.as_str_name(), %framework_id, task_id).entered();
+    tracing::debug!(%framework_id, call = kind.as_str_name(), "handling a call");
+    span
 }
 
 /// A new agent has no id until it is admitted.
