@@ -47,7 +47,10 @@ fn fill(page: &str, command: &str, tables: &Tables) -> Result<String> {
             let next = lines.find(|line| *line == END || line.starts_with(BEGIN));
             next.filter(|line| *line == END)
                 .with_context(|| format!("'{line}' has no '{END}'"))?;
-            filled += &format!("`{command}`\n\n{}{END}\n", tables.find(title)?.markdown());
+            filled += &format!(
+                "`cargo xtask bench {command}`\n\n{}{END}\n",
+                tables.find(title)?.markdown()
+            );
         }
     }
     Ok(filled)
@@ -62,7 +65,7 @@ mod tests {
         let tables = Tables::of("idle members\n\n| what | ms |\n|---|---|\n| CPU | 40 |\n");
         let other = "text\n<!-- bench: writes | idle -->\nkept\n<!-- end -->\n";
         let page = |body: &str| format!("<!-- bench: idle | idle -->\n{body}{other}");
-        let new = "`idle`\n\n| what | ms  |\n| ---- | --- |\n| CPU  | 40  |\n<!-- end -->\n";
+        let new = "`cargo xtask bench idle`\n\n| what | ms  |\n| ---- | --- |\n| CPU  | 40  |\n<!-- end -->\n";
         assert_eq!(fill(&page("old\n<!-- end -->\n"), "idle", &tables)?, page(new));
         assert!(fill(&page("no end\n"), "idle", &tables).is_err());
         assert!(fill(&page(new), "idle", &Tables::default()).is_err());
