@@ -14,6 +14,31 @@ use crate::types::{Acl, NodeKind};
 pub(crate) const SYSTEM_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 
 impl Tree {
+    /// A tree with nothing but the leader's node and its ancestors, which everybody may read. Its zxid is the leader's rank.
+    pub fn of_leader(
+        &Announce {
+            rank,
+            ref path,
+            ref data,
+        }: &Announce,
+        time_ms: i64,
+    ) -> Tree {
+        let (mut tree, acl) = (Tree::default(), AclList::world(Acl::READ));
+        tree.zxid = rank;
+        for (end, _) in path.match_indices('/') {
+            let mut node = Node::new(0, 0, NodeKind::Persistent, acl.clone(), Some(&[]));
+            (node.children, node.sequence) = (1, 1);
+            if Some(end) == path.rfind('/') {
+                // The version of the children, twice the sequence, changes with each leader.
+                (node.pzxid, node.sequence) = (rank, (rank % (1 << 30)) as i32);
+            }
+            tree.overwrite(&path[..end.max(1)], node);
+        }
+        let kind = NodeKind::Ephemeral(rank.max(1));
+        tree.overwrite(path, Node::new(rank, time_ms, kind, acl, Some(data)));
+        tree
+    }
+
     /// The path of the leading master's node.
     pub fn leader_path(&self) -> Option<&str> {
         self.leader.as_ref().map(|leader| &*leader.path)

@@ -1,16 +1,11 @@
 //! A connection without a socket, for the fuzzer, which lies in another crate.
 
-use std::sync::Arc;
-
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::{
-    ConnectReply, ConnectRequest, EventKind, FRAME_BYTES_MAX, Operation, Reply, Request, error_code, take_frame, xid,
-};
+use crate::codec::{ConnectReply, EventKind, FRAME_BYTES_MAX, Operation, Reply, Request, error_code, take_frame, xid};
 use crate::path::ZnodePath;
-use crate::session::{Next, Session};
+use crate::store::offline::Session;
 use crate::tree::{Announcement, Tree};
-use crate::words::{self, Figures};
 
 /// Small enough to be reached.
 const WATCHES_MAX: usize = 8;
@@ -36,109 +31,48 @@ const ERROR_CODES: [i32; 5] = [
 ///
 /// Panics: an answer is one that aborts agents, or cannot be read, or is out of all proportion.
 pub fn session<'a>(pieces: impl IntoIterator<Item = &'a [u8]>, frames_per_leader: usize) -> Vec<u8> {
-    let mut connection = Connection {
-        input: BytesMut::new(),
-        output: BytesMut::new(),
-        session: None,
-        term: 1,
-        frames: 0,
-        frames_per_leader,
-        missed_creation: false,
-    };
-    let mut received = 0;
-    for piece in pieces {
+    let mut session = Session::new(tree(1), WATCHES_MAX);
+    let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+    let (mut received, mut frames, mut missed_creation) = (0, 0_usize, false);
+    'pieces: for mut piece in pieces {
         received += piece.len();
-        connection.input.extend_from_slice(piece);
-        if connection.read().is_err() {
+        input.extend_from_slice(piece);
+        while let Ok(Some(frame)) = take_frame(&mut input, FRAME_BYTES_MAX) {
+            match Request::decode(&frame).ok().filter(|_| frames > 0) {
+                // The client could not tell the response from an event.
+                Some(request) if request.xid == xid::EVENT => break 'pieces,
+                Some(Request {
+                    operation: Operation::SetWatches(it),
+                    ..
+                }) => missed_creation |= it.exist.contains(&DIRECTORY),
+                _ => {}
+            }
+            let (end_of_frame, rest) = piece.split_at(piece.len() - input.len());
+            if !session.send(end_of_frame, &mut output) {
+                break 'pieces;
+            }
+            assert!(session.watch_count() <= WATCHES_MAX);
+            session.change(
+                tree(1 + frames.checked_div(frames_per_leader).unwrap_or(0) as u64),
+                &mut output,
+            );
+            (piece, frames) = (rest, frames + 1);
+        }
+        if !session.send(piece, &mut output) {
             break;
         }
     }
-    let output = connection.output;
     assert!(output.len() <= 1024 + ANSWER_MAX * received, "{} bytes", output.len());
-    if connection.session.is_some() {
-        check(output.clone(), connection.missed_creation);
-    }
+    // The response to a word or a handshake is left out, because it differs from run to run.
+    let Ok(Some(first)) = take_frame(&mut output, FRAME_BYTES_MAX) else {
+        return Vec::new();
+    };
+    ConnectReply::decode(&first).expect("the first reply can be read");
+    check(output.clone(), missed_creation);
     output.to_vec()
 }
 
-struct Connection {
-    input: BytesMut,
-    output: BytesMut,
-    session: Option<Session>,
-    term: u64,
-    frames: usize,
-    frames_per_leader: usize,
-    /// The client waits for the directory to be made, and is told that it was.
-    missed_creation: bool,
-}
-
-/// The connection has ended.
-struct Over;
-
-impl Connection {
-    fn read(&mut self) -> Result<(), Over> {
-        while self.session.is_some() || self.open()? {
-            let Some(frame) = take_frame(&mut self.input, FRAME_BYTES_MAX).map_err(|_| Over)? else {
-                return Ok(());
-            };
-            self.request(&frame)?;
-        }
-        Ok(())
-    }
-
-    /// Takes a word or the first frame; false until it is complete.
-    fn open(&mut self) -> Result<bool, Over> {
-        let figures = || Figures {
-            tree: Some((1, 1)),
-            leads: true,
-            connections: 1,
-            watches: 0,
-            received: 0,
-            sent: 0,
-        };
-        if let Some(word) = self.input.first_chunk()
-            && let Some(text) = words::answer(*word, figures)
-        {
-            self.output.extend_from_slice(text.as_bytes());
-            return Err(Over);
-        }
-        let Some(frame) = take_frame(&mut self.input, FRAME_BYTES_MAX).map_err(|_| Over)? else {
-            return Ok(false);
-        };
-        let request = ConnectRequest::decode(&frame).map_err(|_| Over)?;
-        let opened = Session::open(&request, tree(self.term), WATCHES_MAX, &[7; 24], &mut self.output);
-        let (session, _patience) = opened.map_err(|_| Over)?;
-        self.session = Some(session);
-        Ok(true)
-    }
-
-    fn request(&mut self, frame: &[u8]) -> Result<(), Over> {
-        let request = Request::decode(frame).map_err(|_| Over)?;
-        if request.xid == xid::EVENT {
-            // It could not tell the answer from an event, and has only itself to blame.
-            return Err(Over);
-        }
-        if let Operation::SetWatches(watches) = &request.operation {
-            self.missed_creation |= watches.exist.contains(&DIRECTORY);
-        }
-        let Some(session) = &mut self.session else {
-            return Err(Over);
-        };
-        let answered = session.answer(&request, &mut self.output);
-        assert!(session.watch_count() <= WATCHES_MAX);
-        if answered != Ok(Next::Continue) {
-            return Err(Over);
-        }
-        self.frames += 1;
-        if self.frames_per_leader > 0 && self.frames.is_multiple_of(self.frames_per_leader) {
-            self.term += 1;
-            session.change(tree(self.term), &mut self.output);
-        }
-        Ok(())
-    }
-}
-
-fn tree(term: u64) -> Arc<Tree> {
+fn tree(term: u64) -> Tree {
     let directory: ZnodePath = DIRECTORY.parse().expect("it is a path");
     let leader = Announcement {
         term,
@@ -146,14 +80,12 @@ fn tree(term: u64) -> Arc<Tree> {
         announced_ms: 0,
         data: Bytes::from_static(b"{}"),
     };
-    Arc::new(Tree::new(&directory, leader))
+    Tree::new(&directory, leader)
 }
 
 /// Reads what was sent as a client does.
 fn check(mut output: BytesMut, missed_creation: bool) {
     let mut frame = || take_frame(&mut output, usize::MAX).expect("frames have a length");
-    let first = frame().expect("a session begins with a reply");
-    ConnectReply::decode(&first).expect("the first reply can be read");
     let mut newest = 0;
     while let Some(frame) = frame() {
         match Reply::decode(&frame).expect("a reply can be read") {

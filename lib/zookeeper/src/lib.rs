@@ -13,8 +13,7 @@
 //! | `protocol/` | all requests and responses of ZooKeeper 3.9, for the store and its clients |
 //! | `path.rs`, `url.rs` | `/mesos`, `zk://host:2181/mesos` |
 //! | `tree.rs` | what is served: a pure value |
-//! | `watches.rs`, `session.rs` | one session: requests and changes of the tree in, bytes out; no input or output |
-//! | `words.rs` | `ruok`, `srvr` and their kind |
+//! | `store/` | sessions, reads and watches, with or without a replicated tree |
 //! | `server/`, `socket.rs` | the port |
 //! | `detector/` | the client |
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -26,13 +25,12 @@ pub mod fuzzing;
 mod path;
 pub mod protocol;
 mod server;
-mod session;
 #[doc(hidden)]
 pub mod socket;
+#[doc(hidden)]
+pub mod store;
 mod tree;
 mod url;
-mod watches;
-mod words;
 
 pub use detector::{Detector, LeaderNode};
 pub use path::{InvalidPath, ZnodePath};

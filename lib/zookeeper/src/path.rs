@@ -24,12 +24,6 @@ impl ZnodePath {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-
-    /// Whether `path` names a directory above this one, the root included.
-    pub(crate) fn is_below(&self, path: &str) -> bool {
-        let is_prefix = || self.0.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
-        path == "/" || (!path.is_empty() && is_prefix())
-    }
 }
 
 impl fmt::Display for ZnodePath {
@@ -65,17 +59,6 @@ impl FromStr for ZnodePath {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_directory_knows_what_is_above_it() {
-        let path: ZnodePath = "/prod/mesos".parse().unwrap();
-        for above in ["/", "/prod"] {
-            assert!(path.is_below(above), "{above}");
-        }
-        for other in ["/prod/mesos", "/pro", "/prod/", "", "/x", "/prod/mesos/x"] {
-            assert!(!path.is_below(other), "{other}");
-        }
-    }
 
     #[test]
     fn what_is_no_directory_is_refused_in_words() {

@@ -13,8 +13,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use zookeeper_tree::Announce;
 
-use crate::codec::Stat;
 use crate::path::ZnodePath;
 
 /// Numbers of one term: one for each node id, of which a cluster has few at a time.
@@ -53,17 +53,6 @@ pub struct Tree {
     zxid: i64,
     announced_ms: i64,
     data: Bytes,
-}
-
-/// What is at a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place<'t> {
-    /// The root or a directory on the way, with the name of its only child.
-    Above(&'t str),
-    /// The directory.
-    Directory,
-    /// The node of the leader.
-    Leader,
 }
 
 impl Tree {
@@ -119,81 +108,21 @@ impl Tree {
         &self.data
     }
 
+    /// The leader's node, and all nodes as the server reads them.
+    pub(crate) fn nodes(&self) -> (Announce, zookeeper_tree::Tree) {
+        let leader = Announce {
+            rank: self.zxid,
+            path: self.node.clone(),
+            data: self.data.clone(),
+        };
+        let nodes = zookeeper_tree::Tree::of_leader(&leader, self.announced_ms);
+        (leader, nodes)
+    }
+
     /// Whether a client that has seen the state `seen` is ahead of this tree, and would go back in time with it. One that comes from
     /// a real ensemble (its epoch stands in the upper half) is not.
     pub(crate) fn is_behind(&self, seen: i64) -> bool {
         seen > self.zxid && seen >> 32 == self.zxid >> 32
-    }
-
-    fn place(&self, path: &str) -> Option<Place<'_>> {
-        if path == self.directory.as_str() {
-            return Some(Place::Directory);
-        }
-        if path == self.node {
-            return Some(Place::Leader);
-        }
-        if !self.directory.is_below(path) {
-            return None;
-        }
-        let rest = self.directory.as_str().strip_prefix(path)?.trim_start_matches('/');
-        Some(Place::Above(rest.split('/').next()?))
-    }
-
-    /// Whether there is a node at `path`.
-    pub(crate) fn contains(&self, path: &str) -> bool {
-        self.place(path).is_some()
-    }
-
-    /// The figures of the node at `path`.
-    pub(crate) fn stat(&self, path: &str) -> Option<Stat> {
-        Some(match self.place(path)? {
-            // There since ever.
-            Place::Above(_) => Stat {
-                num_children: 1,
-                cversion: 1,
-                ..Stat::default()
-            },
-            Place::Directory => Stat {
-                num_children: 1,
-                // Counts changes as far as the type goes.
-                cversion: i32::try_from(self.zxid & i64::from(i32::MAX)).unwrap_or(i32::MAX),
-                pzxid: self.zxid,
-                ..Stat::default()
-            },
-            Place::Leader => Stat {
-                czxid: self.zxid,
-                mzxid: self.zxid,
-                pzxid: self.zxid,
-                ctime: self.announced_ms,
-                mtime: self.announced_ms,
-                // The session of the master, if there were one: tools tell by it that the node goes with its owner.
-                ephemeral_owner: self.zxid.max(1),
-                data_length: i32::try_from(self.data.len()).unwrap_or(i32::MAX),
-                ..Stat::default()
-            },
-        })
-    }
-
-    /// The data of the node at `path`; directories have none.
-    pub(crate) fn data(&self, path: &str) -> Option<&[u8]> {
-        Some(match self.place(path)? {
-            Place::Above(_) | Place::Directory => &[],
-            Place::Leader => &self.data,
-        })
-    }
-
-    /// The name of the only node below `path`, or `Some(None)` if there is none.
-    pub(crate) fn child(&self, path: &str) -> Option<Option<&str>> {
-        Some(match self.place(path)? {
-            Place::Above(name) => Some(name),
-            Place::Directory => self.node.rsplit('/').next(),
-            Place::Leader => None,
-        })
-    }
-
-    /// Number of nodes, the root included.
-    pub(crate) fn node_count(&self) -> usize {
-        self.node.split('/').count()
     }
 }
 
@@ -224,27 +153,26 @@ mod tests {
     fn every_directory_on_the_way_has_one_child_and_the_last_has_the_leader() {
         let tree = tree(12, 3);
         assert_eq!(tree.leader_path(), "/prod/mesos/json.info_0000001203");
+        let (_, tree) = tree.nodes();
         for (path, child) in [
             ("/", Some("prod")),
             ("/prod", Some("mesos")),
             ("/prod/mesos", Some("json.info_0000001203")),
             ("/prod/mesos/json.info_0000001203", None),
         ] {
-            assert_eq!(tree.child(path), Some(child), "{path}");
-            let stat = tree.stat(path).unwrap();
+            assert!(tree.children(path).map(|(name, _)| name).eq(child), "{path}");
+            let stat = tree.node(path).unwrap().stat();
             assert_eq!(stat.num_children, i32::from(child.is_some()), "{path}");
-            assert_eq!(stat.data_length as usize, tree.data(path).unwrap().len());
+            assert_eq!(stat.data_length > 0, child.is_none());
         }
         for path in [
-            "",
             "/pro",
             "/prod/",
             "/mesos",
             "/zookeeper/config",
             "/prod/mesos/json.info_0000001202",
         ] {
-            assert!(!tree.contains(path), "{path}");
-            assert_eq!((tree.stat(path), tree.data(path), tree.child(path)), (None, None, None));
+            assert!(tree.node(path).is_none(), "{path}");
         }
         assert_eq!(tree.node_count(), 4);
     }

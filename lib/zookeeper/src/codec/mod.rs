@@ -17,7 +17,7 @@ pub use request::{ConnectRequest, NewNode, Operation, PersistentMode, Request, R
 pub use zookeeper_tree::Stat;
 
 pub(crate) use reply::{CONNECTED, put_reply};
-pub(crate) use wire::{Reader, put_buffer, put_texts};
+pub(crate) use wire::{Reader, put_buffer};
 
 /// Bytes that do not follow the protocol; the connection they came by is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

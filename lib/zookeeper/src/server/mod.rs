@@ -1,27 +1,22 @@
 //! The port: accepts connections and runs a session on each.
 //!
-//! A connection is one small task without buffers while nothing moves (`connection.rs`), so that tens of thousands of agents can watch one
+//! A connection is one small task without buffers while nothing moves, so that tens of thousands of agents can watch one
 //! master. They all wake at a change of the leader: whoever runs a [`Server`] beside other work gives it threads of its own.
 
-mod connection;
-mod statistics;
 #[cfg(test)]
 mod tests;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::SocketAddr;
+use std::sync::Arc;
 
-use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Seams};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::warn;
 
-use self::connection::Connection;
-use self::statistics::Refusal;
-pub use self::statistics::Statistics;
+use crate::store::Store;
+use crate::store::read_only::ReadOnly;
+pub use crate::store::statistics::Statistics;
 use crate::tree::Tree;
 
 /// Bounds of one [`Server`].
@@ -49,27 +44,6 @@ pub trait Delegate: std::fmt::Debug + Send + Sync {
 
     /// What to do about a write on a connection that it returned.
     fn remedy(&self) -> &'static str;
-}
-
-/// What all connections share.
-#[derive(Debug)]
-struct Shared {
-    seams: Seams,
-    limits: Limits,
-    statistics: Arc<Statistics>,
-    delegate: Option<Arc<dyn Delegate>>,
-    writers: Mutex<RecurringBy<IpAddr>>,
-}
-
-impl Shared {
-    fn log_rejected_write(&self, client: IpAddr) {
-        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
-        if writers.is_due_at_once(&client) {
-            let remedy = self.delegate.as_ref().map(|delegate| delegate.remedy());
-            let remedy = remedy.unwrap_or("start all masters with --zk_store to keep the frameworks' state here");
-            warn!(%client, "rejected a ZooKeeper write with NoAuth, as this port serves only leader detection: {remedy}");
-        }
-    }
 }
 
 /// A listening port. Dropping it closes the port; the sessions end when the sender of what is served is dropped.
@@ -104,18 +78,14 @@ impl Server {
         // The ZooKeeper client in Mesos has no TLS, whatever its other connections use.
         let listener = seams.unencrypted().network.listen(listen).await?;
         let local_address = listener.local_addr()?;
-        let statistics = Arc::new(Statistics::default());
-        let shared = Arc::new(Shared {
-            seams,
-            limits,
-            statistics: statistics.clone(),
-            delegate,
-            writers: Mutex::default(),
-        });
+        let mode = ReadOnly::new(serving.clone(), delegate.clone());
+        let statistics = mode.statistics.clone();
+        let store = Store::read_only(mode, limits, seams);
+        tokio::spawn(store.clone().follow(serving));
         Ok(Server {
             local_address,
             statistics,
-            accept_loop: tokio::spawn(accept(listener, shared, serving)),
+            accept_loop: tokio::spawn(accept(listener, store, delegate)),
         })
     }
 
@@ -136,25 +106,15 @@ impl Drop for Server {
     }
 }
 
-async fn accept(mut listener: Box<dyn Listener>, shared: Arc<Shared>, serving: watch::Receiver<Serving>) {
-    // Said once in the log for each time that the limit is reached.
-    let mut is_full = false;
+async fn accept(mut listener: Box<dyn Listener>, store: Store, delegate: Option<Arc<dyn Delegate>>) {
     loop {
         let (stream, peer) = crate::socket::accept(&mut *listener).await;
-        let stream = match &shared.delegate {
+        let stream = match &delegate {
             Some(delegate) => delegate.take(stream, peer),
             None => Some(stream),
         };
-        let Some(stream) = stream else { continue };
-        if shared.statistics.connections.load(Ordering::Relaxed) >= shared.limits.sessions_max {
-            shared.statistics.refused(Refusal::TooManySessions);
-            if !std::mem::replace(&mut is_full, true) {
-                let limit = shared.limits.sessions_max;
-                warn!(%peer, limit, "closing new detection clients: too many are connected");
-            }
-            continue;
+        if let Some(stream) = stream {
+            store.accept(stream, peer);
         }
-        is_full = false;
-        tokio::spawn(Connection::new(stream, peer.ip(), shared.clone(), serving.clone()).run());
     }
 }

@@ -13,9 +13,6 @@ use crate::codec::{
 };
 use crate::tree::tree;
 
-/// Most bytes a connection may cost here while nothing moves, besides what tokio and the kernel keep for its socket.
-const CONNECTION_BYTES_MAX: usize = 1024;
-
 async fn server(serving: &watch::Sender<Serving>, sessions_max: usize) -> Server {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let limits = Limits {
@@ -165,6 +162,7 @@ async fn beyond_its_limits_the_server_closes_connections() {
     while greedy.frame().await.is_some() {}
     assert_eq!(counter(&server, "closed_too_many_watches"), 1);
 
+    drop(greedy);
     let mut rude = loop {
         // The place of the one before is free once its end was noticed.
         let mut client = Client::connect(&server).await;
@@ -180,7 +178,17 @@ async fn beyond_its_limits_the_server_closes_connections() {
 async fn a_word_is_answered_without_a_session() {
     let serving = watch::Sender::new(leader(5));
     let server = server(&serving, 10).await;
-    for (word, expected) in [("ruok", "imok"), ("srvr", "Zxid: 0x1f5\nMode: leader\n")] {
+    for (is_serving, word, expected) in [
+        (true, "srvr", "Zxid: 0x1f5\nMode: leader\nNode count: 4\n"),
+        (true, "stat", "UTC\nLatency"),
+        (true, "cons", "not executed"),
+        (true, "isro", "rw"),
+        (true, "mntr", "zk_watch_count\t0\n"),
+        (false, "ruok", "imok"),
+        (false, "isro", "null"),
+        (false, "srvr", "not currently serving"),
+    ] {
+        serving.send_replace(if is_serving { leader(5) } else { Serving::default() });
         let mut client = Client::connect(&server).await;
         client.stream.write_all(word.as_bytes()).await.unwrap();
         let mut text = String::new();
@@ -193,20 +201,15 @@ async fn a_word_is_answered_without_a_session() {
 async fn a_silent_client_is_given_up_after_its_session_timeout_and_a_pinging_one_is_not() {
     let (near, far) = tokio::io::duplex(1 << 16);
     let serving = watch::Sender::new(leader(1));
-    let shared = Arc::new(Shared {
-        seams: Seams::real(),
-        limits: Limits {
-            sessions_max: 1,
-            watches_per_session_max: 1,
-        },
-        statistics: Arc::default(),
-        delegate: None,
-        writers: Mutex::default(),
-    });
-    let running = Connection::new(Box::new(near), [127, 0, 0, 1].into(), shared, serving.subscribe()).run();
-    let bytes = size_of_val(&running);
-    assert!(bytes <= CONNECTION_BYTES_MAX, "{bytes} bytes for each idle client");
-    let running = tokio::spawn(running);
+    let limits = Limits {
+        sessions_max: 1,
+        watches_per_session_max: 1,
+    };
+    let mode = ReadOnly::new(serving.subscribe(), None);
+    let statistics = mode.statistics.clone();
+    let store = Store::read_only(mode, limits, Seams::real());
+    store.accept(Box::new(near), (Ipv4Addr::LOCALHOST, 1).into());
+    tokio::spawn(store.follow(serving.subscribe()));
     let (mut read, mut write) = tokio::io::split(far);
     let mut out = BytesMut::new();
     let request = ConnectRequest {
@@ -220,7 +223,7 @@ async fn a_silent_client_is_given_up_after_its_session_timeout_and_a_pinging_one
     for _ in 0..5 {
         write.write_all(&out).await.unwrap();
         tokio::time::sleep(Duration::from_millis(3_900)).await;
-        assert!(!running.is_finished());
+        assert_eq!(statistics.gauges()[0], ("sessions", 1));
         out.clear();
         let ping = Request {
             xid: xid::PING,
@@ -231,5 +234,5 @@ async fn a_silent_client_is_given_up_after_its_session_timeout_and_a_pinging_one
     tokio::time::sleep(Duration::from_millis(200)).await;
     let mut received = Vec::new();
     read.read_to_end(&mut received).await.unwrap();
-    running.await.unwrap();
+    assert_eq!(statistics.gauges()[0], ("sessions", 0));
 }

@@ -12,14 +12,14 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 use zookeeper_tree::{Announce, Code, Command, Effect, Import, Outcome, Tree};
 
-use crate::client::ClientId;
-use crate::connection::Connection;
-use crate::expiry::TICK;
-use crate::hub::Hub;
-use crate::monitoring::{Members, Metrics};
-use crate::outbox::{ROUTE_CAPACITY, Waiter};
-use crate::requests::{Buffers, Next};
-use crate::settings::Settings;
+use super::client::ClientId;
+use super::connection::Connection;
+use super::expiry::TICK;
+use super::hub::Hub;
+use super::monitoring::{Members, Metrics};
+use super::outbox::{ROUTE_CAPACITY, Waiter};
+use super::requests::{Buffers, Next};
+use super::settings::Settings;
 
 /// Precedes each encoded [`Batch`](zookeeper_tree::Batch), to tell it from the log's other commands.
 pub const ENTRY_HEADER: [u8; 8] = *b"\xffzkstore";
@@ -293,7 +293,7 @@ impl Store {
     /// Serves the connections of a port, until the future is dropped.
     pub async fn listen(self, mut listener: Box<dyn Listener>) {
         loop {
-            let (stream, peer) = detection::socket::accept(&mut *listener).await;
+            let (stream, peer) = crate::socket::accept(&mut *listener).await;
             self.accept(stream, peer);
         }
     }
@@ -304,6 +304,7 @@ impl Store {
         self.take_orders(&mut hub);
         if hub.clients.len() >= self.0.connections_max {
             let reason = "the connections have reached --zk_max_sessions, or half the open file limit";
+            hub.server.count(super::statistics::Refusal::TooManySessions);
             return hub.server.log_rejection(peer, reason);
         }
         let wake = Arc::new(Notify::new());

@@ -1,4 +1,4 @@
-//! What a server counts.
+//! What a read-only server counts.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -30,13 +30,10 @@ impl Refusal {
 /// Gauges and counters of one server, since it was started.
 #[derive(Debug, Default)]
 pub struct Statistics {
-    pub(super) connections: AtomicUsize,
     pub(super) sessions: AtomicUsize,
     pub(super) watches: AtomicUsize,
     pub(super) sessions_opened: AtomicU64,
     pub(super) events: AtomicU64,
-    pub(super) received: AtomicU64,
-    pub(super) sent: AtomicU64,
     refusals: [AtomicU64; Refusal::NAMES.len()],
 }
 
@@ -60,22 +57,5 @@ impl Statistics {
             .into_iter()
             .chain(refusals)
             .map(|(name, counter)| (name, counter.load(Ordering::Relaxed)))
-    }
-}
-
-/// Counts something for as long as it lives.
-#[derive(Debug)]
-pub(super) struct Counted<'g>(&'g AtomicUsize);
-
-impl<'g> Counted<'g> {
-    pub(super) fn new(gauge: &'g AtomicUsize) -> Self {
-        gauge.fetch_add(1, Ordering::Relaxed);
-        Counted(gauge)
-    }
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

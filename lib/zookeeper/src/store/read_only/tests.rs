@@ -1,9 +1,10 @@
 //! Whole exchanges of clients, without a socket.
 
+use bytes::BytesMut;
 use proptest::prelude::*;
 
-use super::*;
-use crate::codec::{FRAME_BYTES_MAX, NewNode, Reply, decode_children, decode_data, take_frame};
+use crate::codec::*;
+use crate::store::offline::Session;
 use crate::tree::tree;
 
 const DIRECTORY: &str = "/prod/mesos";
@@ -20,10 +21,31 @@ fn connect(last_zxid_seen: i64, session_id: i64) -> ConnectRequest {
     }
 }
 
+fn handshake(session: &mut Session, request: &ConnectRequest) -> Option<ConnectReply> {
+    let (mut frame, mut out) = (BytesMut::new(), BytesMut::new());
+    request.encode(&mut frame);
+    session
+        .send(&frame, &mut out)
+        .then(|| ConnectReply::decode(&out[4..]).unwrap())
+}
+
+fn open_with(term: u64, watches_max: usize) -> Session {
+    let mut session = Session::new(tree(term, term), watches_max);
+    handshake(&mut session, &connect(0, 0)).unwrap();
+    session
+}
+
 fn open(term: u64) -> Session {
-    let mut out = BytesMut::new();
-    let tree = Arc::new(tree(term, term));
-    Session::open(&connect(0, 0), tree, 8, &[9; 24], &mut out).unwrap().0
+    open_with(term, 8)
+}
+
+impl Session {
+    /// `None` if the server closes the connection.
+    fn answer(&mut self, request: &Request<'_>, out: &mut BytesMut) -> Option<()> {
+        let mut frame = BytesMut::new();
+        request.encode(&mut frame);
+        self.send(&frame, out).then_some(())
+    }
 }
 
 /// An event, or the header and body of an answer.
@@ -46,7 +68,7 @@ fn ask(session: &mut Session, operation: Operation<'_>) -> (i32, Vec<u8>) {
     let mut out = BytesMut::new();
     session.answer(&Request { xid: 5, operation }, &mut out).unwrap();
     let (header, body) = frames(out).pop().unwrap().1.unwrap();
-    assert_eq!((header.xid, header.zxid), (5, session.tree.zxid()));
+    assert!(matches!((header.xid, header.zxid), (5, 101 | 202)), "{header:?}");
     (header.error, body)
 }
 
@@ -75,13 +97,14 @@ fn an_unmodified_agent_finds_the_leader_and_hears_of_the_next_one_once() {
     assert_eq!(decode_data(&ask(&mut session, data(OLD)).1).unwrap(), b"{\"id\":\"1\"}");
 
     let mut out = BytesMut::new();
-    assert_eq!(session.change(Arc::new(tree(2, 2)), &mut out), 1);
+    session.change(tree(2, 2), &mut out);
     assert_eq!(events(out), [(EventKind::ChildrenChanged, DIRECTORY.to_owned())]);
     assert_eq!(ask(&mut session, data(OLD)).0, error_code::NO_NODE);
     let (_, body) = ask(&mut session, children);
     assert_eq!(decode_children(&body).unwrap(), ["json.info_0000000202"]);
     let mut out = BytesMut::new();
-    assert_eq!(session.change(Arc::new(tree(2, 2)), &mut out), 0);
+    session.change(tree(2, 2), &mut out);
+    assert_eq!(events(out), []);
 }
 
 #[test]
@@ -120,19 +143,14 @@ fn nothing_can_be_changed_and_making_what_is_there_says_so() {
 
 #[test]
 fn a_session_is_taken_up_from_anywhere_but_not_back_in_time() {
-    let tree = Arc::new(tree(3, 1));
-    let open = |request: &ConnectRequest| {
-        let mut out = BytesMut::new();
-        Session::open(request, tree.clone(), 8, &[0xff; 24], &mut out)?;
-        let frame = take_frame(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
-        Ok::<_, ClientIsAhead>(ConnectReply::decode(&frame).unwrap())
-    };
+    let tree = tree(3, 1);
+    let open = |request: &ConnectRequest| handshake(&mut Session::new(tree.clone(), 8), request);
     let new = open(&connect(0, 0)).unwrap();
-    assert_eq!(new.session_id, i64::MAX);
+    assert!(new.session_id > 0);
     assert_eq!((new.timeout_ms, new.read_only), (10_000, None));
     let renewed = open(&connect(tree.zxid(), -77)).unwrap();
     assert_eq!((renewed.session_id, renewed.password), (-77, vec![7; 16]));
-    assert_eq!(open(&connect(tree.zxid() + 1, 5)), Err(ClientIsAhead));
+    assert_eq!(open(&connect(tree.zxid() + 1, 5)), None);
     let patient = ConnectRequest {
         timeout_ms: 3_600_000,
         read_only: Some(true),
@@ -204,7 +222,36 @@ fn a_client_with_too_many_watches_is_told_by_the_end_of_its_connection() {
         watch: true,
     };
     let answer = session.answer(&Request { xid: 1, operation }, &mut BytesMut::new());
-    assert_eq!(answer, Err(TooManyWatches));
+    assert_eq!(answer, None);
+}
+
+#[test]
+fn each_kind_of_watch_is_told_once_of_what_it_waits_for() {
+    use EventKind::{ChildrenChanged, Created, Deleted};
+    let (watch, stat) = (true, false);
+    let children = |path| Operation::GetChildren { path, watch, stat };
+    let exists = |path| Operation::Exists { path, watch };
+    let [node, recursive] =
+        [PersistentMode::Node, PersistentMode::Recursive].map(|mode| move |path| Operation::AddWatch { path, mode });
+    for (watches, expected, left) in [
+        (vec![children(DIRECTORY)], vec![(ChildrenChanged, DIRECTORY)], 0),
+        (vec![children(OLD), exists(OLD)], vec![(Deleted, OLD)], 0),
+        (vec![children("/prod"), exists(DIRECTORY)], vec![], 2),
+        (vec![exists("/zookeeper"), recursive("/pro")], vec![], 2),
+        (vec![exists(NEW)], vec![(Created, NEW)], 0),
+        (vec![node(DIRECTORY)], vec![(ChildrenChanged, DIRECTORY)], 1),
+        (vec![node(NEW)], vec![(Created, NEW)], 1),
+        (vec![recursive("/prod")], vec![(Deleted, OLD), (Created, NEW)], 1),
+        (vec![recursive(OLD)], vec![(Deleted, OLD)], 1),
+    ] {
+        let (mut session, mut out) = (open(1), BytesMut::new());
+        for operation in &watches {
+            ask(&mut session, operation.clone());
+        }
+        session.change(tree(2, 2), &mut out);
+        let expected = Vec::from_iter(expected.into_iter().map(|(kind, path)| (kind, path.to_owned())));
+        assert_eq!((events(out), session.watch_count()), (expected, left), "{watches:?}");
+    }
 }
 
 proptest! {
@@ -213,8 +260,7 @@ proptest! {
         steps in prop::collection::vec((0u8..8, any::<bool>(), 0usize..4), 0..40),
     ) {
         let paths = [DIRECTORY, "/prod", OLD, "/"];
-        let mut session = open(1);
-        session.watches_max = 64;
+        let mut session = open_with(1, 64);
         let mut out = BytesMut::new();
         let mut term = 1;
         for (kind, watch, path) in steps {
@@ -228,12 +274,12 @@ proptest! {
                 5 => Operation::AddWatch { path, mode: PersistentMode::Node },
                 _ => {
                     term += 1;
-                    session.change(Arc::new(tree(term, 1)), &mut out);
+                    session.change(tree(term, 1), &mut out);
                     continue;
                 }
             };
             let answer = session.answer(&Request { xid: 1, operation }, &mut out);
-            prop_assert_eq!(answer, Ok(Next::Continue));
+            prop_assert_eq!(answer, Some(()));
         }
         let known = [
             error_code::OK, error_code::UNIMPLEMENTED, error_code::NO_NODE, error_code::NO_AUTH, error_code::NODE_EXISTS,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::hub::Hub;
+use super::client::Client;
+use super::hub::Hub;
 
 /// Tools match the whole pattern, including "built on".
 const VERSION: &str = concat!(
@@ -109,19 +109,21 @@ impl Hub {
     /// `None` if the bytes are the length of a frame.
     pub(crate) fn answer_word(&self, word: [u8; 4]) -> Option<String> {
         let server = &self.server;
+        // A read-only port is open to everybody, and does not list its clients.
+        let is_store = server.read_only.is_none();
         Some(match &word {
             _ if !word.iter().all(u8::is_ascii_lowercase) => return None,
             b"ruok" => "imok".to_owned(),
             b"isro" => if server.leader.is_some() { "rw" } else { "null" }.to_owned(),
             b"envi" => format!("Environment:\nzookeeper.version={VERSION}\n"),
             _ if server.leader.is_none() => "This ZooKeeper instance is not currently serving requests\n".to_owned(),
-            b"srvr" => format!("Zookeeper version: {VERSION}\n{}", self.summary()),
-            b"stat" => format!(
+            b"stat" if is_store => format!(
                 "Zookeeper version: {VERSION}\nClients:\n{}\n{}",
                 self.connections(|_| String::new()),
                 self.summary()
             ),
-            b"cons" => self.connections(|client| self.session_fields(client)) + "\n",
+            b"srvr" | b"stat" => format!("Zookeeper version: {VERSION}\n{}", self.summary()),
+            b"cons" if is_store => self.connections(|client| self.session_fields(client)) + "\n",
             b"mntr" => self.variables(),
             b"wchs" => format!(
                 "{} connections watching {} paths\nTotal watches:{}\n",
@@ -129,7 +131,7 @@ impl Hub {
                 server.watches.path_count(),
                 server.watches.len()
             ),
-            b"conf" => format!(
+            b"conf" if is_store => format!(
                 "maxClientCnxns={}\nminSessionTimeout={}\nmaxSessionTimeout={}\nserverId={}\n",
                 server.settings.sessions_per_address_max,
                 server.settings.session_timeout_min.as_millis(),
@@ -214,6 +216,9 @@ impl Hub {
             ("approximate_data_size", server.tree.bytes().to_string()),
             ("global_sessions", server.tree.session_count().to_string()),
         ];
+        if server.read_only.is_some() {
+            variables.retain(|(name, _)| !matches!(*name, "quorum_size" | "global_sessions"));
+        }
         variables.extend(open_files().map(|count| ("open_file_descriptor_count", count.to_string())));
         variables.extend(open_files_limit().map(|limit| ("max_file_descriptor_count", limit.to_string())));
         let of_leader = [
@@ -226,7 +231,9 @@ impl Hub {
             // A sync is an ordinary command here, and counts as an outstanding request.
             ("pending_syncs", 0),
         ];
-        let of_leader = of_leader.into_iter().filter(|_| server.leads);
+        let of_leader = of_leader
+            .into_iter()
+            .filter(|_| server.leads && server.read_only.is_none());
         variables.extend(of_leader.map(|(name, count)| (name, count.to_string())));
         variables
             .iter()

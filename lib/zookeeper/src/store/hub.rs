@@ -7,23 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use detection::codec::ConnectReply;
-use detection::protocol::Response;
 use recurring::RecurringBy;
 use seams::Seams;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use zookeeper_tree::{Announce, Code, Command, Outcome, Stat, Tree, Written};
 
-use crate::client::{Client, ClientId, PendingKind, Phase};
-use crate::delivery::Delivery;
-use crate::expiry::Timers;
-use crate::memory::Memory;
-use crate::monitoring::{Counters, Members};
-use crate::outbox::{Outbox, Waiter};
-use crate::pace::Pace;
-use crate::settings::Settings;
-use crate::watches::Watches;
+use super::client::{Client, ClientId, PendingKind, Phase};
+use super::delivery::Delivery;
+use super::expiry::Timers;
+use super::memory::Memory;
+use super::monitoring::{Counters, Members};
+use super::outbox::{Outbox, Waiter};
+use super::pace::Pace;
+use super::settings::Settings;
+use super::watches::Watches;
+use crate::codec::ConnectReply;
+use crate::protocol::Response;
 
 pub(crate) struct Hub {
     pub(crate) clients: BTreeMap<ClientId, Box<Client>>,
@@ -55,7 +55,9 @@ pub(crate) struct Server {
     pub(crate) members: Members,
     pub(crate) started: Instant,
     pub(crate) is_announcing: bool,
-    logged: RecurringBy<(IpAddr, &'static str)>,
+    /// Set if it serves only leader detection.
+    pub(crate) read_only: Option<super::read_only::ReadOnly>,
+    pub(crate) logged: RecurringBy<(IpAddr, &'static str)>,
 }
 
 impl Hub {
@@ -77,6 +79,7 @@ impl Hub {
             members: Members::default(),
             started: now,
             is_announcing: false,
+            read_only: None,
             logged: RecurringBy::default(),
             settings,
             seams,
@@ -103,6 +106,7 @@ impl Hub {
             self.server.memory.settle(&mut client, 0);
             self.server.counters.received += client.received;
             self.server.counters.sent += client.sent;
+            self.server.update_statistics();
         }
     }
 
@@ -184,7 +188,9 @@ impl Server {
     fn complete_handshake(&mut self, client: &mut Client, mut reply: ConnectReply, outcome: &Outcome, now: Instant) {
         match *outcome {
             Outcome::Connected(attachment) => {
-                reply.session_id = attachment.session;
+                if self.read_only.is_none() {
+                    reply.session_id = attachment.session;
+                }
                 client.send(|out| reply.encode(out));
                 client.phase = Phase::Connected(attachment);
                 client.heard = self.timers.clock(now);
@@ -193,7 +199,7 @@ impl Server {
             }
             Outcome::Rejected(Code::SESSION_EXPIRED) => {
                 reply.timeout_ms = 0;
-                reply.password = vec![0; crate::requests::PASSWORD_BYTES];
+                reply.password = vec![0; crate::store::requests::PASSWORD_BYTES];
                 client.send(|out| reply.encode(out));
                 self.close(client);
             }

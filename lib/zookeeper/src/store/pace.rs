@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::settings::Settings;
+use super::settings::Settings;
 
 /// A request counts once more for every so many bytes.
 const BYTES_PER_REQUEST: usize = 1024;

@@ -2,9 +2,9 @@
 
 use bytes::BytesMut;
 
-use crate::client::{Client, OUTPUT_BYTES_MAX};
-use crate::hub::Server;
-use crate::requests::Buffers;
+use super::client::{Client, OUTPUT_BYTES_MAX};
+use super::hub::Server;
+use super::requests::Buffers;
 
 /// Memory of all connections and queued commands. Beyond it, clients that hold more than their share are disconnected.
 const BUFFERED_BYTES_MAX: usize = 512 << 20;

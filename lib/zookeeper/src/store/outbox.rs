@@ -10,8 +10,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use zookeeper_tree::{Batch, Command, Limits, Outcome};
 
-use crate::client::ClientId;
-use crate::store::ENTRY_HEADER;
+use super::client::ClientId;
+use super::handle::ENTRY_HEADER;
 
 /// Batches in flight. With the two limits of a batch, this bounds what a Mesos command can find ahead of it in the leader's queue.
 const IN_FLIGHT_MAX: usize = 4;
@@ -22,7 +22,7 @@ const BATCH_COMMANDS_MAX: usize = 256;
 /// Bytes of one batch, unless its only command has more.
 const BATCH_BYTES_MAX: usize = 128 << 10;
 
-/// Set in the batch ids of a master that [stops responding](crate::expiry) when it cannot commit. Release 0.3.0 never
+/// Set in the batch ids of a master that [stops responding](crate::store::expiry) when it cannot commit. Release 0.3.0 never
 /// sets this bit and ignores it, so masters of both kinds can share a log.
 pub(crate) const STOPS_RESPONDING: u64 = 1 << 63;
 

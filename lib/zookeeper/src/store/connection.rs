@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use detection::socket;
 use seams::BoxStream;
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
 
-use crate::client::ClientId;
-use crate::requests::{Buffers, Next};
-use crate::store::Store;
+use super::client::ClientId;
+use super::handle::Store;
+use super::requests::{Buffers, Next};
+use crate::socket;
 
 pub(crate) struct Connection {
     pub(crate) store: Store,
@@ -34,7 +34,8 @@ impl Connection {
             let next = self.store.turn(self.id, &mut self.buffers);
             if next == Next::Close {
                 let output = std::mem::take(&mut self.buffers).output;
-                return socket::close(&mut self.stream, output).await;
+                // Boxed, so that the task of an idle connection stays small.
+                return Box::pin(socket::close(&mut self.stream, output)).await;
             }
             if self.buffers.input.is_empty() {
                 self.buffers.input = BytesMut::new();

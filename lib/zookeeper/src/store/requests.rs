@@ -5,16 +5,16 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
-use detection::codec::{ConnectReply, ConnectRequest, take_frame};
-use detection::protocol::{Request, Response};
 use planted::ZkBug;
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 use zookeeper_tree::{Attachment, Code, Command, Connect, ID_BYTES_MAX};
 
-use crate::client::{Client, ClientId, Pending, PendingKind, Phase};
-use crate::hub::{Hub, Server};
-use crate::outbox::Waiter;
+use super::client::{Client, ClientId, Pending, PendingKind, Phase};
+use super::hub::{Hub, Server};
+use super::outbox::Waiter;
+use crate::codec::{ConnectReply, ConnectRequest, take_frame};
+use crate::protocol::{Request, Response};
 
 pub(crate) const PASSWORD_BYTES: usize = 16;
 /// A fixed part and the password.
@@ -56,6 +56,7 @@ pub(crate) enum Next {
 impl Hub {
     /// Takes requests from the input, and moves responses and events to the output.
     pub(crate) fn turn(&mut self, id: ClientId, buffers: &mut Buffers, now: Instant) -> Next {
+        self.follow_leader(now);
         let is_new = self
             .clients
             .get(&id)
@@ -71,6 +72,7 @@ impl Hub {
         let next = match &mut self.delivery {
             Some(delivery) => delivery.defer(id),
             None => server.take_requests(client, buffers, now).unwrap_or_else(|reason| {
+                server.count(super::statistics::Refusal::Malformed);
                 server.reject(client, reason);
                 Next::Close
             }),
@@ -85,6 +87,7 @@ impl Hub {
             server.silenced.insert(id);
         }
         server.account(client, buffers);
+        server.update_statistics();
         if client.is_closed() { Next::Close } else { next }
     }
 }
@@ -101,7 +104,7 @@ impl Server {
             let frame = take_frame(&mut buffers.input, HANDSHAKE_BYTES_MAX);
             let request = frame.and_then(|frame| frame.map(|frame| ConnectRequest::decode(&frame)).transpose());
             match request.map_err(|_| "the handshake is malformed; clients with TLS need --zk_tls_port")? {
-                Some(request) => self.connect(client, request)?,
+                Some(request) => self.connect(client, request, now)?,
                 None => return Ok(Next::Read),
             }
         }
@@ -119,20 +122,26 @@ impl Server {
             if let Some(until) = client.paused_until.filter(|until| *until > now) {
                 return Ok(Next::Pause(until));
             }
-            let frame = take_frame(&mut buffers.input, self.settings.request_bytes_max());
+            let limit = self.read_only.as_ref().map(|_| crate::codec::FRAME_BYTES_MAX);
+            let frame = take_frame(&mut buffers.input, limit.unwrap_or(self.settings.request_bytes_max()));
             let Some(frame) = frame.map_err(|_| "it is too large; see --zk_max_node_bytes")? else {
                 return Ok(Next::Read);
             };
-            let (xid, request) = Request::decode(&frame).map_err(|_| "it is malformed")?;
+            let request = match self.read_only {
+                Some(_) => self.screen(client, &frame),
+                None => Request::decode(&frame).map(Some),
+            };
             client.received += 1;
-            self.take(client, attachment, (xid, frame.len()), request, now)?;
+            if let Some((xid, request)) = request.map_err(|_| "it is malformed")? {
+                self.take(client, attachment, (xid, frame.len()), request, now)?;
+            }
         }
         Ok(Next::Yield)
     }
 
     /// The session passes through the log, so this master then has all that the client can have seen of this cluster.
-    fn connect(&mut self, client: &mut Client, request: ConnectRequest) -> Result<(), &'static str> {
-        if self.leader.is_none() {
+    fn connect(&mut self, client: &mut Client, request: ConnectRequest, now: Instant) -> Result<(), &'static str> {
+        if self.leader.is_none() && self.read_only.is_none() {
             return Err(match request.read_only {
                 Some(true) => "this master has no quorum, and read-only mode is not supported",
                 _ => "this master has no quorum",
@@ -152,14 +161,22 @@ impl Server {
             timeout_ms: timeout_ms.unsigned_abs(),
             address: client.peer.ip(),
         };
-        self.outbox.push(Command::Connect(connect), Waiter::Client(client.id));
+        let session_id = match (&self.read_only, request.session_id) {
+            (None, _) => 0,
+            (Some(_), 0) => (self.seams.random_u64() >> 1).cast_signed().max(1),
+            (Some(_), resumed) => resumed,
+        };
         client.received += 1;
         client.phase = Phase::Connecting(ConnectReply {
             timeout_ms,
-            session_id: 0,
+            session_id,
             password,
             read_only: request.read_only.map(|_| false),
         });
+        match self.read_only {
+            Some(_) => self.connect_locally(client, request.last_zxid_seen, now),
+            None => self.outbox.push(Command::Connect(connect), Waiter::Client(client.id)),
+        }
         Ok(())
     }
 

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::codec::ConnectReply;
+use crate::protocol::{Request, Response};
 use bytes::BytesMut;
-use detection::codec::ConnectReply;
-use detection::protocol::{Request, Response};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use zookeeper_tree::{Attachment, Credentials};
@@ -24,7 +24,7 @@ pub(crate) struct Client {
     pub(crate) phase: Phase,
     pub(crate) credentials: Credentials,
     pub(crate) timeout: Duration,
-    /// When it last sent anything, by the clock of [`Timers`](crate::expiry::Timers).
+    /// When it last sent anything, by the clock of [`Timers`](crate::store::expiry::Timers).
     pub(crate) heard: Duration,
     /// Requests without a response, in order.
     pub(crate) pending: VecDeque<Pending>,

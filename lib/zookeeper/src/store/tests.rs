@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use detection::codec::{ConnectReply, ConnectRequest, Reply, take_frame};
-use detection::protocol::{Request, Response};
 use seams::Seams;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep};
 use zookeeper_tree::{Announce, Batch, Code, Command, Connect, Operation, Tree};
 
-use crate::{AppliedBatch, ENTRY_HEADER, Settings, Store};
+use super::{AppliedBatch, ENTRY_HEADER, Settings, Store};
+use crate::codec::{ConnectReply, ConnectRequest, Reply, take_frame};
+use crate::protocol::{Request, Response};
 
 const TIMEOUT: Duration = Duration::from_secs(9);
 const SECOND: Duration = Duration::from_secs(1);
@@ -333,7 +333,7 @@ async fn writes_are_paced_by_count_and_size_and_yield_to_a_busy_master() {
         });
         let mut client = ensemble.connect(0).await;
         (0..other_commands).for_each(|_| ensemble.stores[0].count_other_command());
-        sleep(crate::expiry::TICK + Duration::from_millis(1)).await;
+        sleep(crate::store::expiry::TICK + Duration::from_millis(1)).await;
         let (began, mut writes) = (Instant::now(), 0);
         while began.elapsed() < SECOND && writes < expected.end {
             client.call(set_root(bytes)).await.unwrap();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use zookeeper_tree::ChangeKind;
 
-use crate::client::ClientId;
-use crate::settings::Settings;
+use super::client::ClientId;
+use super::settings::Settings;
 
 /// A watch counts once more for every so many bytes of its path, so that the limits bound memory.
 const PATH_BYTES_PER_WATCH: usize = 256;

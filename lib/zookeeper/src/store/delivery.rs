@@ -7,17 +7,17 @@ use std::collections::BTreeSet;
 use std::vec::IntoIter;
 
 use bytes::BytesMut;
-use detection::codec::EventKind;
-use detection::protocol::encode_event;
 use planted::ZkBug;
 use tokio::time::Instant;
-use zookeeper_tree::{Acl, Change, ChangeKind, Code, Effect, Limit, Outcome, Tree};
+use zookeeper_tree::{Acl, ChangeKind, Code, Effect, Limit, Outcome, Tree};
 
-use crate::client::ClientId;
-use crate::hub::Hub;
-use crate::outbox::Waiter;
-use crate::requests::Next;
-use crate::store::{Applied, AppliedBatch};
+use super::client::ClientId;
+use super::handle::{Applied, AppliedBatch};
+use super::hub::Hub;
+use super::outbox::Waiter;
+use super::requests::Next;
+use crate::codec::EventKind;
+use crate::protocol::encode_event;
 
 /// A delivery that has begun.
 pub(crate) struct Delivery {
@@ -89,7 +89,7 @@ impl Hub {
 
     fn deliver_effect(&mut self, effect: Effect, delivery: &mut Delivery, now: Instant) {
         match effect {
-            Effect::Changed(change) => self.notify(&change),
+            Effect::Changed(it) => self.notify(it.kind, &it.path, it.zxid, it.acl.entries()),
             Effect::LimitReached(reached) => delivery.limit = Some(reached),
             Effect::Detached(session) => {
                 let id = self.server.connected.get(&session);
@@ -138,22 +138,22 @@ impl Hub {
         Vec::new()
     }
 
-    fn notify(&mut self, change: &Change) {
-        let kind = match change.kind {
+    pub(crate) fn notify(&mut self, change: ChangeKind, path: &str, zxid: i64, acl: &[Acl]) {
+        let kind = match change {
             ChangeKind::Created => EventKind::Created,
             ChangeKind::Deleted => EventKind::Deleted,
             ChangeKind::Data => EventKind::DataChanged,
             ChangeKind::Children => EventKind::ChildrenChanged,
         };
-        let watchers = self.server.watches.trigger(change.kind, &change.path);
+        let watchers = self.server.watches.trigger(change, path);
         if watchers.is_empty() {
             return;
         }
         let mut event = BytesMut::new();
-        encode_event(kind, &change.path, change.zxid, &mut event);
+        encode_event(kind, path, zxid, &mut event);
         for id in watchers {
             if let Some(client) = self.clients.get_mut(&id)
-                && client.credentials.allows(change.acl.entries(), Acl::READ)
+                && client.credentials.allows(acl, Acl::READ)
             {
                 if client.fresh_events == 0 {
                     client.wake.notify_one();

@@ -18,14 +18,14 @@ use planted::ZkBug;
 use tokio::time::Instant;
 use zookeeper_tree::{Attachment, Command, Expire, Outcome, Session, Tree};
 
-use crate::client::{Client, Phase};
-use crate::hub::{Hub, Server};
-use crate::outbox::{STOPS_RESPONDING, Waiter};
+use super::client::{Client, Phase};
+use super::hub::{Hub, Server};
+use super::outbox::{STOPS_RESPONDING, Waiter};
 
 /// The resolution of all timeouts.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Longest time between two batches of a master while any session is open.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Longest wait for the first frame of a connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Nodes swept per tick.
@@ -148,6 +148,19 @@ impl Hub {
         if is_due && server.outbox.is_idle() && server.tree.session_count() > 0 {
             server.send_batch(now);
         }
+    }
+
+    /// The tick of a read-only server, whose sessions end with their connections.
+    pub(crate) fn close_silent(&mut self, now: Instant) {
+        self.follow_leader(now);
+        self.close_overdue(now);
+        let clock = self.server.timers.clock(now);
+        for client in self.clients.values_mut() {
+            if client.attachment().is_some() && clock > client.heard + client.timeout {
+                self.server.close(client);
+            }
+        }
+        self.server.timers.disconnected.clear();
     }
 
     fn close_overdue(&mut self, now: Instant) {

@@ -1,14 +1,14 @@
 //! The requests that a master answers from its own tree. Source: ZooKeeper's `FinalRequestProcessor`.
 
 use bytes::Bytes;
-use detection::codec::EventKind;
-use detection::protocol::{Request, Response, SetWatches, encode_event};
 use planted::ZkBug;
 use zookeeper_tree::{Acl, Code, Credentials, Node};
 
-use crate::client::Client;
-use crate::hub::Server;
-use crate::watches::WatchKind;
+use super::client::Client;
+use super::hub::Server;
+use super::watches::WatchKind;
+use crate::codec::EventKind;
+use crate::protocol::{Request, Response, SetWatches, encode_event};
 
 /// Size at which the response to a multi-read is abandoned; a small request can name a large node many times.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
@@ -155,6 +155,7 @@ impl Server {
         if !client.is_closed()
             && let Err(reason) = self.watches.add(client.id, kind, path, &self.settings)
         {
+            self.count(super::statistics::Refusal::TooManyWatches);
             self.reject(client, reason);
         }
     }
