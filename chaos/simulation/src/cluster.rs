@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use client::MasterList;
-use master_server::{Config, DetectionConfig, Master, Options, RelaySettings, StoreSettings};
+use master_server::{DetectionConfig, Master, MasterConfig, RelaySettings, StoreSettings};
 use replicated_log::MemoryStore;
 use seams::Seams;
 use tokio::sync::Notify;
@@ -67,7 +67,7 @@ pub(crate) struct Machine {
     /// The master while it runs.
     pub(crate) master: Option<Arc<Master>>,
     stop: Arc<Notify>,
-    pub(crate) config: Config,
+    pub(crate) config: MasterConfig,
     is_relay: bool,
     has_store: bool,
     /// Whether the other members know it by name.
@@ -96,16 +96,14 @@ pub(crate) const fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-fn config(plan: &Plan) -> Config {
-    let mut config = Config {
-        cluster: "simulated".to_owned(),
-        port: HTTP_PORT,
-        raft_port: RAFT_PORT,
-        updates_ahead: plan.updates_ahead,
-        snapshot_every: plan.snapshot_every,
-        entries_kept: plan.entries_kept,
-        ..Config::default()
-    };
+fn config(plan: &Plan) -> MasterConfig {
+    let mut config = MasterConfig::default();
+    config.cluster = "simulated".to_owned();
+    config.port = HTTP_PORT;
+    config.raft_port = RAFT_PORT;
+    config.updates_ahead = plan.updates_ahead;
+    config.snapshot_every = plan.snapshot_every;
+    config.entries_kept = plan.entries_kept;
     if let Some(timers) = plan.timers {
         config.raft_heartbeat = millis(timers.heartbeat);
         config.raft_election_min = millis(timers.election_min);
@@ -114,16 +112,15 @@ fn config(plan: &Plan) -> Config {
     if let Some(lifecycle) = &plan.lifecycle {
         return lifecycle.timeouts(config);
     }
-    Config {
-        agent_ping_timeout: millis(300),
-        max_agent_ping_timeouts: 3,
-        agent_reregister_timeout: millis(2_500),
-        allocation_interval: millis(150),
-        heartbeat_interval: millis(1_000),
-        follower_wait: millis(500),
-        propose_timeout: plan.timers.map_or(config.propose_timeout, |_| millis(1_500)),
-        ..config
-    }
+
+    config.agent_ping_timeout = millis(300);
+    config.max_agent_ping_timeouts = 3;
+    config.agent_reregister_timeout = millis(2_500);
+    config.allocation_interval = millis(150);
+    config.heartbeat_interval = millis(1_000);
+    config.follower_wait = millis(500);
+    config.propose_timeout = plan.timers.map_or(config.propose_timeout, |_| millis(1_500));
+    config
 }
 
 impl Cluster {
@@ -160,12 +157,13 @@ impl Cluster {
                 has_store,
                 is_named: plan.partial.is_some(),
                 is_relay: plan.lifecycle.as_ref().is_some_and(|it| it.settings.has_relays),
-                config: Config {
-                    node_id: node,
-                    ip: address,
-                    memory_store: Some(store),
-                    detection: detection.clone(),
-                    ..config(plan)
+                config: {
+                    let mut config = config(plan);
+                    config.node_id = node;
+                    config.ip = address;
+                    config.memory_store = Some(store);
+                    config.detection = detection.clone();
+                    config
                 },
             }))));
         }
@@ -203,15 +201,15 @@ impl Cluster {
             let begin = || (machine.config.clone(), machine.seams.clone(), machine.stop.clone());
             machine.up.then(begin)
         };
-        let Some((config, seams, stop)) = begun else {
+        let Some((mut config, seams, stop)) = begun else {
             return std::future::pending().await;
         };
         let mut settings = StoreSettings::default();
         settings.session_timeout_min = ZK_SESSION_TIMEOUT;
-        let mut options = Options::default();
-        options.store = shared.lock().has_store.then_some(settings);
-        options.relay = shared.lock().is_relay.then(RelaySettings::default);
-        let ended = match Master::start_with(config, seams, options).await {
+
+        config.store = shared.lock().has_store.then_some(settings);
+        config.relay = shared.lock().is_relay.then(RelaySettings::default);
+        let ended = match Master::open(config, seams).await {
             Err(error) => Ended::Refused(format!("{:#}", anyhow::Error::new(error))),
             Ok(master) => {
                 let master = Arc::new(master);

@@ -50,8 +50,17 @@ const NOT_SIMULATED: &[&str] = &["memory-and-descriptors-return"];
 /// Beginnings of the names of the masters' counters that all have to be above 0.
 const COUNTED: &[&str] = &["master/commands_applied/", "raft/"];
 
-/// Counters of joint consensus, which only leaders of releases up to 0.4.0 begin.
-const NOT_COUNTED: [&str; 2] = ["raft/joint_memberships", "raft/membership_changes_finished"];
+const NOT_COUNTED: &[&str] = &[
+    // Only leaders of releases up to 0.4.0 begin a joint consensus.
+    "raft/joint_memberships",
+    "raft/membership_changes_finished",
+    // These need flags, relays or resource providers that not every kind of run has.
+    "master/commands_applied/update_settings",
+    "master/commands_applied/prune_agents",
+    "master/commands_applied/update_providers",
+    "master/commands_applied/subscribe_relayed",
+    "master/commands_applied/accept_relayed",
+];
 
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.
 pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> Vec<String> {

@@ -67,6 +67,14 @@ const EXPECTED: &[Expected] = &[
 
 /// Commands of clusters that take over the state of another one, and for frameworks that do not checkpoint: the simulator has both.
 const ONLY_SIMULATED: [&str; 2] = ["command/import_state", "command/lose_tasks"];
+/// These need flags, relays or resource providers that a run does not have.
+const NOT_CONFIGURED: [&str; 5] = [
+    "command/update_settings",
+    "command/prune_agents",
+    "command/update_providers",
+    "command/subscribe_relayed",
+    "command/accept_relayed",
+];
 
 /// Kinds of commands that a long run did not reach; of one with every workload and every fault.
 pub(super) fn missing_commands(duration: Duration, counted: &BTreeMap<String, u64>) -> Vec<String> {
@@ -76,6 +84,7 @@ pub(super) fn missing_commands(duration: Duration, counted: &BTreeMap<String, u6
     let never = counted.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name);
     never
         .filter(|name| name.starts_with("command/") && !ONLY_SIMULATED.contains(&name.as_str()))
+        .filter(|name| !NOT_CONFIGURED.contains(&name.as_str()))
         .map(|name| format!("not reached: {name}"))
         .collect()
 }

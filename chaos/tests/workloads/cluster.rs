@@ -8,7 +8,7 @@ use chaos::history::{Call, FORMAT, History, Operation, Outcome, Record, Recorder
 use chaos::hollow::Fleet;
 use chaos::workload::{self, Options, Summary, Workload, World};
 use client::MasterList;
-use master_server::{Config, Master};
+use master_server::{Master, MasterConfig};
 use seams::Seams;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,16 +30,14 @@ impl Cluster {
             .collect();
         let mut masters = Vec::new();
         for (node_id, raft_port) in (1..).zip(ports) {
-            let config = Config {
-                node_id,
-                port: 0,
-                ip: std::net::Ipv4Addr::LOCALHOST,
-                raft_port,
-                initial_cluster: members.clone(),
-                allocation_interval: Duration::from_millis(100),
-                ..Config::default()
-            };
-            masters.push(Some(Master::start(config, Seams::real()).await.unwrap()));
+            let mut config = MasterConfig::default();
+            config.node_id = node_id;
+            config.port = 0;
+            config.ip = std::net::Ipv4Addr::LOCALHOST;
+            config.raft_port = raft_port;
+            config.initial_cluster = members.clone();
+            config.allocation_interval = Duration::from_millis(100);
+            masters.push(Some(Master::open(config, Seams::real()).await.unwrap()));
         }
         let addresses: Vec<String> = masters
             .iter()

@@ -8,7 +8,7 @@ use chaos::check;
 use chaos::history::{FORMAT, History, Record, Recorder, Run};
 use chaos::workload::{Options, Workload, World};
 use client::MasterList;
-use master_server::{Config, Master};
+use master_server::{Master, MasterConfig};
 use replicated_log::MemoryStore;
 use simulation::seams;
 use tokio_util::sync::CancellationToken;
@@ -31,20 +31,19 @@ fn name(node_id: u64) -> String {
     format!("master{node_id}")
 }
 
-fn config(node_id: u64, disk: MemoryStore) -> Config {
-    Config {
-        node_id,
-        ip: Ipv4Addr::UNSPECIFIED,
-        port: HTTP_PORT,
-        advertise_ip: Some(address(&name(node_id))),
-        raft_port: RAFT_PORT,
-        work_dir: None,
-        memory_store: Some(disk),
-        initial_cluster: (1..=3)
-            .map(|id| (id, format!("{}:{RAFT_PORT}", address(&name(id)))))
-            .collect::<BTreeMap<_, _>>(),
-        ..Config::default()
-    }
+fn config(node_id: u64, disk: MemoryStore) -> MasterConfig {
+    let mut config = MasterConfig::default();
+    config.node_id = node_id;
+    config.ip = Ipv4Addr::UNSPECIFIED;
+    config.port = HTTP_PORT;
+    config.advertise_ip = Some(address(&name(node_id)));
+    config.raft_port = RAFT_PORT;
+    config.work_dir = None;
+    config.memory_store = Some(disk);
+    config.initial_cluster = (1..=3)
+        .map(|id| (id, format!("{}:{RAFT_PORT}", address(&name(id)))))
+        .collect::<BTreeMap<_, _>>();
+    config
 }
 
 /// Runs all workloads on hosts of their own; the leader dies for a while. Returns the history and what was done.
@@ -61,7 +60,7 @@ fn simulate(seed: u64) -> (History, Vec<chaos::workload::Summary>) {
         sim.host(name(node_id), move || {
             let config = config(node_id, disk.clone());
             async move {
-                let master = Master::start(config, seams(seed + node_id)).await?;
+                let master = Master::open(config, seams(seed + node_id)).await?;
                 Err(master.failed().await.into())
             }
         });

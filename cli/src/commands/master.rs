@@ -1,4 +1,4 @@
-//! `mesoraft master`: one master replica. Its flags are the fields of [`master_server::Config`].
+//! `mesoraft master`: one master replica. Its flags are the fields of [`master_server::MasterConfig`].
 
 mod authentication;
 mod encryption;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::builder::BoolishValueParser;
-use master_server::{Config, InitialState, InitialStateError, LogControl, Master, Options, RemovalRate};
+use master_server::{InitialState, InitialStateError, LogControl, Master, MasterConfig, RemovalRate};
 use replicated_log::Repair;
 use seams::{Peek, Seams};
 use tracing::info;
@@ -318,24 +318,11 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         // Not `--work_dir` itself, which an agent may share.
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
-        let mut options = Options::default();
-        options.store = args.store.clone().into_settings(&args.detection, &encryption)?;
-        let role = if args.raft.spare { "--spare" } else { "--learner" };
-        if (args.learner || args.raft.spare) && (args.join.is_empty() || !args.initial_cluster.is_empty()) {
-            bail!("{role} needs --join instead of --initial_cluster, whose members all vote");
-        }
-        options.is_learner = args.learner;
-        options.backups = args.backups.settings();
-        options.relay = args.relay.settings(&args.detection)?;
-        options.policy = policy::policy(args.host.clone(), args.offers.clone(), &args.history);
-        options.policy.warnings = warnings;
-        options.policy.spare = args.raft.spare;
-        options.policy.replace_voter_after = args.raft.replace_voter_after.0;
-        options.policy.hold_cluster_version = args.raft.hold_cluster_version;
         let access = args.access.clone();
         let mut config = args.into_config()?;
         let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
-        options.certificates = Some(certificates);
+        config.warnings = warnings;
+        config.certificates = Some(certificates);
         config.validate()?;
         config.log_runtime = Some(log_threads);
         let mut open_files = process::raise_open_files()?;
@@ -348,7 +335,7 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         config.max_connections = connections(open_files).min(config.max_connections);
         Ok(with_last_lines(
             config.audit_log.clone(),
-            serve(config, seams, options, access, repair.clone()),
+            serve(config, seams, access, repair.clone()),
         ))
     });
     log_runtime.shutdown_background();
@@ -382,18 +369,17 @@ fn threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Runtime> 
 }
 
 async fn serve(
-    config: Config,
+    mut config: MasterConfig,
     seams: Seams,
-    mut options: Options,
     access: AccessFlags,
     repair: Repair,
 ) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let node_id = config.node_id;
-    options.repair = Some(repair.clone());
+    config.repair = Some(repair.clone());
     let master = tokio::select! {
-        started = Master::start_with(config, seams, options) => started.context("cannot start the master")?,
+        started = Master::open(config, seams) => started.context("cannot start the master")?,
         signal = repair::until_stopped(&repair, &mut stop) => {
             info!(node_id, signal, "stopping before the repair has completed");
             return Ok(ExitCode::SUCCESS);
@@ -422,55 +408,66 @@ async fn serve(
 }
 
 impl Args {
-    fn into_config(self) -> anyhow::Result<Config> {
+    fn into_config(self) -> anyhow::Result<MasterConfig> {
         let address = self.advertise_ip.unwrap_or(self.ip);
         let looked_up = || self.host.hostname_lookup.then(|| look_up_hostname(address))?;
-        let config = Config {
-            node_id: self.node_id,
-            ip: self.ip,
-            port: self.port,
-            advertise_ip: self.advertise_ip,
-            advertise_port: self.advertise_port,
-            hostname: self.hostname.or_else(looked_up),
-            raft_port: self.raft_port,
-            cluster: self.cluster,
-            initial_cluster: parse_members(&self.initial_cluster)?,
-            initial_state: read_initial_state(self.initial_state.as_deref(), &self.work_dir)?,
-            raft_advertise: self.raft_advertise,
-            join: self.join,
-            acls: self.access.acls()?,
-            audit_log: self.access.audit_log()?,
-            external_log_file: self.external_log_file,
-            log_control: Some(LogControl::new(crate::logging::set_verbosity).with_recent(crate::logging::recent)),
-            work_dir: Some(self.work_dir),
-            agent_ping_timeout: self.fleet.agent_ping_timeout.0,
-            max_agent_ping_timeouts: self.fleet.max_agent_ping_timeouts,
-            agent_reregister_timeout: self.fleet.agent_reregister_timeout.0,
-            agent_removal_rate_limit: self.fleet.agent_removal_rate_limit,
-            rate_limits: self.fleet.rate_limits.clone(),
-            secrets_keys: read_secrets_keys(self.fleet.secrets_key.as_deref())?,
-            recovery_agent_removal_limit: self.fleet.recovery_agent_removal_limit,
-            allocation_interval: self.fleet.allocation_interval.0,
-            offer_timeout: self.fleet.offer_timeout.map(|timeout| timeout.0),
-            heartbeat_interval: self.fleet.heartbeat_interval.0,
-            follower_mode: self.relay.follower_mode(),
-            follower_wait: self.raft.follower_wait.0,
-            propose_timeout: self.raft.propose_timeout.0,
-            detection: self.detection.into_config(),
-            root_submissions: self.fleet.root_submissions,
-            roles: self.fleet.roles,
-            max_operator_event_stream_subscribers: self.fleet.max_operator_event_stream_subscribers,
-            raft_heartbeat: self.raft.raft_heartbeat.0,
-            raft_election_min: self.raft.raft_election_min.0,
-            raft_election_max: self.raft.raft_election_max.0,
-            snapshot_every: self.raft.snapshot_every,
-            entries_kept: self.raft.entries_kept,
-            max_body_bytes: self.fleet.max_body_bytes,
-            max_bodies_bytes: self.fleet.max_bodies_bytes,
-            require_peer_address_ip_match: self.fleet.require_peer_address_ip_match,
-            ..Config::default()
-        };
-        self.authentication.apply(config)
+        let mut config = MasterConfig::default();
+        config.store = self.store.into_settings(&self.detection, &self.encryption)?;
+        let role = if self.raft.spare { "--spare" } else { "--learner" };
+        if (self.learner || self.raft.spare) && (self.join.is_empty() || !self.initial_cluster.is_empty()) {
+            bail!("{role} needs --join instead of --initial_cluster, whose members all vote");
+        }
+        config.is_learner = self.learner;
+        config.backups = self.backups.settings();
+        config.relay = self.relay.settings(&self.detection)?;
+        policy::apply(&mut config, self.host.clone(), self.offers, &self.history);
+        config.spare = self.raft.spare;
+        config.replace_voter_after = self.raft.replace_voter_after.0;
+        config.hold_cluster_version = self.raft.hold_cluster_version;
+        config.node_id = self.node_id;
+        config.ip = self.ip;
+        config.port = self.port;
+        config.advertise_ip = self.advertise_ip;
+        config.advertise_port = self.advertise_port;
+        config.hostname = self.hostname.or_else(looked_up);
+        config.raft_port = self.raft_port;
+        config.cluster = self.cluster;
+        config.initial_cluster = parse_members(&self.initial_cluster)?;
+        config.initial_state = read_initial_state(self.initial_state.as_deref(), &self.work_dir)?;
+        config.raft_advertise = self.raft_advertise;
+        config.join = self.join;
+        config.acls = self.access.acls()?;
+        config.audit_log = self.access.audit_log()?;
+        config.external_log_file = self.external_log_file;
+        config.log_control = Some(LogControl::new(crate::logging::set_verbosity).with_recent(crate::logging::recent));
+        config.work_dir = Some(self.work_dir);
+        config.agent_ping_timeout = self.fleet.agent_ping_timeout.0;
+        config.max_agent_ping_timeouts = self.fleet.max_agent_ping_timeouts;
+        config.agent_reregister_timeout = self.fleet.agent_reregister_timeout.0;
+        config.agent_removal_rate_limit = self.fleet.agent_removal_rate_limit;
+        config.rate_limits = self.fleet.rate_limits.clone();
+        config.secrets_keys = read_secrets_keys(self.fleet.secrets_key.as_deref())?;
+        config.recovery_agent_removal_limit = self.fleet.recovery_agent_removal_limit;
+        config.allocation_interval = self.fleet.allocation_interval.0;
+        config.offer_timeout = self.fleet.offer_timeout.map(|timeout| timeout.0);
+        config.heartbeat_interval = self.fleet.heartbeat_interval.0;
+        config.follower_mode = self.relay.follower_mode();
+        config.follower_wait = self.raft.follower_wait.0;
+        config.propose_timeout = self.raft.propose_timeout.0;
+        config.detection = self.detection.into_config();
+        config.root_submissions = self.fleet.root_submissions;
+        config.roles = self.fleet.roles;
+        config.max_operator_event_stream_subscribers = self.fleet.max_operator_event_stream_subscribers;
+        config.raft_heartbeat = self.raft.raft_heartbeat.0;
+        config.raft_election_min = self.raft.raft_election_min.0;
+        config.raft_election_max = self.raft.raft_election_max.0;
+        config.snapshot_every = self.raft.snapshot_every;
+        config.entries_kept = self.raft.entries_kept;
+        config.max_body_bytes = self.fleet.max_body_bytes;
+        config.max_bodies_bytes = self.fleet.max_bodies_bytes;
+        config.require_peer_address_ip_match = self.fleet.require_peer_address_ip_match;
+        self.authentication.apply(&mut config)?;
+        Ok(config)
     }
 }
 

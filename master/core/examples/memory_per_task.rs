@@ -1,9 +1,10 @@
 //! Prints what a running task costs in memory, beside its limit: `cargo run -p master-core --example memory_per_task
 //! --features fixture [--release]`. Linux only (reads `/proc/self/statm`).
 
-use master_core::command::{AdmitAgent, Command, CommandKind, SubscribeFramework};
+use master_core::command::{AdmitAgent, SubscribeFramework};
 use master_core::fixture::{agent_facts, allocated, framework_info, launch, status, task_info};
-use master_core::{AgentId, Encoded, FrameworkId, Outcome, Position, Registry, Timestamp};
+use master_core::machine::{Command, CommandKind, Outcome};
+use master_core::{AgentId, Encoded, FrameworkId, Position, Registry, Timestamp};
 use proto::v1::{ContainerStatus, NetworkInfo, TaskState, network_info::IpAddress};
 
 /// As many as a small cluster has; enough to tell one task's share.
@@ -28,7 +29,7 @@ fn resident_bytes() -> Result<u64, Box<dyn std::error::Error>> {
 fn apply(registry: &mut Registry, kind: impl Into<CommandKind>) -> Result<Outcome, Box<dyn std::error::Error>> {
     // As from the log: nothing is shared with what built the command.
     let command = Command::decode(&Command::new(Timestamp(1), kind).encode())?;
-    Ok(registry.apply(Position::default(), &command).outcome)
+    Ok(registry.apply_command(Position::default(), &command).outcome)
 }
 
 fn run_task(

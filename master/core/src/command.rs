@@ -1,96 +1,37 @@
-//! What the replicated log carries: every change of the registry is one of these.
-//!
-//! The enum is append-only and its variants never change their fields, because old logs are replayed. A node that meets a
-//! version or variant it does not know must stop (its caller decides how), since applying something else would let the
-//! replicas drift apart.
+//! The payloads of the commands that [`CommandKind`](crate::machine::CommandKind) lists. They never change their fields, because
+//! old logs are replayed.
 
-mod extended;
 mod operator;
 mod restore;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use proto::internal::update_slave_message::ResourceProviders;
 use proto::internal::{CheckpointResourcesMessage, StatusUpdate, UpdateOperationStatusMessage};
 use proto::v1::offer;
 use proto::v1::task_status::Reason;
 use proto::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, KillPolicy, MasterInfo, Task, TaskInfo, TaskState};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use crate::registry::{Quota, Recovery, Weight};
+use crate::machine;
+use crate::registry::{AcceptStep, Claim, ClusterSettings, Quota, Recovery, RelaySession, Weight};
 use crate::timestamp::Timestamp;
-use crate::version::{ClusterVersion, Feature};
+use crate::version::ClusterVersion;
 
-pub use extended::{ExtendedCommand, ExtendedKind};
+pub use crate::compat::commands::*;
+
 pub use operator::{
     DeactivateAgent, DrainAgent, ReactivateAgent, StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule,
 };
 pub use restore::RestoreState;
-
-/// First byte of an encoded command; changes only when the whole layout does.
-const FORMAT_VERSION: u8 = 1;
 
 /// A list of resources as bytes (the only wire message that is nothing but such a list).
 pub type EncodedResources = Encoded<CheckpointResourcesMessage>;
 
 /// 16 raw bytes of a UUID.
 pub type UuidBytes = [u8; 16];
-
-/// One change, with the time at which the leader proposed it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Command {
-    /// Leader's wall clock when it proposed. Used for every time the command records; never makes the registry's clock
-    /// run backwards.
-    pub proposed_at: Timestamp,
-    /// What to change.
-    pub kind: CommandKind,
-}
-
-/// Every kind of change. Append-only.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs)]
-pub enum CommandKind {
-    AnnounceLeader(AnnounceLeader),
-    SubscribeFramework(SubscribeFramework),
-    UpdateFramework(UpdateFramework),
-    RemoveFramework(RemoveFramework),
-    AdmitAgent(AdmitAgent),
-    ReregisterAgent(ReregisterAgent),
-    MarkAgentUnreachable(MarkAgentUnreachable),
-    RemoveAgent(RemoveAgent),
-    MarkAgentGone(MarkAgentGone),
-    UpdateAgent(UpdateAgent),
-    LaunchTasks(LaunchTasks),
-    UpdateTaskStatus(UpdateTaskStatus),
-    LoseTasks(LoseTasks),
-    AcknowledgeStatus(AcknowledgeStatus),
-    KillTask(KillTask),
-    RemoveExecutor(RemoveExecutor),
-    UpdateQuota(UpdateQuota),
-    SetQuota(SetQuota),
-    RemoveQuota(RemoveQuota),
-    UpdateWeights(UpdateWeights),
-    ApplyOperation(ApplyOperation),
-    UpdateOperationStatus(UpdateOperationStatus),
-    AcknowledgeOperationStatus(AcknowledgeOperationStatus),
-    DeactivateAgent(DeactivateAgent),
-    DrainAgent(DrainAgent),
-    ReactivateAgent(ReactivateAgent),
-    UpdateMaintenanceSchedule(UpdateMaintenanceSchedule),
-    StartMaintenance(StartMaintenance),
-    StopMaintenance(StopMaintenance),
-    ResizeVolume(ResizeVolume),
-    ImportState(ImportState),
-    RaiseVersion(RaiseVersion),
-    RestoreState(RestoreState),
-    RecordRecovery(RecordRecovery),
-    // This enum is released. New kinds go into `ExtendedKind`.
-    #[cfg(debug_assertions)]
-    Rehearse(Rehearse),
-}
 
 /// The first command of a term: this node leads now. The very first one also names the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -431,6 +372,38 @@ pub struct RecordRecovery {
     pub recovery: Recovery,
 }
 
+/// Defines payloads whose fields only this crate reads.
+macro_rules! payloads {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$serde:meta])? $field:ident: $type:ty),* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+        pub struct $name { $($(#[$serde])? pub(crate) $field: $type),* }
+
+        impl $name {
+            /// The payload with these fields.
+            pub fn new($($field: $type),*) -> Self { Self { $($field),* } }
+        }
+    )*};
+}
+
+payloads! {
+    /// Replaces the settings, and shortens the histories that exceed their new limits.
+    UpdateSettings { settings: ClusterSettings }
+    /// Forgets the agents that became unreachable or gone before this time.
+    PruneAgents { before: Timestamp }
+    /// An agent's complete list of resource providers.
+    UpdateProviders { agent_id: AgentId, providers: Encoded<ResourceProviders> }
+    /// A relay subscribes for a scheduler, unless the claim loses against the framework's present one.
+    SubscribeRelayed { subscribe: SubscribeFramework, session: RelaySession, claim: Claim }
+    /// The command for one operation of a relayed ACCEPT. The step is recorded with it, so that no leader repeats it.
+    AcceptRelayed {
+        framework_id: FrameworkId,
+        step: AcceptStep,
+        #[serde(with = "machine::encoding::nested")]
+        operation: Box<machine::CommandKind>
+    }
+}
+
 /// The new command of the release that tests take for the next one; see [`REHEARSAL`](crate::version::REHEARSAL).
 #[cfg(debug_assertions)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -469,111 +442,3 @@ pub enum DecodeError {
         excess: usize,
     },
 }
-
-impl CommandKind {
-    /// What the cluster must have before this is proposed: members without it stop when they meet the command.
-    pub fn feature(&self) -> Option<Feature> {
-        match self {
-            CommandKind::RestoreState(_) => Some(crate::version::RESTORATION),
-            CommandKind::RecordRecovery(_) => Some(crate::version::LEADERSHIP_HISTORY),
-            #[cfg(debug_assertions)]
-            CommandKind::Rehearse(_) => Some(crate::version::REHEARSAL),
-            _ => None,
-        }
-    }
-}
-
-impl Command {
-    /// A command proposed at `proposed_at`.
-    pub fn new(proposed_at: Timestamp, kind: impl Into<CommandKind>) -> Self {
-        Self {
-            proposed_at,
-            kind: kind.into(),
-        }
-    }
-
-    /// Shapes: one version byte, then postcard.
-    pub fn encode(&self) -> Bytes {
-        self.encode_behind(&[])
-    }
-
-    /// The same behind a header, in one piece of memory without room to spare: the log keeps it for long.
-    pub fn encode_behind(&self, header: &[u8]) -> Bytes {
-        encode(header, FORMAT_VERSION, self)
-    }
-
-    /// Total: any bytes give a command or an error.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode(bytes, FORMAT_VERSION)
-    }
-}
-
-fn encode(header: &[u8], format: u8, command: &impl Serialize) -> Bytes {
-    const ALWAYS: &str =
-        "a command is made of integers, texts, bytes and lists of known length, which postcard always encodes";
-    let size = postcard::ser_flavors::Size::default();
-    let length: usize = postcard::serialize_with_flavor(command, size).expect(ALWAYS);
-    let mut bytes = Vec::with_capacity(header.len() + 1 + length);
-    bytes.extend_from_slice(header);
-    bytes.push(format);
-    Bytes::from(postcard::to_extend(command, bytes).expect(ALWAYS))
-}
-
-fn decode<C: DeserializeOwned>(bytes: &[u8], known: u8) -> Result<C, DecodeError> {
-    let (&found, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
-    if found != known {
-        return Err(DecodeError::Version { found, known });
-    }
-    let (command, excess) = postcard::take_from_bytes(rest).map_err(|source| DecodeError::Malformed {
-        length: bytes.len(),
-        source,
-    })?;
-    if excess.is_empty() {
-        Ok(command)
-    } else {
-        Err(DecodeError::Excess { excess: excess.len() })
-    }
-}
-
-macro_rules! into_kind {
-    ($($(#[$only:meta])? $name:ident)*) => {
-        enum Number {
-            $($(#[$only])? $name,)*
-        }
-
-        impl CommandKind {
-            /// The names of all kinds.
-            pub const NAMES: &'static [&'static str] = &[$($(#[$only])? stringify!($name),)*];
-
-            /// Place of this kind's name among [`CommandKind::NAMES`].
-            pub fn number(&self) -> usize {
-                match self {
-                    $($(#[$only])? Self::$name(_) => Number::$name as usize,)*
-                }
-            }
-
-            /// Name for logs and metrics.
-            pub fn name(&self) -> &'static str {
-                match self {
-                    $($(#[$only])? Self::$name(_) => stringify!($name),)*
-                }
-            }
-        }
-        $($(#[$only])? impl From<$name> for CommandKind {
-            fn from(command: $name) -> Self {
-                Self::$name(command)
-            }
-        })*
-    };
-}
-
-into_kind! {
-    AnnounceLeader SubscribeFramework UpdateFramework RemoveFramework AdmitAgent ReregisterAgent MarkAgentUnreachable
-    RemoveAgent MarkAgentGone UpdateAgent LaunchTasks UpdateTaskStatus LoseTasks AcknowledgeStatus KillTask RemoveExecutor
-    UpdateQuota SetQuota RemoveQuota UpdateWeights ApplyOperation UpdateOperationStatus AcknowledgeOperationStatus
-    DeactivateAgent DrainAgent ReactivateAgent UpdateMaintenanceSchedule StartMaintenance StopMaintenance ResizeVolume
-    ImportState RaiseVersion RestoreState RecordRecovery #[cfg(debug_assertions)] Rehearse
-}
-
-#[cfg(test)]
-mod tests;

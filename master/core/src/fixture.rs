@@ -14,12 +14,12 @@ use proto::v1::{
 };
 
 use crate::command::{
-    AcknowledgeStatus, AdmitAgent, AgentFacts, AnnounceLeader, Command, CommandKind, LaunchTasks, SubscribeFramework,
-    UpdateTaskStatus, UuidBytes,
+    AcknowledgeStatus, AdmitAgent, AgentFacts, AnnounceLeader, LaunchTasks, SubscribeFramework, UpdateTaskStatus,
+    UuidBytes,
 };
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, FrameworkId, TaskId};
-use crate::outcome::{Applied, Outcome};
+use crate::machine::{Applied, Command, CommandKind, Outcome};
 use crate::registry::{Position, Registry};
 use crate::timestamp::Timestamp;
 
@@ -66,7 +66,7 @@ impl Fixture {
         self.index += 1;
         let command = Command::new(Timestamp(self.index * 1_000_000), kind);
         let command = Command::decode(&command.encode()).expect("a command survives the log");
-        let applied = self.registry.apply(
+        let applied = self.registry.apply_command(
             Position {
                 term: 1,
                 index: self.index,
@@ -76,17 +76,6 @@ impl Fixture {
         if let Err(broken) = self.registry.check_invariants() {
             panic!("after {}: {broken}", command.kind.name());
         }
-        applied
-    }
-
-    /// The same for a command of a later cluster version.
-    pub fn apply_extended(&mut self, kind: crate::command::ExtendedKind) -> Applied {
-        use crate::command::ExtendedCommand;
-        self.index += 1;
-        let command = ExtendedCommand::new(Timestamp(self.index * 1_000_000), kind).encode_behind(&[]);
-        let command = ExtendedCommand::decode(&command).expect("a command survives the log");
-        let applied = self.registry.apply_extended(&command);
-        assert_eq!(self.registry.check_invariants(), Ok(()), "after {command:?}");
         applied
     }
 

@@ -4,11 +4,12 @@
 //! Nothing here does I/O, reads a clock, draws randomness or iterates in hash order: every replica that applies the same
 //! commands holds the same registry, bit for bit, and the replicas compare their state hashes to prove it.
 //!
-//! Start reading at [`command::CommandKind`] (the table of contents), then `registry/apply/` (one file per command).
+//! Start reading at [`machine::CommandKind`] (the table of contents), then `registry/apply/` (one file per command).
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod allocator;
 pub mod command;
+mod compat;
 pub mod decide;
 pub mod effect;
 pub mod encoded;
@@ -16,6 +17,7 @@ pub mod event;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
 pub mod ids;
+pub mod machine;
 pub mod outcome;
 mod patterns;
 pub mod prefetch;
@@ -28,11 +30,11 @@ pub mod validate;
 pub mod version;
 mod wire_enum;
 
-pub use command::{Command, CommandKind};
+pub use compat::root::*;
 pub use effect::Effect;
 pub use encoded::{Decoded, Encoded};
 pub use event::Event;
 pub use ids::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
-pub use outcome::{Applied, Outcome, Rejection};
+pub use outcome::Rejection;
 pub use registry::{Position, Registry};
 pub use timestamp::Timestamp;

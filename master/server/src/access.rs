@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use authorization::Acls;
-use zookeeper_server::Store;
 
 use crate::actor::Context;
-use crate::config::Config;
-use crate::master::shared_settings;
+use crate::config::MasterConfig;
 
 /// Unlike the [`Master`](crate::Master), it can be held by a thread that is blocked on a file while the master stops.
 #[derive(Clone, Debug)]
@@ -31,14 +29,11 @@ impl Access {
         if previous.is_some_and(|previous| previous.checksum() == acls.checksum()) {
             return;
         }
-        let config = Config {
+        let config = MasterConfig {
             acls: Some(acls),
             ..context.config.clone()
         };
-        let store = context.store.as_ref().map(Store::settings);
-        context
-            .log
-            .set_settings(shared_settings(&config, &context.policy, store));
+        context.log.set_settings(config.shared_settings());
         context.event_streams.interrupt_all();
     }
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use libprocess::{Exited, Message, Token};
 use master_core::command::AnnounceLeader;
-use master_core::{Command, CommandKind, Encoded, Outcome, Timestamp};
+use master_core::machine::{Command, Outcome};
+use master_core::{Encoded, Timestamp};
 use proto::v1::MasterInfo;
 use replicated_log::{ProposeError, Role, Status};
 use seams::{Peek, PeekAndUpdate};
@@ -147,6 +148,9 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     let mut idle = pin!(sleep(PROGRESS_INTERVAL));
     loop {
         context.service.note_progress();
+        if let State::Leading(leadership) = &mut state {
+            leadership.end_turn();
+        }
         let leading = match &state {
             State::Leading(leadership) => leadership.next_deadline(),
             State::Refused { again } => Some(*again),
@@ -155,9 +159,6 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
         let deadline = leading.into_iter().chain(retired.deadline()).min();
         let backlog = inbox.batches.len() + inbox.completions.len() + inbox.exited.len();
         context.mailbox.set_backlog(backlog);
-        if let State::Leading(leadership) = &mut state {
-            leadership.end_turn();
-        }
         // Biased: what is committed comes before what is asked, so that answers use the newest state.
         tokio::select! {
             biased;
@@ -242,8 +243,8 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
     }
 }
 
-fn handle_all(context: &Context, state: &mut State, inputs: impl Iterator<Item = Input>) {
-    for input in inputs {
+fn handle_all(context: &Context, state: &mut State, inputs: impl Iterator<Item = (Input, Ticket)>) {
+    for (input, _ticket) in inputs {
         handle(state, input);
         context.service.note_progress();
     }
@@ -442,9 +443,7 @@ async fn take_over(context: &Context, initial: &InitialState) -> Result<(), Prop
     };
     let mut parts = initial.parts(context.seams.blocking);
     while let Some(part) = parts.next().await.map_err(|error| failed(error.to_string()))? {
-        let now = Timestamp(context.seams.clock.now_micros());
-        let entry = state_machine::log_entry(&Command::new(now, part));
-        context.log.propose(entry).await?;
+        context.log.propose(context.log_entry(part)).await?;
     }
     let published = context.published.load();
     if !initial.is_in(&published.registry) {
@@ -466,15 +465,13 @@ async fn take_over(context: &Context, initial: &InitialState) -> Result<(), Prop
 fn announce(context: &Arc<Context>, term: u64) -> State {
     let master_id = Uuid::from_bytes(context.seams.random_uuid()).to_string();
     let info = master_info(context, &master_id);
-    let command = Command {
-        proposed_at: Timestamp(context.seams.clock.now_micros()),
-        kind: CommandKind::AnnounceLeader(AnnounceLeader {
-            node_id: context.config.node_id,
-            term,
-            master: Encoded::new(&info),
-            cluster_id: Uuid::from_bytes(context.seams.random_uuid()).to_string(),
-        }),
+    let announcement = AnnounceLeader {
+        node_id: context.config.node_id,
+        term,
+        master: Encoded::new(&info),
+        cluster_id: Uuid::from_bytes(context.seams.random_uuid()).to_string(),
     };
+    let command = Command::new(Timestamp(context.seams.clock.now_micros()), announcement);
     let id = ProposalId { term, number: 0 };
     let completions = context.completions.clone();
     let queued = context
@@ -520,7 +517,7 @@ pub(crate) fn master_info(context: &Context, master_id: &str) -> MasterInfo {
             capability(master_info::capability::Type::AgentDraining),
             capability(master_info::capability::Type::QuotaV2),
         ],
-        domain: agreement::reported_domain(&context.policy, &context.published.load().registry),
+        domain: agreement::reported_domain(&context.config, &context.published.load().registry),
     }
 }
 

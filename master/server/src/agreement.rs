@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use master_core::command::{ExtendedCommand, ExtendedKind};
+use master_core::Registry;
+use master_core::command::UpdateSettings;
 use master_core::registry::{ClusterSettings, HistoryLimits, LocalDomain};
 use master_core::version::CLUSTER_SETTINGS;
-use master_core::{Registry, Timestamp};
 use proto::v1::{DomainInfo, domain_info};
 use replicated_log::ProposeError;
 use seams::Peek;
@@ -18,9 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::actor::Context;
-use crate::policy::Policy;
+use crate::config::MasterConfig;
 use crate::raising::{POLL_INTERVAL, SILENT_MEMBER_TIMEOUT};
-use crate::state_machine::{ProposalId, encode_extended};
 
 /// What a member tells the leader, as JSON. Later releases may add fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,13 +36,13 @@ pub(crate) struct Description {
 }
 
 impl Description {
-    pub(crate) fn of(policy: &Policy) -> Self {
-        let flags = policy.common_flags().into_iter();
+    pub(crate) fn of(config: &MasterConfig) -> Self {
+        let flags = config.common_flags().into_iter();
         Description {
-            location: policy.location().map(|(region, zone)| (region.into(), zone.into())),
-            local_region: policy.local_region.clone(),
-            limits: policy.limits,
-            holds_version: policy.hold_cluster_version,
+            location: config.location().map(|(region, zone)| (region.into(), zone.into())),
+            local_region: config.local_region.clone(),
+            limits: config.limits,
+            holds_version: config.hold_cluster_version,
             whitelist: None,
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
         }
@@ -118,9 +117,7 @@ fn local_domain(current: Option<LocalDomain>, voters: &[Description]) -> Option<
 
 fn entry(context: &Context, settings: ClusterSettings) -> bytes::Bytes {
     tracing::info!(?settings, "changing the cluster's settings");
-    let now = Timestamp(context.seams.clock.now_micros());
-    let command = ExtendedCommand::new(now, ExtendedKind::UpdateSettings(settings));
-    encode_extended(ProposalId::NOBODY, &command)
+    context.log_entry(UpdateSettings::new(settings))
 }
 
 /// Called on the leader after each survey, so a proposal that fails is repeated.
@@ -138,9 +135,9 @@ pub(crate) fn consider(context: &Arc<Context>) {
 
 /// Commits the settings of a new cluster before its first offer.
 pub(crate) async fn settle_new_cluster(context: &Context, imported: Option<&LocalDomain>) -> Result<(), ProposeError> {
-    let policy = &context.policy;
+    let config = &context.config;
     let needs_voters =
-        policy.domain.is_some() || policy.local_region.is_some() || policy.limits != HistoryLimits::default();
+        config.domain.is_some() || config.local_region.is_some() || config.limits != HistoryLimits::default();
     if imported.is_none() && !needs_voters {
         return Ok(());
     }
@@ -170,10 +167,10 @@ pub(crate) async fn settle_new_cluster(context: &Context, imported: Option<&Loca
 }
 
 /// The domain in this master's `MasterInfo`. Frameworks take its region for the local one, so it is that on every master.
-pub(crate) fn reported_domain(policy: &Policy, registry: &Registry) -> Option<DomainInfo> {
+pub(crate) fn reported_domain(config: &MasterConfig, registry: &Registry) -> Option<DomainInfo> {
     use domain_info::{FaultDomain, fault_domain};
     let local = registry.local_domain()?;
-    let own = policy.location().filter(|(region, _)| *region == local.region);
+    let own = config.location().filter(|(region, _)| *region == local.region);
     let fault_domain = FaultDomain {
         region: fault_domain::RegionInfo {
             name: local.region.clone(),

@@ -2,7 +2,10 @@
 //!
 //! Field names are Mesos's flag names where Mesos has the flag; the command line adds nothing of its own.
 
-use std::collections::BTreeMap;
+mod checks;
+mod flags;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,13 +14,21 @@ use std::time::Duration;
 use audit::AuditLog;
 use authorization::Acls;
 use detection::ZnodePath;
-use replicated_log::{MemoryStore, Support};
+use libprocess::Firewall;
+use master_core::allocator::{AllocatorConfig, MinAllocatable};
+use master_core::command::UpdateWeights;
+use master_core::registry::HistoryLimits;
+use master_core::validate;
+use proto::v1::{DomainInfo, WeightInfo};
+use replicated_log::{MemoryStore, Repair};
 use thiserror::Error;
 
-use crate::exposure::{Encryption, Protection};
+use crate::exposure::Encryption;
+use crate::health::CertificateSource;
 use crate::initial_state::InitialState;
 use crate::logging_level::LogControl;
-use crate::version::{self, VERSION};
+use crate::version::{self};
+use crate::{BackupSettings, RelaySettings, StoreSettings};
 
 /// What a follower does with requests that only the leader can answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,9 +90,10 @@ impl DetectionConfig {
     }
 }
 
-/// Settings of one master replica. [`Config::default`] holds every default; [`Config::validate`] names what is wrong.
-#[derive(Clone, Debug)]
-pub struct Config {
+/// Settings of one master replica. [`MasterConfig::default`] holds every default; [`MasterConfig::validate`] names what is wrong.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct MasterConfig {
     /// `--node_id`: this replica's Raft node id, at least 1.
     pub node_id: u64,
     /// `--ip`: the address the HTTP and Raft ports are bound to.
@@ -196,11 +208,63 @@ pub struct Config {
     pub external_log_file: Option<PathBuf>,
     /// Changes how much this process logs; `None`: that cannot be changed.
     pub log_control: Option<LogControl>,
+    /// With TLS: the state of its certificates becomes part of its health.
+    pub certificates: Option<CertificateSource>,
+    /// The ZooKeeper store, on the detection port.
+    pub store: Option<StoreSettings>,
+    /// The relay, which hides changes of the leader from frameworks.
+    pub relay: Option<RelaySettings>,
+    /// `--learner`: it joins without asking for a vote.
+    pub is_learner: bool,
+    /// Without it, a master does not start on a damaged or lost directory.
+    pub repair: Option<Repair>,
+    /// Scheduled backups.
+    pub backups: Option<BackupSettings>,
+    /// `--domain`: where this master runs.
+    pub domain: Option<DomainInfo>,
+    /// `--local_region`: overrides the region that follows from the masters' domains.
+    pub local_region: Option<String>,
+    /// `--require_agent_domain`.
+    pub require_agent_domain: bool,
+    /// `--whitelist`: a file with the host names of the agents that may be offered.
+    pub whitelist: Option<PathBuf>,
+    /// `--firewall_rules`.
+    pub firewall: Firewall,
+    /// `--weights`: the first weights of a cluster that has none.
+    pub weights: Vec<WeightInfo>,
+    /// `--min_allocatable_resources`.
+    pub min_allocatable: MinAllocatable,
+    /// `--filter_gpu_resources`.
+    pub filter_gpu_resources: bool,
+    /// `--fair_sharing_excluded_resource_names`.
+    pub fair_sharing_excluded: BTreeSet<String>,
+    /// The sizes of the histories, which take effect once all voters have the same.
+    pub limits: HistoryLimits,
+    /// `--registry_gc_interval`.
+    pub registry_gc_interval: Duration,
+    /// `--registry_max_agent_age`; `None`: agents are pruned by count only.
+    pub registry_max_agent_age: Option<Duration>,
+    /// `--publish_per_framework_metrics`.
+    pub publish_per_framework_metrics: bool,
+    /// `--spare`.
+    pub spare: bool,
+    /// `--replace_voter_after`.
+    pub replace_voter_after: Duration,
+    /// `--hold_cluster_version`.
+    pub hold_cluster_version: bool,
+    /// About settings that may not do what their author meant. The master logs them and shows them in its status.
+    pub warnings: Vec<String>,
 }
 
-impl Default for Config {
+impl std::fmt::Debug for MasterConfig {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.flags().fmt(formatter)
+    }
+}
+
+impl Default for MasterConfig {
     fn default() -> Self {
-        Config {
+        MasterConfig {
             node_id: 1,
             ip: Ipv4Addr::LOCALHOST,
             port: 5050,
@@ -256,6 +320,29 @@ impl Default for Config {
             log_runtime: None,
             external_log_file: None,
             log_control: None,
+            certificates: None,
+            store: None,
+            relay: None,
+            is_learner: false,
+            repair: None,
+            backups: None,
+            domain: None,
+            local_region: None,
+            require_agent_domain: false,
+            whitelist: None,
+            firewall: Firewall::default(),
+            weights: Vec::new(),
+            min_allocatable: MinAllocatable::mesos_default(),
+            filter_gpu_resources: true,
+            fair_sharing_excluded: BTreeSet::new(),
+            limits: HistoryLimits::default(),
+            registry_gc_interval: Duration::from_secs(15 * 60),
+            registry_max_agent_age: None,
+            publish_per_framework_metrics: true,
+            spare: false,
+            replace_voter_after: replicated_log::StartOptions::default().replace_voter_after,
+            hold_cluster_version: false,
+            warnings: Vec::new(),
         }
     }
 }
@@ -291,7 +378,7 @@ impl ConfigError {
     }
 }
 
-impl Config {
+impl MasterConfig {
     /// `host:port` at which the other members reach the Raft port of this one.
     pub fn raft_address(&self) -> String {
         let named = self.raft_advertise.as_ref();
@@ -308,127 +395,39 @@ impl Config {
     }
 
     /// What this master says of its program.
-    pub(crate) fn support(&self) -> Support {
-        Support {
+    pub(crate) fn support(&self) -> replicated_log::Support {
+        replicated_log::Support {
             version: self.supported_version,
-            program: VERSION.to_owned(),
+            program: crate::VERSION.to_owned(),
             settings: Some(self.shared_settings()),
         }
     }
 
-    /// The flags that keep somebody out and are set. The leader alone decides whom it lets in, so all masters need the same.
-    fn shared_settings(&self) -> String {
-        let flags = self
-            .authentication_flags()
-            .chain([("credentials", self.credentials.is_some())])
-            .chain([("ssl_require_client_cert", self.encryption.api == Protection::Mutual)]);
-        let set = flags.filter(|(_, is_set)| *is_set).map(|(flag, _)| format!("--{flag}"));
-        let acls = self.acls.as_ref().map(|acls| format!("--acls={}", acls.checksum()));
-        set.chain(acls)
-            .chain(self.secrets_keys.settings())
-            .collect::<Vec<_>>()
-            .join(" ")
+    pub(crate) fn first_weights(&self) -> Result<UpdateWeights, ConfigError> {
+        let weights = validate::update_weights(&self.weights, &self.validation());
+        weights.map_err(|problem| {
+            ConfigError::new(
+                "weights",
+                problem
+                    .trim_start_matches("Failed to validate update weights request JSON")
+                    .trim_start_matches([':', ' ']),
+            )
+        })
     }
 
-    /// Checks each setting and how they relate.
-    ///
-    /// Errors: the first flag that cannot be right, with its value.
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        let fail = |flag, problem: String| Err(ConfigError { flag, problem });
-        if self.node_id == 0 {
-            return fail("node_id", "0 is not a node id; ids start at 1".to_owned());
+    /// The region and the zone of this master.
+    pub(crate) fn location(&self) -> Option<(&str, &str)> {
+        self.domain.as_ref()?.location()
+    }
+
+    pub(crate) fn allocator(&self, allocation_interval: u64) -> AllocatorConfig {
+        AllocatorConfig {
+            allocation_interval,
+            min_allocatable: self.min_allocatable.clone(),
+            filter_gpu_resources: self.filter_gpu_resources,
+            master_region: None,
+            fair_sharing_excluded: self.fair_sharing_excluded.clone(),
         }
-        if self.initial_cluster.is_empty() && self.join.is_empty() {
-            return fail(
-                "initial_cluster",
-                "list the members (1=host:5150,2=…), or set --join=host:5150".to_owned(),
-            );
-        }
-        if !self.initial_cluster.is_empty() && !self.initial_cluster.contains_key(&self.node_id) {
-            let members: Vec<String> = self.initial_cluster.keys().map(u64::to_string).collect();
-            return fail(
-                "initial_cluster",
-                format!(
-                    "node id {} is not among the members {}",
-                    self.node_id,
-                    members.join(", ")
-                ),
-            );
-        }
-        if !(Duration::from_millis(10)..=Duration::from_secs(900)).contains(&self.agent_ping_timeout) {
-            return fail(
-                "agent_ping_timeout",
-                format!("{:?} is not between 10ms and 15mins", self.agent_ping_timeout),
-            );
-        }
-        if self.max_agent_ping_timeouts == 0 {
-            return fail(
-                "max_agent_ping_timeouts",
-                "must be at least 1; 0 would mark every agent unreachable".to_owned(),
-            );
-        }
-        if self.max_bodies_bytes < self.max_body_bytes {
-            return fail(
-                "max_bodies_bytes",
-                format!(
-                    "{} bytes leave no room for a single body of {} (--max_body_bytes)",
-                    self.max_bodies_bytes, self.max_body_bytes
-                ),
-            );
-        }
-        if self.allocation_interval.is_zero() {
-            return fail("allocation_interval", "must be longer than 0".to_owned());
-        }
-        if self.max_operator_event_stream_subscribers == 0 {
-            return fail(
-                "max_operator_event_stream_subscribers",
-                "must be at least 1; 0 would close every stream immediately".to_owned(),
-            );
-        }
-        if let Some(flag) = self
-            .authentication_flags()
-            .find_map(|(flag, is_set)| is_set.then_some(flag))
-            && self.credentials.is_none()
-        {
-            return fail(
-                flag,
-                "authentication requires a file of principals and secrets: set --credentials".to_owned(),
-            );
-        }
-        if self.authentication_v0_timeout.is_zero() {
-            return fail("authentication_v0_timeout", "must be longer than 0".to_owned());
-        }
-        if self.heartbeat_interval.is_zero() {
-            return fail("heartbeat_interval", "must be longer than 0".to_owned());
-        }
-        if self.raft_election_min <= self.raft_heartbeat || self.raft_election_max <= self.raft_election_min {
-            return fail(
-                "raft_election_min",
-                format!(
-                    "needs raft_heartbeat {:?} < raft_election_min {:?} < raft_election_max {:?}",
-                    self.raft_heartbeat, self.raft_election_min, self.raft_election_max
-                ),
-            );
-        }
-        if let Some(detection) = &self.detection {
-            let limits = [
-                ("zk_max_sessions", detection.sessions_max),
-                ("zk_max_watches_per_session", detection.watches_per_session_max),
-            ];
-            if let Some((flag, _)) = limits.into_iter().find(|(_, limit)| *limit == 0) {
-                return fail(flag, "must be at least 1; 0 would prevent leader detection".to_owned());
-            }
-        }
-        if self.advertise_ip.unwrap_or(self.ip).is_unspecified() {
-            return fail(
-                "advertise_ip",
-                format!(
-                    "--ip={} listens on all interfaces: specify an address that agents and frameworks can reach",
-                    self.ip
-                ),
-            );
-        }
-        Ok(())
     }
 
     /// The flags that demand a proof of somebody, and whether they are set.
@@ -453,10 +452,10 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn valid() -> Config {
-        Config {
+    fn valid() -> MasterConfig {
+        MasterConfig {
             initial_cluster: BTreeMap::from([(1, "127.0.0.1:5150".to_owned())]),
-            ..Config::default()
+            ..MasterConfig::default()
         }
     }
 
@@ -467,16 +466,13 @@ mod tests {
 
     #[test]
     fn the_other_masters_are_told_which_flags_keep_somebody_out_but_no_secret() {
-        assert_eq!(valid().support().settings.as_deref(), Some(""));
-        let strict = Config {
+        assert_eq!(valid().shared_settings(), "");
+        let strict = MasterConfig {
             credentials: Some("/etc/mesoraft/credentials".into()),
             authenticate_agents: true,
             ..valid()
         };
-        assert_eq!(
-            strict.support().settings.as_deref(),
-            Some("--authenticate_agents --credentials")
-        );
+        assert_eq!(strict.shared_settings(), "--authenticate_agents --credentials");
     }
 
     #[test]
@@ -485,40 +481,43 @@ mod tests {
             sessions_max: 0,
             ..DetectionConfig::at(2181, "/mesos".parse().expect("a path"))
         };
-        let cases: [(&str, Config); 7] = [
+        let cases: [(&str, MasterConfig); 7] = [
             (
                 "--zk_max_sessions",
-                Config {
+                MasterConfig {
                     detection: Some(detection),
                     ..valid()
                 },
             ),
-            ("--node_id", Config { node_id: 0, ..valid() }),
-            ("node id 7 is not among the members 1", Config { node_id: 7, ..valid() }),
+            ("--node_id", MasterConfig { node_id: 0, ..valid() }),
+            (
+                "node id 7 is not among the members 1",
+                MasterConfig { node_id: 7, ..valid() },
+            ),
             (
                 "--max_agent_ping_timeouts",
-                Config {
+                MasterConfig {
                     max_agent_ping_timeouts: 0,
                     ..valid()
                 },
             ),
             (
                 "--raft_election_min",
-                Config {
+                MasterConfig {
                     raft_election_min: Duration::from_millis(5),
                     ..valid()
                 },
             ),
             (
                 "--authenticate_http_readonly: authentication requires a file",
-                Config {
+                MasterConfig {
                     authenticate_http_readonly: true,
                     ..valid()
                 },
             ),
             (
                 "--ip=0.0.0.0 listens on all interfaces",
-                Config {
+                MasterConfig {
                     ip: Ipv4Addr::UNSPECIFIED,
                     ..valid()
                 },

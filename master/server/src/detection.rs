@@ -2,7 +2,7 @@
 //!
 //! What is served follows from the newest leader that this replica could name to anybody. It stays while a next one is elected, since
 //! an agent that is told of no leader at all disconnects. It ends, with all sessions, when no quorum has confirmed for
-//! [`Config::follower_wait`](crate::Config::follower_wait) that the replica still knows what is going on: clients then go to another master
+//! [`MasterConfig::follower_wait`](crate::MasterConfig::follower_wait) that the replica still knows what is going on: clients then go to another master
 //! instead of an old leader. On a leader as on a follower the proof is a read barrier, for a follower may also hear from a leader that is cut
 //! off together with it. Where barriers are slow, elections are too, and that time is longer ([`valid_until`]).
 
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::actor::Context;
-use crate::config::{Config, DetectionConfig};
+use crate::config::{DetectionConfig, MasterConfig};
 use crate::deadline::reached;
 use crate::exposure;
 use crate::leadership::names;
@@ -63,7 +63,7 @@ pub(crate) struct Detection {
 impl Port {
     /// Binds the port, on the runtime of its own that the configuration may name.
     pub(crate) async fn open(
-        config: &Config,
+        config: &MasterConfig,
         settings: &DetectionConfig,
         seams: Seams,
         store: Option<StoreService>,
@@ -259,15 +259,15 @@ mod tests {
     #[tokio::test]
     async fn a_leader_known_before_the_port_serves_is_served() {
         let raft_port = test_ports::free_port();
-        let config = Config {
+        let config = MasterConfig {
             port: 0,
             raft_port,
             initial_cluster: [(1, format!("127.0.0.1:{raft_port}"))].into(),
-            ..Config::default()
+            ..MasterConfig::default()
         };
         let settings = DetectionConfig::at(0, "/mesos".parse().unwrap());
         let port = Port::open(&config, &settings, Seams::real(), None).await.unwrap();
-        let master = Master::start(config, Seams::real()).await.unwrap();
+        let master = Master::open(config, Seams::real()).await.unwrap();
         let context = Arc::clone(master.context());
         let mut last_leader = context.last_leader.subscribe();
         last_leader.wait_for(Option::is_some).await.unwrap();
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_proof_counts_until_the_next_one_ends_also_across_a_slow_failover() {
-        let (begun, follower_wait) = (Instant::now(), Config::default().follower_wait);
+        let (begun, follower_wait) = (Instant::now(), MasterConfig::default().follower_wait);
         let valid_for = |took| valid_until(begun, took, follower_wait) - begun;
         let failover = Duration::from_secs(6);
         for took in [300, 600, 2_000, 5_000].map(Duration::from_millis) {

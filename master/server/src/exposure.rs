@@ -11,7 +11,7 @@ use seams::Network;
 use zookeeper_tree::{Acl, Credentials};
 
 use crate::actor::Context;
-use crate::config::Config;
+use crate::config::MasterConfig;
 
 /// What a port asks of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl fmt::Debug for Encryption {
 }
 
 /// What other machines can do to this master without proving anything, a sentence each.
-pub(crate) fn warnings(config: &Config) -> Vec<String> {
+pub(crate) fn warnings(config: &MasterConfig) -> Vec<String> {
     if config.ip.is_loopback() {
         return Vec::new();
     }
@@ -136,7 +136,7 @@ pub(crate) struct WeakPeers {
 
 impl WeakPeers {
     /// As [`warnings`].
-    pub(crate) fn warnings(&self, config: &Config) -> Vec<String> {
+    pub(crate) fn warnings(&self, config: &MasterConfig) -> Vec<String> {
         if config.ip.is_loopback() {
             return Vec::new();
         }

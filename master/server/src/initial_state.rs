@@ -16,14 +16,14 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use master_core::command::{
-    DeactivateAgent, ExtendedCommand, ExtendedKind, ImportState, RestoreState, StartMaintenance,
-    UpdateMaintenanceSchedule,
+    DeactivateAgent, ImportState, RestoreState, StartMaintenance, UpdateMaintenanceSchedule, UpdateSettings,
 };
 use master_core::ids::AgentId;
+use master_core::machine::{Command, CommandKind, Outcome};
 use master_core::registry::LocalDomain;
 use master_core::resources::Resources;
 use master_core::version::CLUSTER_SETTINGS;
-use master_core::{Command, CommandKind, Encoded, Outcome, Position, Registry, Timestamp, decide, validate};
+use master_core::{Encoded, Position, Registry, Timestamp, decide, validate};
 use proto::internal::RegisterSlaveMessage;
 use proto::v1::master::Response;
 use proto::v1::master::response::get_agents::Agent;
@@ -148,7 +148,7 @@ impl InitialState {
         let mut registry = Registry::default();
         let mut take = |part: &CommandKind| {
             let command = Command::new(Timestamp::default(), part.clone());
-            match registry.apply(Position::default(), &command).outcome {
+            match registry.apply_command(Position::default(), &command).outcome {
                 Outcome::Rejected(why) => Err(why.to_string()),
                 _ => Ok(registry.agent_count()),
             }
@@ -168,10 +168,8 @@ impl InitialState {
         if domain.is_some() {
             let mut settings = registry.settings();
             settings.local_domain.clone_from(&domain);
-            registry.apply_extended(&ExtendedCommand::new(
-                Timestamp::default(),
-                ExtendedKind::UpdateSettings(settings),
-            ));
+            let command = Command::new(Timestamp::default(), UpdateSettings::new(settings));
+            registry.apply_command(Position::default(), &command);
         }
         Ok(InitialState(Content::Imported(Imported {
             parts,

@@ -12,6 +12,7 @@ mod allocation_runs;
 mod audited;
 mod authentication;
 mod backups;
+mod compat;
 mod config;
 mod deadline;
 mod detection;
@@ -28,7 +29,6 @@ mod logging_level;
 mod mailbox;
 mod master;
 mod metrics;
-mod policy;
 mod producer;
 mod raising;
 mod rate_limits;
@@ -45,19 +45,18 @@ mod whitelist;
 
 pub use access::Access;
 pub use backups::BackupSettings;
-pub use config::{Config, ConfigError, DetectionConfig, FollowerMode, RemovalRate};
+pub use compat::*;
+pub use config::{ConfigError, DetectionConfig, FollowerMode, MasterConfig, RemovalRate};
 pub use exposure::{Encryption, Protection};
 pub use http::zookeeper::imported_node;
 pub use initial_state::{InitialState, InitialStateError};
 pub use logging_level::LogControl;
-pub use master::{Master, Options, StartError};
-pub use policy::Policy;
+pub use master::{Master, StartError};
 pub use rate_limits::RateLimits;
 pub use relay::RelaySettings;
 pub use secrets::SecretsKeys;
 pub use snapshot_file::{
     ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, replay_stopped, write_snapshot,
 };
-pub use state_machine::{log_entry, logged_command};
 pub use version::{MESOS_VERSION, VERSION};
 pub use zookeeper_server::Settings as StoreSettings;

@@ -16,26 +16,24 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use zookeeper_server::Store;
 
-use crate::StoreSettings;
 use crate::access::Access;
 use crate::actor::{self, Context, Inbox, MAILBOX};
 use crate::agreement::Description;
 use crate::authentication::Authentication;
-use crate::backups::{BackupSettings, Backups};
-use crate::config::{Config, ConfigError};
+use crate::backups::Backups;
+use crate::config::{ConfigError, MasterConfig};
 use crate::detection::{Detection, Port};
 use crate::event_log::{EVENT_BYTES_MAX, EventLog};
-use crate::health::{CertificateSource, Monitor, service};
+use crate::health::{Monitor, service};
 use crate::http::Edge;
 use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
-use crate::policy::Policy;
-use crate::relay::{self, RelaySettings};
+
+use crate::relay::{self};
 use crate::state_machine::{Published, ReplicatedRegistry};
-use crate::store::{self, StoreService};
+use crate::store::StoreService;
 use crate::whitelist::Whitelist;
 
 /// The replicated log below `--work_dir`.
@@ -75,26 +73,6 @@ pub enum StartError {
     /// The replicated log does not start; its text says what to do.
     #[error(transparent)]
     Log(#[from] replicated_log::StartError),
-}
-
-/// The optional parts of a master; by default none.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// With TLS: the state of its certificates becomes part of its health.
-    pub certificates: Option<CertificateSource>,
-    /// The ZooKeeper store, on the detection port.
-    pub store: Option<StoreSettings>,
-    /// The relay, which hides changes of the leader from frameworks.
-    pub relay: Option<RelaySettings>,
-    /// `--learner`: it joins without asking for a vote.
-    pub is_learner: bool,
-    /// Without it, a master does not start on a damaged or lost directory.
-    pub repair: Option<Repair>,
-    /// Scheduled backups.
-    pub backups: Option<BackupSettings>,
-    /// Fault domains, offers and histories.
-    pub policy: Policy,
 }
 
 /// A running master replica.
@@ -159,60 +137,25 @@ impl Master {
     /// Starts a replica: binds the HTTP port, opens the log, joins its peers.
     ///
     /// Errors: a wrong flag, a port in use, or a data directory that must not be used; each says what to do.
-    pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Master, StartError>> {
-        Self::start_with(config, seams, Options::default())
-    }
-
-    /// [`Master::start`] for a master with TLS: the state of its certificates becomes part of its health.
-    pub fn start_with_certificates(
-        config: Config,
-        seams: Seams,
-        certificates: CertificateSource,
-    ) -> BoxFuture<'static, Result<Master, StartError>> {
-        Self::start_with_store(config, seams, certificates, None)
-    }
-
-    /// [`Master::start_with_certificates`] for a master that may serve the ZooKeeper store on its detection port.
-    pub fn start_with_store(
-        config: Config,
-        seams: Seams,
-        certificates: CertificateSource,
-        store: Option<StoreSettings>,
-    ) -> BoxFuture<'static, Result<Master, StartError>> {
-        let options = Options {
-            certificates: Some(certificates),
-            store,
-            ..Options::default()
-        };
-        Self::start_with(config, seams, options)
-    }
-
-    /// [`Master::start`] with optional parts.
-    pub fn start_with(
-        config: Config,
-        seams: Seams,
-        options: Options,
-    ) -> BoxFuture<'static, Result<Master, StartError>> {
+    pub fn open(config: MasterConfig, seams: Seams) -> BoxFuture<'static, Result<Master, StartError>> {
         for warning in crate::exposure::warnings(&config) {
             tracing::warn!("{warning}");
         }
         // The body of an `async fn` is compiled anew in every program that awaits it, and with this one all of Raft. Behind a
         // pointer it is compiled here.
-        Box::pin(Self::open(config, seams, options))
+        Box::pin(Self::assemble(config, seams))
     }
 
-    async fn open(config: Config, seams: Seams, mut options: Options) -> Result<Master, StartError> {
-        config.validate()?;
-        options.policy.review(&config)?;
-        let log_options = log_options(&options);
-        let backups = options.backups.map(|it| Backups::new(it, &seams)).transpose()?;
+    async fn assemble(mut config: MasterConfig, seams: Seams) -> Result<Master, StartError> {
+        config.review()?;
+        let backups = config.backups.clone().map(|it| Backups::new(it, &seams)).transpose()?;
         let authentication = Authentication::start(&config, &seams)?;
-        let (server, starting) = open_port(&config, &seams, options.repair).await?;
+        let (server, starting) = open_port(&config, &seams).await?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
-        let detection_port = open_detection(&config, seams.clone(), options.store).await?;
+        let detection_port = open_detection(&config, seams.clone()).await?;
         let store = detection_port.as_ref().and_then(Port::store);
-        let relay = relay::Opened::new(&config, options.relay, &seams).await?;
+        let relay = relay::Opened::new(&config, config.relay.clone(), &seams).await?;
 
         let published = Arc::new(ArcSwap::from_pointee(Published {
             registry: Registry::default(),
@@ -235,9 +178,7 @@ impl Master {
             metrics.clone(),
             store.clone(),
         );
-        let settings = store.as_ref().map(Store::settings);
-        let log = log_config(&config, &options.policy, settings);
-        let log = start_log(&config, log, log_options, seams.clone(), machine).await?;
+        let log = start_log(&config, seams.clone(), machine).await?;
 
         let (exited_sender, exited) = mpsc::channel(EXITED_QUEUED);
         #[expect(
@@ -255,8 +196,8 @@ impl Master {
             hostname,
             validation: config.validation(),
             acls: ArcSwapOption::new(config.acls.clone()),
-            whitelist: Whitelist::open(options.policy.whitelist.as_deref()),
-            policy: options.policy,
+            whitelist: Whitelist::open(config.whitelist.as_deref()),
+
             starved_frameworks: ArcSwap::default(),
             published,
             event_log,
@@ -272,7 +213,7 @@ impl Master {
             store,
             relay: relay.as_ref().map(|opened| opened.relay.clone()),
             logging_level: Arc::default(),
-            health: Monitor::new(options.certificates.unwrap_or_else(|| Arc::new(Vec::new))),
+            health: Monitor::new(config.certificates.clone().unwrap_or_else(|| Arc::new(Vec::new))),
             weak_peers: ArcSwap::default(),
             impaired_agents: ArcSwap::default(),
             backups,
@@ -292,7 +233,7 @@ impl Master {
         if starting.edge.set(Edge::new(context.clone())).is_err() {
             tracing::error!("the port was assigned to two masters");
         }
-        let Config { node_id, cluster, .. } = &context.config;
+        let MasterConfig { node_id, cluster, .. } = &context.config;
         tracing::info!(node_id, pid = %context.pid, cluster, "master started");
         Ok(Master {
             detection: detection_port.map(|port| port.serve(context.clone())),
@@ -433,7 +374,7 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     tasks.spawn(relay::upstream::serve(context.clone()));
     let log_runtime = context.config.log_runtime.clone().unwrap_or_else(Handle::current);
     tasks.spawn_on(service::run(context.clone()), &log_runtime);
-    if let Some(file) = context.policy.whitelist.clone() {
+    if let Some(file) = context.config.whitelist.clone() {
         tasks.spawn(Whitelist::follow(context.clone(), file));
     }
     if let Some(backups) = context.backups.clone() {
@@ -442,15 +383,11 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     tasks
 }
 
-async fn open_port(
-    config: &Config,
-    seams: &Seams,
-    repair: Option<Repair>,
-) -> Result<(Server, Arc<Starting>), StartError> {
+async fn open_port(config: &MasterConfig, seams: &Seams) -> Result<(Server, Arc<Starting>), StartError> {
     let address = SocketAddr::new(config.ip.into(), config.port);
     let starting = Arc::new(Starting {
         edge: OnceLock::new(),
-        repair,
+        repair: config.repair.clone(),
     });
     let server = Server::start(seams.clone(), address, limits(config), starting.clone()).await;
     Ok((
@@ -459,7 +396,7 @@ async fn open_port(
     ))
 }
 
-fn limits(config: &Config) -> Limits {
+fn limits(config: &MasterConfig) -> Limits {
     Limits {
         max_body_bytes: config.max_body_bytes,
         max_bodies_bytes: config.max_bodies_bytes,
@@ -470,12 +407,8 @@ fn limits(config: &Config) -> Limits {
 }
 
 /// Binds the detection port, where there shall be one.
-async fn open_detection(
-    config: &Config,
-    seams: Seams,
-    store: Option<StoreSettings>,
-) -> Result<Option<Port>, StartError> {
-    let store = match store {
+async fn open_detection(config: &MasterConfig, seams: Seams) -> Result<Option<Port>, StartError> {
+    let store = match config.store.clone() {
         Some(settings) => Some(StoreService::open(config, settings, &seams).await?),
         None => None,
     };
@@ -490,7 +423,7 @@ async fn open_detection(
 }
 
 /// Where agents and frameworks are told to connect.
-fn advertised(config: &Config, bound: SocketAddr) -> Upid {
+fn advertised(config: &MasterConfig, bound: SocketAddr) -> Upid {
     let ip = config.advertise_ip.unwrap_or(config.ip);
     let port = config.advertise_port.unwrap_or(bound.port());
     Upid::new("master", SocketAddrV4::new(ip, port))
@@ -498,9 +431,8 @@ fn advertised(config: &Config, bound: SocketAddr) -> Upid {
 
 /// Starts the log on its own runtime, where there is one: all its loops stay there.
 async fn start_log(
-    config: &Config,
-    log: replicated_log::Config,
-    options: StartOptions,
+    config: &MasterConfig,
+
     seams: Seams,
     machine: ReplicatedRegistry,
 ) -> Result<ReplicatedLog<ReplicatedRegistry>, replicated_log::StartError> {
@@ -508,6 +440,7 @@ async fn start_log(
         Some(network) => seams.with_network(network.clone()),
         None => seams.unencrypted(),
     };
+    let (log, options) = (log_config(config), log_options(config));
     let starting = async move {
         let log = ReplicatedLog::start_with(log, options, seams, machine).await?;
         log.pack_records_since(master_core::version::PACKED_RECORDS.since);
@@ -522,29 +455,21 @@ async fn start_log(
     }
 }
 
-/// The words by which the members compare the flags that keep somebody out.
-pub(crate) fn shared_settings(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> String {
-    let mut words = config.support().settings.unwrap_or_default();
-    words.extend(store.map(|store| store::shared_settings(config, store)));
-    words.extend(policy.restrictions().map(|word| format!(" {word}")));
-    words
-}
-
-fn log_options(options: &Options) -> StartOptions {
-    let (mut log, policy) = (StartOptions::default(), &options.policy);
-    log.is_learner = options.is_learner;
-    log.is_spare = policy.spare;
-    log.zone = policy
+fn log_options(config: &MasterConfig) -> StartOptions {
+    let mut log = StartOptions::default();
+    log.is_learner = config.is_learner;
+    log.is_spare = config.spare;
+    log.zone = config
         .location()
         .map(|(region, zone)| format!("{region}/{zone}"))
         .unwrap_or_default();
-    log.replace_voter_after = policy.replace_voter_after;
-    log.description = Some(Description::of(policy).to_json());
-    log.repair = options.repair.clone();
+    log.replace_voter_after = config.replace_voter_after;
+    log.description = Some(Description::of(config).to_json());
+    log.repair = config.repair.clone();
     log
 }
 
-fn log_config(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -> replicated_log::Config {
+fn log_config(config: &MasterConfig) -> replicated_log::Config {
     let listen = SocketAddr::new(config.ip.into(), config.raft_port);
     let mut log = replicated_log::Config::new(config.node_id, config.cluster.clone(), listen);
     log.advertise = config.raft_address();
@@ -563,7 +488,6 @@ fn log_config(config: &Config, policy: &Policy, store: Option<&StoreSettings>) -
     };
     log.memory_store = config.memory_store.clone();
     log.support = config.support();
-    log.support.settings = Some(shared_settings(config, policy, store));
     log.large_files_since = Some(master_core::version::LARGE_FILES.since);
     let client = advertised(config, SocketAddr::new(config.ip.into(), config.port)).address;
     let host = config.hostname.clone().unwrap_or_else(|| client.ip().to_string());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use master_core::CommandKind;
+use master_core::machine::CommandKind;
 use proto::v1::TaskStatus;
 use proto::v1::scheduler::{Call, call};
 

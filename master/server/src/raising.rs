@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use master_core::Registry;
 use master_core::command::RaiseVersion;
+use master_core::machine::CommandKind;
 use master_core::version::{CLUSTER_SETTINGS, ClusterVersion};
-use master_core::{Command, CommandKind, Registry, Timestamp};
 use replicated_log::{ProposeError, Support, Survey};
 use seams::Peek;
 use tokio::time::Instant;
 
 use crate::actor::Context;
 use crate::agreement::version_holders;
-use crate::state_machine::log_entry;
+
 use crate::version::VERSION;
 
 /// How long the first leader waits for a member's supported version. All members took part in the bootstrap a moment ago, so
@@ -85,7 +86,7 @@ async fn send_rehearsal(context: Arc<Context>) {
 }
 
 fn entry(context: &Context, kind: CommandKind) -> Bytes {
-    log_entry(&Command::new(Timestamp(context.seams.clock.now_micros()), kind))
+    context.log_entry(kind)
 }
 
 fn propose(context: &Arc<Context>, kind: CommandKind) {

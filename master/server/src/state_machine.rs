@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use master_core::command::{ExtendedCommand, ExtendedKind};
+use master_core::machine::{Applied, Command, CommandKind, Outcome};
 use master_core::registry::{Position, SnapshotError};
 use master_core::version::{ClusterVersion, TooOld};
-use master_core::{Applied, Command, CommandKind, Event, Outcome, Registry, Rejection};
+use master_core::{Event, Registry, Rejection};
 use planted::{Bug, is_planted};
 use proto::ext::event_position::EventPosition;
 use replicated_log::{LogPosition, StateMachine};
@@ -43,27 +43,11 @@ impl ProposalId {
 }
 
 /// Bytes in front of each command: term and number, both big endian.
-const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 
 /// A command as the log carries it.
 pub(crate) fn encode(id: ProposalId, command: &Command) -> Bytes {
     command.encode_behind(id.header().as_flattened())
-}
-
-pub(crate) fn encode_extended(id: ProposalId, command: &ExtendedCommand) -> Bytes {
-    command.encode_behind(id.header().as_flattened())
-}
-
-/// The same, proposed by nobody: for programs that prepare the log of a master.
-pub fn log_entry(command: &Command) -> Bytes {
-    encode(ProposalId::NOBODY, command)
-}
-
-/// The encoded [`Command`] in an entry of a master's log; `None` if it is none.
-pub fn logged_command(entry: &[u8]) -> Option<&[u8]> {
-    entry
-        .get(HEADER_BYTES..)
-        .filter(|body| !entry.starts_with(&ENTRY_HEADER) && !ExtendedCommand::is_encoded_in(body))
 }
 
 /// One applied command, as the leadership that proposed it sees it.
@@ -173,22 +157,6 @@ impl ReplicatedRegistry {
         }
     }
 
-    fn apply_extended_command(&mut self, index: u64, id: ProposalId, command: &ExtendedCommand) {
-        self.store.iter().for_each(Store::count_other_command);
-        let may_take_long = match &command.kind {
-            ExtendedKind::AcceptRelayed(_, _, kind) => {
-                self.metrics.command(kind);
-                is_unbounded(kind)
-            }
-            _ => true,
-        };
-        let mut applied = run(may_take_long, || apply_extended(&mut self.registry, id, command));
-        self.keep_events(index, std::mem::take(&mut applied.events));
-        if self.feeding {
-            self.batch.push(AppliedCommand { id, applied });
-        }
-    }
-
     fn apply_store_batch(&mut self, position: Position, batch: &zookeeper_tree::Batch) {
         use zookeeper_tree::Command::{Close, Expire, Sweep};
         // A session may have 100,000 ephemeral nodes.
@@ -227,7 +195,6 @@ impl ReplicatedRegistry {
 /// What the log carries.
 pub(crate) enum Logged {
     Command(ProposalId, Command),
-    Extended(ProposalId, ExtendedCommand),
     /// Its header stands in place of a term, and no term is that high.
     Store(zookeeper_tree::Batch),
 }
@@ -249,30 +216,23 @@ pub(crate) fn decode(entry: &[u8]) -> Result<Logged, String> {
         term: word(0),
         number: word(8),
     };
-    let logged = match ExtendedCommand::is_encoded_in(body) {
-        true => ExtendedCommand::decode(body).map(|command| Logged::Extended(id, command)),
-        false => Command::decode(body).map(|command| Logged::Command(id, command)),
-    };
-    logged.map_err(|error| error.to_string())
+    let command = Command::decode(body).map_err(|error| error.to_string())?;
+    Ok(Logged::Command(id, command))
 }
 
 /// Applies one command of the log: the same on every replica, and for whoever reads the log of one that does not run.
 pub(crate) fn apply(registry: &mut Registry, position: Position, id: ProposalId, command: &Command) -> Applied {
     match outlived(registry, id, &command.kind) {
         Some(rejection) => rejection.into(),
-        None => registry.apply(position, command),
+        None => registry.apply_command(position, command),
     }
-}
-
-pub(crate) fn apply_extended(registry: &mut Registry, id: ProposalId, command: &ExtendedCommand) -> Applied {
-    stale_term(registry, id).map_or_else(|| registry.apply_extended(command), Applied::from)
 }
 
 /// Whether a small command can take long, as the removal of a framework with all its tasks does. The log itself looks at sizes.
 fn is_unbounded(kind: &CommandKind) -> bool {
     use CommandKind as Kind;
     !matches!(
-        kind,
+        kind.nested().unwrap_or(kind),
         Kind::AnnounceLeader(_)
             | Kind::AdmitAgent(_)
             | Kind::ReregisterAgent(_)
@@ -316,12 +276,8 @@ fn stop_as_too_old(too_old: &TooOld) -> ! {
 /// the next: a replica that leads again writes what was still queued. Who decided it did not know what happened since; the
 /// framework it removes may have come back. Commands of nobody (term 0) and announcements are looked at by the registry alone.
 fn outlived(registry: &Registry, id: ProposalId, kind: &CommandKind) -> Option<Rejection> {
-    stale_term(registry, id).filter(|_| !matches!(kind, CommandKind::AnnounceLeader(_)))
-}
-
-fn stale_term(registry: &Registry, id: ProposalId) -> Option<Rejection> {
     let announced = registry.cluster().leader.as_ref()?.term;
-    let is_stale = id.term != 0 && id.term < announced;
+    let is_stale = id.term != 0 && id.term < announced && !matches!(kind, CommandKind::AnnounceLeader(_));
     is_stale.then_some(Rejection::StaleTerm {
         term: id.term,
         announced,
@@ -339,7 +295,6 @@ impl StateMachine for ReplicatedRegistry {
         };
         let (id, command) = match decode(command) {
             Ok(Logged::Command(id, command)) => (id, command),
-            Ok(Logged::Extended(id, command)) => return self.apply_extended_command(position.index, id, &command),
             Ok(Logged::Store(batch)) => return self.apply_store_batch(position_of_entry, &batch),
             Err(problem) => stop_on_unreadable(position, &problem),
         };
@@ -347,6 +302,7 @@ impl StateMachine for ReplicatedRegistry {
             self.keep_up_with(Some(&raise.to));
         }
         self.metrics.command(&command.kind);
+        command.kind.nested().inspect(|nested| self.metrics.command(nested));
         self.store.iter().for_each(Store::count_other_command);
         let announced = match &command.kind {
             CommandKind::AnnounceLeader(announce) => Some(announce.node_id),

@@ -19,7 +19,7 @@ use zookeeper_server::{Members, Settings, Store};
 use zookeeper_tree::{Announce, Tree};
 
 use crate::actor::Context;
-use crate::config::{Config, ConfigError};
+use crate::config::{ConfigError, MasterConfig};
 use crate::exposure::Protection;
 use crate::master::StartError;
 
@@ -67,7 +67,11 @@ impl Delegate for PlainPort {
 
 impl StoreService {
     /// Validates the settings and binds the TLS port.
-    pub(crate) async fn open(config: &Config, settings: Settings, seams: &Seams) -> Result<StoreService, StartError> {
+    pub(crate) async fn open(
+        config: &MasterConfig,
+        settings: Settings,
+        seams: &Seams,
+    ) -> Result<StoreService, StartError> {
         settings
             .validate()
             .map_err(|(flag, problem)| ConfigError::new(flag, problem))?;
@@ -204,8 +208,8 @@ pub(crate) fn quota_warning(tree: &Tree) -> Option<String> {
     })
 }
 
-/// The store's flags that all masters should share, as in [`Config::support`].
-pub(crate) fn shared_settings(config: &Config, settings: &Settings) -> String {
+/// The store's flags that all masters should share, as in [`MasterConfig::shared_settings`].
+pub(crate) fn shared_settings(config: &MasterConfig, settings: &Settings) -> String {
     let mut flags = " --zk_store".to_owned();
     flags.extend(
         config

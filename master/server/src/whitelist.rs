@@ -37,7 +37,7 @@ impl Whitelist {
     pub(crate) async fn follow(context: Arc<Context>, file: PathBuf) {
         let (whitelist, blocking) = (&context.whitelist, context.seams.blocking);
         loop {
-            let description = Description::of(&context.policy).with_whitelist(whitelist.summary());
+            let description = Description::of(&context.config).with_whitelist(whitelist.summary());
             context.log.describe(description.to_json());
             tokio::time::sleep(READ_INTERVAL).await;
             let (path, _waiting) = (file.clone(), seams::stalls::wait("reading --whitelist"));

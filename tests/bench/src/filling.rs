@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use master_core::command::{AdmitAgent, AgentFacts, AnnounceLeader, CommandKind, EncodedResources, LaunchTasks};
+use master_core::command::{AdmitAgent, AgentFacts, AnnounceLeader, EncodedResources, LaunchTasks};
 use master_core::command::{SubscribeFramework, UpdateTaskStatus};
+use master_core::machine::{Command, CommandKind, Outcome};
 use master_core::outcome::StatusChange;
 use master_core::registry::Position;
 use master_core::resources::Resources;
-use master_core::{AgentId, Command, Encoded, FrameworkId, Outcome, Registry, Timestamp};
+use master_core::{AgentId, Encoded, FrameworkId, Registry, Timestamp};
 use proto::internal::{CheckpointResourcesMessage, StatusUpdate};
 use proto::v1::{
     self, AgentInfo, CommandInfo, FrameworkInfo, Label, Labels, MasterInfo, TaskInfo, TaskState, TaskStatus,
@@ -67,7 +68,7 @@ impl Builder {
         };
         let begin = Instant::now();
         let command = Command::decode(&bytes)?;
-        let applied = self.registry.apply(position, &command);
+        let applied = self.registry.apply_command(position, &command);
         drop(command);
         self.applying += begin.elapsed();
         match applied.outcome {

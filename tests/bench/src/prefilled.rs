@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use cluster_tests::cluster::Cluster;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use master_core::{Command, Registry};
+use master_core::Registry;
+use master_core::machine::Command;
 use replicated_log::{Config, LogPosition, ReplicatedLog, StateMachine, Status, Timers};
 use seams::{Peek, Seams};
 use tokio::time::timeout;
@@ -26,6 +27,9 @@ const TIMERS: Timers = Timers {
     election_max: Duration::from_millis(2000),
 };
 
+/// The header of a log entry for which no leadership waits.
+const NO_PROPOSER: [u8; 16] = [0; 16];
+
 /// The registry as a state machine that nobody listens to.
 struct Filled(Registry);
 
@@ -38,11 +42,11 @@ impl StateMachine for Filled {
             term: position.term,
             index: position.index,
         };
-        let command = master_server::logged_command(command).map(Command::decode);
+        let command = command.strip_prefix(&NO_PROPOSER).map(Command::decode);
         let command = command
             .and_then(Result::ok)
             .expect("only commands encoded by this very program are proposed");
-        drop(self.0.apply(position, &command));
+        drop(self.0.apply_command(position, &command));
     }
 
     fn applied(&mut self, _upto: LogPosition) {}
@@ -107,7 +111,7 @@ async fn fill_running(replicas: &[ReplicatedLog<Filled>], tail: Vec<Command>) ->
     let leads = |replica: &&ReplicatedLog<Filled>| replica.status().peek().is_leader();
     let leader = replicas.iter().find(leads).context("no replica leads")?;
     stream::iter(tail)
-        .map(|command| leader.propose(master_server::log_entry(&command)))
+        .map(|command| leader.propose(command.encode_behind(&NO_PROPOSER)))
         .buffered(UNDER_WAY)
         .try_for_each(|_| async { Ok(()) })
         .await?;

@@ -90,16 +90,15 @@ impl LifecyclePlan {
     }
 
     /// The masters' timeouts for agents.
-    pub(crate) fn timeouts(&self, config: master_server::Config) -> master_server::Config {
+    pub(crate) fn timeouts(&self, mut config: master_server::MasterConfig) -> master_server::MasterConfig {
         if self.has_default_timeouts {
             return config;
         }
-        master_server::Config {
-            agent_ping_timeout: millis(1_000),
-            max_agent_ping_timeouts: 3,
-            agent_reregister_timeout: millis(5_000),
-            allocation_interval: millis(300),
-            ..config
-        }
+
+        config.agent_ping_timeout = millis(1_000);
+        config.max_agent_ping_timeouts = 3;
+        config.agent_reregister_timeout = millis(5_000);
+        config.allocation_interval = millis(300);
+        config
     }
 }

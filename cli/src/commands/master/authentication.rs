@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::builder::BoolishValueParser;
-use master_server::Config;
+use master_server::MasterConfig;
 
 use crate::duration::MesosDuration;
 
@@ -88,7 +88,7 @@ impl AuthenticationFlags {
     /// Puts the flags into `config`.
     ///
     /// Errors: a way to prove principals that is not built in; there are no modules.
-    pub(super) fn apply(self, config: Config) -> anyhow::Result<Config> {
+    pub(super) fn apply(self, config: &mut MasterConfig) -> anyhow::Result<()> {
         for (flag, given, built_in) in [
             ("authenticators", &self.authenticators, "crammd5"),
             ("http_authenticators", &self.http_authenticators, "basic"),
@@ -102,16 +102,15 @@ impl AuthenticationFlags {
                 bail!("--{flag}: '{given}' is not built in; only '{built_in}' is supported");
             }
         }
-        Ok(Config {
-            credentials: self.credentials,
-            authenticate_agents: self.authenticate_agents,
-            authenticate_frameworks: self.authenticate_frameworks,
-            authenticate_http_frameworks: self.authenticate_http_frameworks,
-            authenticate_http_readonly: self.authenticate_http_readonly,
-            authenticate_http_readwrite: self.authenticate_http_readwrite,
-            authentication_v0_timeout: self.authentication_v0_timeout.0,
-            ..config
-        })
+
+        config.credentials = self.credentials;
+        config.authenticate_agents = self.authenticate_agents;
+        config.authenticate_frameworks = self.authenticate_frameworks;
+        config.authenticate_http_frameworks = self.authenticate_http_frameworks;
+        config.authenticate_http_readonly = self.authenticate_http_readonly;
+        config.authenticate_http_readwrite = self.authenticate_http_readwrite;
+        config.authentication_v0_timeout = self.authentication_v0_timeout.0;
+        Ok(())
     }
 }
 
@@ -127,9 +126,11 @@ mod tests {
         flags: AuthenticationFlags,
     }
 
-    fn config(arguments: &[&str]) -> anyhow::Result<Config> {
+    fn config(arguments: &[&str]) -> anyhow::Result<MasterConfig> {
         let program = ["master"].iter().chain(arguments);
-        Flags::try_parse_from(program)?.flags.apply(Config::default())
+        let mut config = MasterConfig::default();
+        Flags::try_parse_from(program)?.flags.apply(&mut config)?;
+        Ok(config)
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use master_server::health::{CertificateSource, Certificates, Port};
-use master_server::{Config, Encryption, Protection};
+use master_server::{Encryption, MasterConfig, Protection};
 use seams::{Network, Seams};
 use tls::{Purpose, Settings, TlsNetwork};
 
@@ -45,7 +45,11 @@ impl EncryptionFlags {
     /// Sets the encryption of `config`. Returns `seams` with the TLS of the APIs, and the state of the certificates.
     ///
     /// Errors: flags that make no sense, or a file that cannot be used.
-    pub(super) fn apply(self, mut seams: Seams, config: &mut Config) -> anyhow::Result<(Seams, CertificateSource)> {
+    pub(super) fn apply(
+        self,
+        mut seams: Seams,
+        config: &mut MasterConfig,
+    ) -> anyhow::Result<(Seams, CertificateSource)> {
         let api = self.api.settings(false)?.map(|settings| Settings {
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings

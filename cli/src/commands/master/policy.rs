@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::ArgAction;
 use master_core::allocator::MinAllocatable;
 use master_core::registry::HistoryLimits;
-use master_server::Policy;
+use master_server::MasterConfig;
 use proto::v1::WeightInfo;
 
 use crate::duration::MesosDuration;
@@ -98,27 +98,25 @@ pub(super) struct HistoryFlags {
     publish_per_framework_metrics: bool,
 }
 
-pub(super) fn policy(host: HostFlags, offers: OfferFlags, history: &HistoryFlags) -> Policy {
-    let mut policy = Policy::default();
-    policy.domain = host.domain;
-    policy.firewall = host.firewall.unwrap_or_default();
-    policy.local_region = offers.local_region;
-    policy.require_agent_domain = offers.require_agent_domain;
+pub(super) fn apply(config: &mut MasterConfig, host: HostFlags, offers: OfferFlags, history: &HistoryFlags) {
+    config.domain = host.domain;
+    config.firewall = host.firewall.unwrap_or_default();
+    config.local_region = offers.local_region;
+    config.require_agent_domain = offers.require_agent_domain;
     let whitelist = offers.whitelist.as_deref().filter(|it| *it != "*");
-    policy.whitelist = whitelist.map(|it| PathBuf::from(it.strip_prefix("file://").unwrap_or(it)));
-    policy.weights = offers.weights.map(|it| it.0).unwrap_or_default();
-    policy.min_allocatable = offers.min_allocatable_resources;
-    policy.filter_gpu_resources = offers.filter_gpu_resources;
+    config.whitelist = whitelist.map(|it| PathBuf::from(it.strip_prefix("file://").unwrap_or(it)));
+    config.weights = offers.weights.map(|it| it.0).unwrap_or_default();
+    config.min_allocatable = offers.min_allocatable_resources;
+    config.filter_gpu_resources = offers.filter_gpu_resources;
     let excluded = offers.fair_sharing_excluded_resource_names.iter().map(|it| it.trim());
-    policy.fair_sharing_excluded = excluded.filter(|it| !it.is_empty()).map(str::to_owned).collect();
-    policy.limits.completed_frameworks = history.max_completed_frameworks;
-    policy.limits.completed_tasks = history.max_completed_tasks_per_framework;
-    policy.limits.unreachable_tasks = history.max_unreachable_tasks_per_framework;
-    policy.limits.agents = history.registry_max_agent_count;
-    policy.registry_max_agent_age = history.registry_max_agent_age.as_ref().map(|it| it.0);
-    policy.registry_gc_interval = history.registry_gc_interval.0;
-    policy.publish_per_framework_metrics = history.publish_per_framework_metrics;
-    policy
+    config.fair_sharing_excluded = excluded.filter(|it| !it.is_empty()).map(str::to_owned).collect();
+    config.limits.completed_frameworks = history.max_completed_frameworks;
+    config.limits.completed_tasks = history.max_completed_tasks_per_framework;
+    config.limits.unreachable_tasks = history.max_unreachable_tasks_per_framework;
+    config.limits.agents = history.registry_max_agent_count;
+    config.registry_max_agent_age = history.registry_max_agent_age.as_ref().map(|it| it.0);
+    config.registry_gc_interval = history.registry_gc_interval.0;
+    config.publish_per_framework_metrics = history.publish_per_framework_metrics;
 }
 
 #[derive(Clone, Debug)]

@@ -23,7 +23,8 @@ use proto::v1::{self, TaskStatus};
 
 use super::facts::facts_of_reregistration;
 use super::registration::says_the_same_otherwise;
-use crate::command::{CommandKind, ReregisterAgent, ReturnsFrom};
+use crate::command::{ReregisterAgent, ReturnsFrom};
+
 use crate::effect::{SendKill, SendTasks};
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -35,7 +36,8 @@ pub struct Reregistration {
     /// The agent must not come back: ShutdownMessage with this text, nothing else.
     pub refuse: Option<String>,
     /// To be committed before the agent is answered.
-    pub command: Option<CommandKind>,
+    #[expect(clippy::disallowed_types, reason = "a released field")]
+    pub command: Option<crate::CommandKind>,
     /// For SlaveReregisteredMessage: tasks known here that the agent must account for.
     pub reconcile: Vec<ReconcileTasksMessage>,
     /// Executors that the agent reports.
@@ -150,7 +152,7 @@ fn decide_returning(
     decision: &mut Reregistration,
 ) {
     let from_unreachable = registry.unreachable_agent(agent_id).is_some();
-    decision.command = Some(CommandKind::ReregisterAgent(ReregisterAgent {
+    decision.command = Some(From::from(ReregisterAgent {
         agent_id: agent_id.clone(),
         returns_from: if from_unreachable {
             ReturnsFrom::Unreachable
@@ -252,7 +254,7 @@ fn decide_admitted(
         && executors_gone.is_empty()
         && frameworks.is_empty();
     if !nothing_new {
-        decision.command = Some(CommandKind::ReregisterAgent(ReregisterAgent {
+        decision.command = Some(From::from(ReregisterAgent {
             agent_id: agent.id.clone(),
             returns_from: ReturnsFrom::Admitted,
             facts: changed.then_some(facts),

@@ -15,15 +15,15 @@ use super::{
     facts_of_reregistration, has_moved, registration, reregistration,
 };
 use crate::command::{
-    AdmitAgent, CommandKind, KillTask, LaunchTasks, LoseTasks, MarkAgentGone, MarkAgentUnreachable, ReregisterAgent,
-    ReturnsFrom, SubscribeFramework,
+    AdmitAgent, KillTask, LaunchTasks, LoseTasks, MarkAgentGone, MarkAgentUnreachable, ReregisterAgent, ReturnsFrom,
+    SubscribeFramework,
 };
 use crate::encoded::Encoded;
 use crate::fixture::{
     Fixture, MASTER_PID, agent_facts, executor_info, framework_info, launch, scalar, task_info, task_with_executor,
 };
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::timestamp::Timestamp;
 
 const PID: &str = "slave(1)@10.0.1.1:5051";
@@ -80,8 +80,8 @@ fn decide(fixture: &Fixture, report: &ReregisterSlaveMessage, master: &str) -> R
 }
 
 fn reregister(decision: &Reregistration) -> &ReregisterAgent {
-    match &decision.command {
-        Some(CommandKind::ReregisterAgent(command)) => command,
+    match decision.difference() {
+        Some(command) => command,
         other => panic!("{other:?}"),
     }
 }
@@ -194,7 +194,7 @@ fn an_agent_that_deduplicates_gets_launches_again_from_anybody_behind_a_commit()
     for master in [MASTER_PID, OTHER_MASTER] {
         let decision = decide(&fixture, &report, master);
         assert_eq!(decision.resend.len(), 1);
-        let Some(CommandKind::ReregisterAgent(command)) = decision.command else {
+        let Some(command) = decision.difference().cloned() else {
             panic!("what the agent said before has to be committed first");
         };
         assert!(command.resent.is_empty(), "nobody has to remember who may have sent it");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::command::RecordRecovery;
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::Registry;
 use crate::timestamp::Timestamp;
 use crate::version::LEADERSHIP_HISTORY;

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Rehearse, UpdateWeights};
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::Registry;
 use crate::version::REHEARSAL;
 

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use libprocess::{Links, Upid};
+use master_core::machine::{Command, CommandKind};
 use master_core::registry::LeaderRecord;
 use replicated_log::ReplicatedLog;
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
 
 use crate::authentication::Authentication;
-use crate::config::Config;
+use crate::config::MasterConfig;
 use crate::event_log::EventLog;
 use crate::exposure::WeakPeers;
 use crate::http::event_streams::EventStreams;
@@ -19,12 +20,11 @@ use crate::leadership::Completion;
 use crate::logging_level::LoggingLevel;
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
-use crate::state_machine::{Published, ReplicatedRegistry};
+use crate::state_machine::{ProposalId, Published, ReplicatedRegistry, encode};
 
 /// What every part of one master shares.
 pub(crate) struct Context {
-    pub(crate) config: Config,
-    pub(crate) policy: crate::Policy,
+    pub(crate) config: MasterConfig,
     /// In force; `config` has those of the start.
     pub(crate) acls: ArcSwapOption<authorization::Acls>,
     pub(crate) whitelist: Arc<crate::whitelist::Whitelist>,
@@ -76,6 +76,19 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// The log entry of a command for which no leadership waits.
+    pub(crate) fn log_entry(&self, kind: impl Into<CommandKind>) -> bytes::Bytes {
+        let now = master_core::Timestamp(self.seams.clock.now_micros());
+        encode(ProposalId::NOBODY, &Command::new(now, kind))
+    }
+
+    /// For `/flags`.
+    pub(crate) fn flags(&self) -> std::collections::BTreeMap<&'static str, String> {
+        let mut flags = self.config.flags();
+        flags.extend(self.acls.load().as_ref().map(|acls| ("acls", acls.to_string())));
+        flags
+    }
+
     pub(crate) fn rights(&self, principal: Option<&str>) -> authorization::Rights {
         authorization::Rights::new(self.acls.load().as_ref(), principal)
     }

@@ -35,11 +35,11 @@ fn size(message: &Message, from: &Upid) -> usize {
 
 impl Reports {
     /// Queues the input, or returns it if it may be handled now.
-    pub(super) fn admit(&mut self, input: Input, ticket: Ticket) -> Option<Input> {
+    pub(super) fn admit(&mut self, input: Input, ticket: Ticket) -> Option<(Input, Ticket)> {
         let is_report = |name: &str| name == TaskDigest::MESSAGE || name == "mesos.internal.ReregisterSlaveMessage";
         let waits = |(message, from): &(&Message, &Upid)| is_report(&message.name) || self.senders.contains_key(from);
         let Some((message, from)) = sent(&input).filter(waits) else {
-            return Some(input);
+            return Some((input, ticket));
         };
         *self.senders.entry(from.clone()).or_default() += 1;
         self.bytes += size(message, from);
@@ -47,8 +47,8 @@ impl Reports {
         None
     }
 
-    pub(super) fn pop(&mut self) -> Option<Input> {
-        let (input, _) = self.queue.pop_front()?;
+    pub(super) fn pop(&mut self) -> Option<(Input, Ticket)> {
+        let (input, ticket) = self.queue.pop_front()?;
         if let Some((message, from)) = sent(&input)
             && let Entry::Occupied(mut count) = self.senders.entry(from.clone())
         {
@@ -62,7 +62,7 @@ impl Reports {
             // Releases the capacity.
             *self = Reports::default();
         }
-        Some(input)
+        Some((input, ticket))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -97,7 +97,7 @@ mod tests {
         assert!(is_queued(&mut reports, status_update(&id, &waiting)).await);
         assert!(is_queued(&mut reports, reregistration(&id, &other)).await);
         for name in ["ReregisterSlaveMessage", "StatusUpdateMessage"] {
-            assert!(sent(&reports.pop().unwrap()).unwrap().0.name.ends_with(name));
+            assert!(sent(&reports.pop().unwrap().0).unwrap().0.name.ends_with(name));
         }
         assert!(!is_queued(&mut reports, status_update(&id, &waiting)).await);
     }

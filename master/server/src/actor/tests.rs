@@ -21,7 +21,7 @@ struct Doubting {
 
 impl Doubting {
     async fn among(voters: u64) -> Doubting {
-        let master = master_among(voters, crate::Config::default()).await;
+        let master = master_among(voters, crate::MasterConfig::default()).await;
         let Led { leadership, log } = Led::new(master.context(), Fixture::new());
         let batch = Batch {
             registry: log.registry,
@@ -102,7 +102,7 @@ async fn a_leader_in_doubt_stops_with_its_log() {
 #[tokio::test]
 async fn a_leadership_that_the_log_has_refused_still_takes_messages() {
     let mut agent = Listening::start().await;
-    let master = master_among(2, crate::Config::default()).await;
+    let master = master_among(2, crate::MasterConfig::default()).await;
     let Led { mut leadership, .. } = Led::new(master.context(), Fixture::new());
     let id = ProposalId { term: TERM, number: 1 };
     leadership.completion(Completion::Failed(id, ProposeError::NotLeader { leader: None }));

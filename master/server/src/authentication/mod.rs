@@ -21,7 +21,7 @@ use seams::Seams;
 
 pub(crate) use realm::Realm;
 
-use crate::config::Config;
+use crate::config::MasterConfig;
 
 /// How often the credentials file is looked at for a change.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ impl Authentication {
     /// Reads the credentials file, if one is configured, and takes up its changes for as long as the master lives.
     ///
     /// Errors: the file cannot be read or holds something else.
-    pub(crate) fn start(config: &Config, seams: &Seams) -> Result<Arc<Self>, CredentialsError> {
+    pub(crate) fn start(config: &MasterConfig, seams: &Seams) -> Result<Arc<Self>, CredentialsError> {
         let authentication = Arc::new(Authentication::new(config, seams)?);
         if let Some(file) = &config.credentials {
             tokio::spawn(follow(Arc::downgrade(&authentication), file.clone()));
@@ -56,7 +56,7 @@ impl Authentication {
         Ok(authentication)
     }
 
-    fn new(config: &Config, seams: &Seams) -> Result<Self, CredentialsError> {
+    fn new(config: &MasterConfig, seams: &Seams) -> Result<Self, CredentialsError> {
         let authentication = Authentication {
             known: ArcSwapOption::empty(),
             key: seams.random_uuid(),
@@ -165,10 +165,10 @@ mod tests {
         }
     }
 
-    fn authentication(config: Config, credentials: &str) -> Authentication {
+    fn authentication(config: MasterConfig, credentials: &str) -> Authentication {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), credentials).unwrap();
-        let config = Config {
+        let config = MasterConfig {
             credentials: Some(file.path().to_owned()),
             ..config
         };
@@ -177,10 +177,10 @@ mod tests {
 
     #[test]
     fn only_realms_that_demand_a_proof_look_at_credentials() {
-        let config = Config {
+        let config = MasterConfig {
             authenticate_http_frameworks: true,
             authenticate_http_readonly: true,
-            ..Config::default()
+            ..MasterConfig::default()
         };
         let authentication = authentication(config, "fw1 fwsecret\n");
         let anonymous = request(&[]);
@@ -216,10 +216,10 @@ mod tests {
                 .unwrap();
         };
         write("fw1 old", 0);
-        let config = Config {
+        let config = MasterConfig {
             credentials: Some(file.clone()),
             authenticate_http_readwrite: true,
-            ..Config::default()
+            ..MasterConfig::default()
         };
         let authentication = Authentication::start(&config, &Seams::real()).unwrap();
         let right = request(&[FW1]);

@@ -8,7 +8,7 @@ use proto::internal::RegisterSlaveMessage;
 use proto::v1::{AgentInfo, Attribute, value};
 
 use super::*;
-use crate::Config;
+use crate::MasterConfig;
 use crate::actor::Input;
 use crate::leader::LeaderView;
 use crate::leadership::fixture::{Listening, PATIENCE, master, master_among};
@@ -46,7 +46,7 @@ fn registration(number: usize, port: &Listening) -> Message {
 #[tokio::test]
 async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages() {
     const AGENTS: usize = 2 * AGENTS_PER_TURN + 100;
-    let (master, port) = (master_among(1, Config::default()).await, Listening::start().await);
+    let (master, port) = (master_among(1, MasterConfig::default()).await, Listening::start().await);
     let context = master.context();
     let registered = async {
         context.leader.subscribe().wait_for(LeaderView::is_here).await.unwrap();

@@ -5,9 +5,10 @@
 use authorization::{Action, Rights};
 use libprocess::HttpResponse;
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::CommandKind;
 use master_core::registry::{Quota, amounts_text};
 use master_core::resources::upgrade_resource;
-use master_core::{CommandKind, Encoded, validate};
+use master_core::{Encoded, validate};
 use proto::v1::MachineId;
 use proto::v1::offer::Operation;
 use serde_json::{Value, json};

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse};
+use master_core::Encoded;
 use master_core::command::{StartMaintenance, StopMaintenance, UpdateMaintenanceSchedule};
-use master_core::{CommandKind, Encoded, Outcome};
+use master_core::machine::{CommandKind, Outcome};
 use proto::json::Node;
 use proto::limits::BULK_ENTRIES_MAX;
 use proto::v1::MachineId;

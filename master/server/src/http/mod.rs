@@ -8,7 +8,6 @@ pub(crate) mod detours;
 mod endpoint_format;
 pub(crate) mod event_streams;
 mod files;
-mod flags;
 mod gauges;
 mod guard;
 mod help;

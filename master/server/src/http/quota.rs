@@ -5,9 +5,10 @@
 use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse, percent};
 use master_core::command::RemoveQuota;
+use master_core::machine::Outcome;
 use master_core::registry::{Amounts, Registry};
 use master_core::resources::thousandths_to_f64;
-use master_core::{Outcome, Rejection, validate};
+use master_core::{Rejection, validate};
 use proto::ext::resource::scalar;
 use proto::json::Node;
 use proto::limits::ENTRIES_MAX;

@@ -255,12 +255,12 @@ pub(super) async fn status(
     warnings.extend(crate::agreement::warnings(context));
     warnings.extend(context.whitelist.warning());
     warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));
-    warnings.extend(context.policy.warnings.iter().cloned());
+    warnings.extend(context.config.warnings.iter().cloned());
     warnings.extend(impaired_agents::settings_warning(context));
     warnings.extend(crate::store::quota_warning(published.registry.zookeeper()));
     warnings.extend(context.backups.as_ref().and_then(|backups| backups.warning()));
     warnings.extend((context.config.encryption.certificate_warnings)());
-    let (region, zone) = context.policy.location().unzip();
+    let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
         warnings,
         region,

@@ -158,7 +158,7 @@ impl Edge {
         if let Some(path) = of_leadership.or_else(|| relay.and_then(|_| relay::without_actor(&request.path))) {
             request.path = path;
         }
-        if let Some(rejection) = self.context.policy.firewall.reject(&self.routes, &request.path) {
+        if let Some(rejection) = self.context.config.firewall.reject(&self.routes, &request.path) {
             return rejection;
         }
         // As a route of the table the root would be a prefix of every unknown path.

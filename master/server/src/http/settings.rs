@@ -1,7 +1,7 @@
 //! What the reads and writes of quotas and weights share: how a change gets to the leadership and back.
 
 use libprocess::HttpResponse;
-use master_core::CommandKind;
+use master_core::machine::CommandKind;
 
 use super::caller::{Caller, forbidden};
 use super::guard;

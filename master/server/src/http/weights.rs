@@ -2,7 +2,8 @@
 
 use authorization::Rights;
 use libprocess::{HttpRequest, HttpResponse};
-use master_core::{Outcome, Registry, validate};
+use master_core::machine::Outcome;
+use master_core::{Registry, validate};
 use proto::json::Node;
 use proto::limits::ENTRIES_MAX;
 use proto::v1::WeightInfo;

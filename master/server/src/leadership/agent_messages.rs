@@ -1,11 +1,12 @@
 //! Messages of agents to the actor `master`. An unknown name or a body that cannot be read is logged and dropped, as in Mesos.
 
 use libprocess::{Message, Upid};
+use master_core::Encoded;
 use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateAgent, UpdateTaskStatus};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
+use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
 use master_core::version::RESOURCE_PROVIDERS;
-use master_core::{CommandKind, Encoded};
 use planted::{Bug, is_planted};
 use proto::internal::{
     ExecutorToFrameworkMessage, ExitedExecutorMessage, RegisterSlaveMessage, StatusUpdateMessage,

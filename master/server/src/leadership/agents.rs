@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use libprocess::{Exited, Upid};
+use master_core::Timestamp;
 use master_core::allocator::AgentFacts;
 use master_core::command::{LoseTasks, MarkAgentUnreachable};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::CommandKind;
 use master_core::resources::Resources;
-use master_core::{CommandKind, Timestamp};
 use planted::{Bug, is_planted};
 use proto::internal::PingSlaveMessage;
 use proto::v1::task_status::Reason;

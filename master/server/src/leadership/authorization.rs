@@ -204,7 +204,7 @@ impl Leadership {
 
     /// Whether the agent at `from` has proved what it has to and may (re)register. If not, it is not told and tries again.
     pub(super) fn may_register(&self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
-        if self.context.policy.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
+        if self.context.config.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
             tracing::warn!(%from, "dropping the registration of an agent without --domain, because of --require_agent_domain");
             self.context.metrics.dropped_message();
             return false;

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use libprocess::{HttpResponse, PeerClosed};
+use master_core::Encoded;
 use master_core::command::{AcknowledgeStatus, KillTask};
 use master_core::ids::{AgentId, FrameworkId, TaskId};
-use master_core::{CommandKind, Encoded};
+use master_core::machine::CommandKind;
 use proto::internal::StatusUpdateAcknowledgementMessage;
 use proto::v1::allocator::inverse_offer_status::Status;
 use proto::v1::scheduler::{Call, call};

@@ -31,7 +31,7 @@ impl Leadership {
             let called_at = self.proposals.next_time(now, self.registry.cluster().clock);
             Pending::DriverCall(Box::new(DriverCall::Kill(kill.clone(), called_at)))
         };
-        self.propose(kill.into(), pending);
+        self.propose(kill, pending);
     }
 
     pub(super) fn retry_later(&mut self, call: Box<DriverCall>) {
@@ -49,7 +49,7 @@ impl Leadership {
                 let task = self.registry.task(framework_id, task_id);
                 let task = task.or_else(|| self.registry.unreachable_task(framework_id, task_id));
                 if task.is_some_and(|task| task.launched_at < *called_at) {
-                    self.propose(kill.clone().into(), Pending::DriverCall(call));
+                    self.propose(kill.clone(), Pending::DriverCall(call));
                 }
             }
             // A scheduler that has subscribed since keeps the framework.

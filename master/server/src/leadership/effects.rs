@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use libprocess::{HttpResponse, Upid};
 use master_core::effect::{SendKill, SendTasks};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::{Applied, Outcome};
 use master_core::outcome::StatusChange;
-use master_core::{Applied, Effect, Outcome, Registry, Rejection};
+use master_core::{Effect, Registry, Rejection};
 use planted::{Bug, is_planted};
 use proto::internal::{
     DatedShutdownFrameworkMessage, KillTaskMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdate,
@@ -33,9 +34,7 @@ impl Leadership {
     /// `before` is the registry before the command's batch.
     pub(super) fn outcome(&mut self, mut pending: Option<Pending>, applied: Applied, before: &Registry) {
         let Applied {
-            outcome,
-            mut effects,
-            events: _,
+            outcome, mut effects, ..
         } = applied;
         if let Some(Pending::StatusUpdate(update)) = &pending {
             self.proposals.end_update(update);

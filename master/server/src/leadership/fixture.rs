@@ -10,7 +10,7 @@ use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service, StreamItem,
 use master_core::command::{AdmitAgent, AgentFacts};
 use master_core::fixture::{Fixture, understanding, uuid_of};
 use master_core::ids::{AgentId, FrameworkId};
-use master_core::{CommandKind, Outcome};
+use master_core::machine::{CommandKind, Outcome};
 use prost::Message as _;
 use proto::internal::{PingSlaveMessage, ReregisterSlaveMessage, StatusUpdate, StatusUpdateMessage};
 use proto::v1::agent_info::Capability;
@@ -25,7 +25,7 @@ use super::stream::{EventStream, MediaType};
 use super::subscriber::Subscriber;
 use super::*;
 use crate::state_machine::AppliedCommand;
-use crate::{Config, Master, Options};
+use crate::{Master, MasterConfig};
 
 /// A bound against hanging.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -95,17 +95,13 @@ impl Listening {
 
 /// What a master shares with its leaderships. Its log never elects anybody: the leaderships are made by the test.
 pub(crate) async fn master() -> Master {
-    master_among(2, Config::default()).await
+    master_among(2, MasterConfig::default()).await
 }
 
 /// The first master of a cluster of `voters`, none of which ever starts but this one.
-pub(crate) async fn master_among(voters: u64, config: Config) -> Master {
-    master_with_options(voters, config, Options::default()).await
-}
-
-pub(crate) async fn master_with_options(voters: u64, config: Config, options: Options) -> Master {
+pub(crate) async fn master_among(voters: u64, config: MasterConfig) -> Master {
     let initial_cluster: BTreeMap<_, _> = (1..=voters).map(|id| (id, test_ports::free_port())).collect();
-    let config = Config {
+    let config = MasterConfig {
         port: 0,
         raft_port: initial_cluster[&1],
         initial_cluster: initial_cluster
@@ -114,7 +110,7 @@ pub(crate) async fn master_with_options(voters: u64, config: Config, options: Op
             .collect(),
         ..config
     };
-    Master::start_with(config, Seams::real(), options).await.unwrap()
+    Master::open(config, Seams::real()).await.unwrap()
 }
 
 pub(crate) fn status_update(agent_id: &AgentId, from: &Upid) -> Message {

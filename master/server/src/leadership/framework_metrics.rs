@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use master_core::ids::FrameworkId;
+use master_core::machine::Outcome;
 use master_core::outcome::StatusChange;
-use master_core::{Effect, Outcome, Registry};
+use master_core::{Effect, Registry};
 use metrics::Sample;
 use proto::v1::TaskState;
 use proto::v1::offer::operation;
@@ -119,7 +120,7 @@ impl Leadership {
     }
 
     pub(crate) fn framework_metrics(&self) -> Vec<FrameworkMetrics> {
-        if !self.context.policy.publish_per_framework_metrics {
+        if !self.context.config.publish_per_framework_metrics {
             return Vec::new();
         }
         let completed = self.registry.completed_frameworks().map(|it| &it.framework.id);

@@ -4,9 +4,9 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use libprocess::{Exited, Upid};
-use master_core::CommandKind;
 use master_core::command::{FrameworkRemoval, RemoveFramework};
 use master_core::ids::FrameworkId;
+use master_core::machine::CommandKind;
 use master_core::registry::FAILED_OVER;
 use planted::{Bug, is_planted};
 use proto::v1::scheduler::{Event, event};

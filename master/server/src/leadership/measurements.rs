@@ -1,6 +1,7 @@
 //! Metrics that need the leadership's state: commit times, reasons for agent removals, and the allocator's roles.
 
-use master_core::{Applied, Effect, Outcome};
+use master_core::Effect;
+use master_core::machine::{Applied, Outcome};
 use metrics::Sample;
 use tokio::time::Instant;
 

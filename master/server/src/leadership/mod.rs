@@ -156,7 +156,7 @@ pub(crate) struct Leadership {
     timers: Timers,
     /// The commands that were proposed, for tests to commit.
     #[cfg(test)]
-    proposed: Vec<(u64, master_core::CommandKind)>,
+    proposed: Vec<(u64, master_core::machine::CommandKind)>,
 }
 
 impl Leadership {
@@ -175,7 +175,7 @@ impl Leadership {
             rejections: RecurringBy::default(),
             names: Names::new(term),
             throttle: Throttle::new(context.config.rate_limits.as_ref(), now),
-            allocator: Allocator::new(context.policy.allocator(micros(context.config.allocation_interval))),
+            allocator: Allocator::new(context.config.allocator(micros(context.config.allocation_interval))),
             offers: Offers::new(tenure.master_id()),
             inverse_offers: InverseOffers::default(),
             reoffers: reoffers::Reoffers::default(),
@@ -199,7 +199,7 @@ impl Leadership {
             registry,
             context,
         };
-        let config = leadership.context.config.clone();
+        let config = &leadership.context.config;
         leadership.timers.at(now + config.allocation_interval, Timer::Allocate);
         leadership
             .timers
@@ -274,7 +274,7 @@ impl Leadership {
                     self.sweep_executor_messages();
                     self.displaced_offers.expire(now);
                     if let Some(report) = self.roll_call.report(&self.registry, now) {
-                        self.propose(report.into(), Pending::Nobody);
+                        self.propose(report, Pending::Nobody);
                     }
                     self.timers.at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
                     self.tenure.expire_refusal(now);

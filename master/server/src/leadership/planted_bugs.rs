@@ -3,8 +3,9 @@
 
 use libprocess::HttpResponse;
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::{Command, CommandKind};
 use master_core::resources::Resources;
-use master_core::{Command, CommandKind, Effect, Position, Timestamp};
+use master_core::{Effect, Position, Timestamp};
 use proto::internal::StatusUpdate;
 use proto::v1::offer::Operation;
 
@@ -45,7 +46,12 @@ pub(super) fn accept_unchecked(
 /// The effect of a launch before it is in the log.
 pub(super) fn send_at_once(leadership: &Leadership, kind: &CommandKind) {
     let command = Command::new(Timestamp(leadership.context.seams.clock.now_micros()), kind.clone());
-    for effect in leadership.registry.clone().apply(Position::default(), &command).effects {
+    for effect in leadership
+        .registry
+        .clone()
+        .apply_command(Position::default(), &command)
+        .effects
+    {
         if let Effect::SendTasks(launch) = effect {
             leadership.send_tasks(&launch);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use master_core::command::ExtendedKind;
+use master_core::command::PruneAgents;
 use master_core::version::CLUSTER_SETTINGS;
 use master_core::{Registry, Timestamp};
 use tokio::time::Instant;
@@ -22,12 +22,12 @@ impl Leadership {
     /// Stored weights win over `--weights`, as in Apache Mesos.
     fn seed_weights(&mut self) {
         // Checked at the start.
-        let first = self.context.policy.first_weights(&self.context.config).ok();
+        let first = self.context.config.first_weights().ok();
         let Some(first) = first.filter(|first| !first.weights.is_empty()) else {
             return;
         };
         if self.registry.weights().next().is_none() {
-            self.propose(first.into(), Pending::Nobody);
+            self.propose(first, Pending::Nobody);
         } else if first
             .weights
             .iter()
@@ -59,7 +59,7 @@ impl Leadership {
     }
 
     fn schedule_pruning(&mut self, now: Instant) {
-        let policy = &self.context.policy;
+        let policy = &self.context.config;
         if let Some(due) = policy
             .registry_max_agent_age
             .and(now.checked_add(policy.registry_gc_interval))
@@ -70,13 +70,13 @@ impl Leadership {
 
     pub(super) fn prune_agents(&mut self, now: Instant) {
         self.schedule_pruning(now);
-        let age = self.context.policy.registry_max_agent_age.map_or(u64::MAX, micros);
+        let age = self.context.config.registry_max_agent_age.map_or(u64::MAX, micros);
         let before = Timestamp(self.context.seams.clock.now_micros().saturating_sub(age));
         if self.registry.has(CLUSTER_SETTINGS) && self.registry.has_agents_absent_before(before) {
             tracing::info!(
                 "forgetting the agents that are unreachable or gone for longer than --registry_max_agent_age"
             );
-            self.propose_extended(ExtendedKind::PruneAgents(before), Pending::Nobody);
+            self.propose(PruneAgents::new(before), Pending::Nobody);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use libprocess::HttpResponse;
-use master_core::command::{ExtendedCommand, ExtendedKind, LoseTasks};
+use master_core::Timestamp;
+use master_core::command::LoseTasks;
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
+use master_core::machine::{Command, CommandKind};
 use master_core::resources::Resources;
 use master_core::version::Feature;
-use master_core::{Command, CommandKind, Timestamp};
 use planted::{Bug, is_planted};
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
@@ -130,44 +130,25 @@ pub(super) fn too_large(error: &ProposeError) -> HttpResponse {
 impl Leadership {
     /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
     /// [`Leadership::proposal_failed`].
-    pub(super) fn propose(&mut self, mut kind: CommandKind, pending: Pending) {
-        let Some((id, proposed_at)) = self.begin_proposal(kind.feature(), pending) else {
-            return;
-        };
-        crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
-        #[cfg(test)]
-        self.proposed.push((id.number, kind.clone()));
-        self.submit(id, state_machine::encode(id, &Command { proposed_at, kind }));
+    pub(super) fn propose(&mut self, kind: impl Into<CommandKind>, pending: Pending) {
+        self.submit(kind.into(), pending);
     }
 
-    pub(super) fn propose_extended(&mut self, kind: ExtendedKind, pending: Pending) {
-        if let Some((id, proposed_at)) = self.begin_proposal(Some(kind.feature()), pending) {
-            self.submit(
-                id,
-                state_machine::encode_extended(id, &ExtendedCommand::new(proposed_at, kind)),
-            );
-        }
-    }
-
-    /// The id and the time of the next command; `None` if it cannot be proposed, which has been handled.
-    fn begin_proposal(&mut self, feature: Option<Feature>, pending: Pending) -> Option<(ProposalId, Timestamp)> {
-        let inserted = match feature.filter(|feature| !self.registry.has(*feature)) {
+    fn submit(&mut self, mut kind: CommandKind, pending: Pending) {
+        let inserted = match kind.feature().filter(|feature| !self.registry.has(*feature)) {
             Some(missing) => Err((pending, not_yet(missing))),
             None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
         };
-        match inserted {
-            Ok(id) => {
-                let now = Timestamp(self.context.seams.clock.now_micros());
-                Some((id, self.proposals.next_time(now, self.registry.cluster().clock)))
-            }
-            Err((pending, reason)) => {
-                self.proposal_failed(pending, &ProposeError::Unavailable { reason });
-                None
-            }
-        }
-    }
-
-    fn submit(&mut self, id: ProposalId, entry: Bytes) {
+        let id = match inserted {
+            Ok(id) => id,
+            Err((pending, reason)) => return self.proposal_failed(pending, &ProposeError::Unavailable { reason }),
+        };
+        let now = Timestamp(self.context.seams.clock.now_micros());
+        let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
+        crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
+        #[cfg(test)]
+        self.proposed.push((id.number, kind.clone()));
+        let entry = state_machine::encode(id, &Command::new(proposed_at, kind));
         let completions = self.context.completions.clone();
         let queued = self.context.log.propose_with(entry, move |result| {
             if let Err(error) = result {
@@ -251,7 +232,7 @@ impl Leadership {
             reason: Reason::MasterDisconnected,
             message: String::new(),
         };
-        self.propose(marker.into(), Pending::Nobody);
+        self.propose(marker, Pending::Nobody);
     }
 
     /// Nothing came of a proposal: callers are told, resources return.

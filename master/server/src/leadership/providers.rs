@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master_core::command::{ExtendedKind, UpdateOperationStatus, UuidBytes};
+use master_core::Encoded;
+use master_core::command::{UpdateOperationStatus, UpdateProviders, UuidBytes};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::Outcome;
 use master_core::registry::{Agent, Operation, provider_of, uuid_bytes};
 use master_core::resources::Resources;
 use master_core::version::RESOURCE_PROVIDERS;
-use master_core::{Encoded, Outcome};
 use proto::internal::update_slave_message::ResourceProviders;
 use proto::internal::{ReconcileOperationsMessage, UpdateOperationStatusMessage, reconcile_operations_message};
 use proto::v1::agent_info::capability::Type as Capability;
@@ -85,8 +86,8 @@ impl Leadership {
             generation: self.provider_reports.generation(agent_id),
             operations: operations.filter_map(|it| uuid_bytes(Some(&it.uuid.value))).collect(),
         };
-        let command = ExtendedKind::UpdateProviders(agent_id.clone(), Encoded::new(report));
-        self.propose_extended(command, Pending::Providers(Box::new(pending)));
+        let command = UpdateProviders::new(agent_id.clone(), Encoded::new(report));
+        self.propose(command, Pending::Providers(Box::new(pending)));
     }
 
     pub(super) fn providers_committed(&mut self, report: &ReportedProviders, outcome: &Outcome) {
@@ -230,6 +231,6 @@ impl Leadership {
             agent_id: agent_id.clone(),
             update: Encoded::new(update),
         };
-        self.propose(command.into(), Pending::AgentMessage(agent_id.clone()));
+        self.propose(command, Pending::AgentMessage(agent_id.clone()));
     }
 }

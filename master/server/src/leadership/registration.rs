@@ -8,8 +8,9 @@ use libprocess::{Message, Upid};
 use master_core::command::{AdmitAgent, KillTask};
 use master_core::decide::TaskDigest;
 use master_core::ids::AgentId;
+use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
-use master_core::{CommandKind, decide, validate};
+use master_core::{decide, validate};
 use proto::internal::{
     MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, SlaveRegisteredMessage,
     SlaveReregisteredMessage,
@@ -188,7 +189,7 @@ impl Leadership {
         }
         for kill in kills {
             tracing::warn!(%from, task_id = %kill.task_id, "killing a task that runs although it was declared terminal");
-            self.propose(kill.into(), Pending::Nobody);
+            self.propose(kill, Pending::Nobody);
         }
     }
 

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libprocess::HttpResponse;
-use master_core::{Outcome, Rejection};
+use master_core::Rejection;
+use master_core::machine::Outcome;
 use tokio::time::Instant;
 
 use super::proposals::{Completion, Pending, unknown_outcome};

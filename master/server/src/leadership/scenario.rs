@@ -1,10 +1,11 @@
 //! A leadership with one framework and one connected agent, which does only what the test says. Time passes in rounds.
 
 use libprocess::{Message, StreamItem};
+use master_core::Encoded;
 use master_core::command::{AgentFacts, ApplyOperation, KillTask};
 use master_core::fixture::{Fixture, dynamic, launch, reserve, status, task_info, understanding, uuid_of};
 use master_core::ids::{AgentId, FrameworkId};
-use master_core::{CommandKind, Encoded};
+use master_core::machine::CommandKind;
 use prost::Message as _;
 use proto::internal::{PingSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
 use proto::v1::framework_info::capability::Type;

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use libprocess::HttpResponse;
+use master_core::Rejection;
 use master_core::ids::{AgentId, OfferId};
+use master_core::machine::{CommandKind, Outcome};
 use master_core::registry::Quota;
 use master_core::resources::{Resources, top_level_role};
-use master_core::{CommandKind, Outcome, Rejection};
 
 use super::Leadership;
 use super::proposals::Pending;

@@ -12,7 +12,7 @@ use super::held_back::HeldBack;
 use crate::stream_end;
 
 /// Events a slow framework may lag behind before its stream is closed; it resubscribes and reconciles. Updates of tasks do not
-/// count: of those only `Config::updates_ahead` are sent ahead.
+/// count: of those only `MasterConfig::updates_ahead` are sent ahead.
 const EVENTS_QUEUED: usize = 65_536;
 
 /// How bodies are encoded on this connection.

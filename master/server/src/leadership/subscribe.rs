@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use libprocess::{HttpResponse, PeerClosed, StreamItem, Upid};
 use master_core::allocator::FrameworkFacts;
-use master_core::command::{ExtendedKind, SubscribeFramework, UpdateFramework};
+use master_core::command::{SubscribeFramework, SubscribeRelayed, UpdateFramework};
 use master_core::ids::FrameworkId;
+use master_core::machine::CommandKind;
 use master_core::registry::{Claim, FAILED_OVER};
 use master_core::version::RELAY_SESSIONS;
-use master_core::{CommandKind, Encoded, validate};
+use master_core::{Encoded, validate};
 use proto::v1::scheduler::{OfferConstraints, call, event};
 use proto::v1::{FrameworkInfo, MasterInfo};
 use tokio::time::Instant;
@@ -166,10 +167,10 @@ impl Leadership {
             .filter(|_| self.registry.has(RELAY_SESSIONS))
         {
             Some(relayed) => {
-                let kind = ExtendedKind::SubscribeRelayed(command, relayed.session(), relayed.claim);
-                self.propose_extended(kind, Pending::Subscribe(subscription));
+                let kind = SubscribeRelayed::new(command, relayed.session(), relayed.claim);
+                self.propose(kind, Pending::Subscribe(subscription));
             }
-            None => self.propose(command.into(), Pending::Subscribe(subscription)),
+            None => self.propose(command, Pending::Subscribe(subscription)),
         }
     }
 

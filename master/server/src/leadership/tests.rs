@@ -1,13 +1,13 @@
 //! Frameworks, their tasks and their calls, as the leader sees them.
 
 use libprocess::{PeerClosed, StreamItem};
-use master_core::CommandKind;
 use master_core::command::{AcknowledgeStatus, MarkAgentUnreachable, SubscribeFramework};
 use master_core::fixture::{
     Fixture, agent_facts, framework_info, launch, status, task_info, task_with_executor, uuid_of,
 };
 use master_core::ids::{AgentId, FrameworkId, TaskId};
-use master_core::{Encoded, Outcome, Timestamp};
+use master_core::machine::{CommandKind, Outcome};
+use master_core::{Encoded, Timestamp};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
 use proto::v1::{self, CommandInfo, Filters, FrameworkInfo, TaskInfo, TaskState};
@@ -41,7 +41,7 @@ async fn what_took_an_election_to_be_committed_has_no_effect_before_the_lead_is_
         }],
     };
     let began = led.leadership.tenure.started();
-    led.leadership.propose(command().into(), Pending::Nobody);
+    led.leadership.propose(command(), Pending::Nobody);
     let proposed = Instant::now();
     let own = batch(&mut led, 1);
     assert!(!led.leadership.may_have_ended(&own, began + election));

@@ -319,7 +319,7 @@ impl Leadership {
                 task_id: task.id.clone(),
                 kill_policy: None,
             };
-            self.propose(kill.into(), Pending::Nobody);
+            self.propose(kill, Pending::Nobody);
         }
         let is_unused = |executor_id: &&_| {
             let executor = self.registry.executor(agent_id, framework_id, executor_id);
@@ -344,7 +344,7 @@ impl Leadership {
             reason: Reason::Reconciliation,
             message,
         };
-        self.propose(command.into(), Pending::Nobody);
+        self.propose(command, Pending::Nobody);
     }
 
     /// Reports in the agent's place what its reservations and volumes show.
@@ -371,7 +371,7 @@ impl Leadership {
             agent_id: operation.agent_id.clone(),
             update: Encoded::new(&update),
         };
-        self.propose(command.into(), Pending::Nobody);
+        self.propose(command, Pending::Nobody);
     }
 
     /// The reason why a connected agent does not have a task.

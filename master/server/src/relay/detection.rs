@@ -8,7 +8,7 @@ use proto::v1::MasterInfo;
 use seams::Seams;
 use tokio::sync::watch;
 
-use crate::config::Config;
+use crate::config::MasterConfig;
 use crate::master::StartError;
 
 /// Only frameworks connect here.
@@ -26,7 +26,12 @@ pub(super) struct DetectionPort {
 }
 
 impl DetectionPort {
-    pub(super) async fn open(config: &Config, port: u16, path: &ZnodePath, seams: &Seams) -> Result<Self, StartError> {
+    pub(super) async fn open(
+        config: &MasterConfig,
+        port: u16,
+        path: &ZnodePath,
+        seams: &Seams,
+    ) -> Result<Self, StartError> {
         let address = SocketAddr::new(config.ip.into(), port);
         let serving = watch::Sender::new(Serving::default());
         let server = Server::start(seams.clone(), address, LIMITS, serving.subscribe()).await;

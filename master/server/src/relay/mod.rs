@@ -41,7 +41,7 @@ use self::detection::DetectionPort;
 pub(crate) use self::drivers::{is_actor, without_actor};
 pub(crate) use self::frames::{Attempt, KnownTask, OfferSource, Rank};
 use crate::actor::{self, Context};
-use crate::config::{Config, ConfigError};
+use crate::config::{ConfigError, MasterConfig};
 use crate::master::StartError;
 
 /// Between two proofs that there is a quorum, and after one that failed.
@@ -107,7 +107,7 @@ pub(crate) struct Running {
 
 impl Opened {
     pub(crate) async fn new(
-        config: &Config,
+        config: &MasterConfig,
         settings: Option<RelaySettings>,
         seams: &Seams,
     ) -> Result<Option<Opened>, StartError> {

@@ -9,8 +9,9 @@ mod keys;
 mod tests;
 
 use master_core::ids::FrameworkId;
+use master_core::machine::CommandKind;
 use master_core::version::ENCRYPTED_SECRETS;
-use master_core::{CommandKind, Encoded, Registry};
+use master_core::{Encoded, Registry};
 use prost::Message;
 use replicated_log::Survey;
 use seams::{Peek, Seams};

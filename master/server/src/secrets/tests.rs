@@ -1,5 +1,6 @@
+use master_core::Timestamp;
 use master_core::command::{LaunchTasks, ReregisterAgent, ReturnsFrom};
-use master_core::{Command, Timestamp};
+use master_core::machine::Command;
 use proto::v1::{Task, TaskInfo};
 use replicated_log::Support;
 use serde_json::json;

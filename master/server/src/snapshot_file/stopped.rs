@@ -59,7 +59,6 @@ pub fn replay_stopped(member: StoppedMember) -> Result<(SnapshotHead, Registry),
         };
         match logged {
             Logged::Command(id, command) => drop(state_machine::apply(&mut registry, position, id, &command)),
-            Logged::Extended(id, command) => drop(state_machine::apply_extended(&mut registry, id, &command)),
             Logged::Store(batch) => drop(registry.apply_zookeeper(position, &batch)),
         }
     }

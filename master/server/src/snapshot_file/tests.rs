@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use master_core::fixture::Fixture;
-use master_core::{Command, CommandKind, Position, Registry, Timestamp};
+use master_core::machine::{Command, CommandKind};
+use master_core::{Position, Registry, Timestamp};
 
 use super::*;
 use crate::initial_state::{InitialState, InitialStateError};
@@ -108,7 +109,7 @@ async fn a_new_cluster_takes_over_what_the_file_held_when_it_was_checked() {
     while let Some(part) = parts.next().await.unwrap() {
         assert!(matches!(part, CommandKind::RestoreState(_)));
         assert!(!state.is_in(&registry));
-        registry.apply(Position::default(), &Command::new(Timestamp(1), part));
+        registry.apply_command(Position::default(), &Command::new(Timestamp(1), part));
     }
     assert!(state.is_in(&registry));
     assert!(registry.tasks().eq(former.tasks()));

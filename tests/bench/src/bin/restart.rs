@@ -17,7 +17,8 @@ use clap::Parser;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
 use cluster_tests::processes::processor_time;
-use master_core::{Command, Registry, Timestamp};
+use master_core::machine::Command;
+use master_core::{Registry, Timestamp};
 
 /// The goal for the restart of a replica.
 const RESTART_GOAL: Duration = Duration::from_secs(2);

@@ -5,7 +5,8 @@ use master_core::command::{
 };
 use master_core::fixture::MASTER_PID;
 use master_core::ids::AgentId;
-use master_core::{CommandKind, Encoded, Registry, decide, validate};
+use master_core::machine::CommandKind;
+use master_core::{Encoded, Registry, decide, validate};
 use proto::internal;
 use proto::json::JsonMessage;
 

@@ -23,7 +23,8 @@ mod scheduler;
 mod world;
 mod zookeeper;
 
-use master_core::{Command, Position, Registry};
+use master_core::machine::Command;
+use master_core::{Position, Registry};
 
 pub use agent::agent_messages;
 pub use authentication::authentication_sessions;
@@ -82,7 +83,7 @@ pub fn stored_samples() -> [(&'static str, Vec<u8>); 2] {
 pub fn stored_bytes(mut bytes: &[u8]) {
     if let Ok(command) = Command::decode(bytes) {
         let mut registry = world::registry();
-        drop(registry.apply(Position { term: 1, index: 100 }, &command));
+        drop(registry.apply_command(Position { term: 1, index: 100 }, &command));
         world::check(&registry);
     }
     if let Ok(registry) = Registry::read_from(&mut bytes) {

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use master_core::fixture::{Fixture, agent_facts, dynamic, reserve, understanding, uuid_of};
 use master_core::ids::{AgentId, FrameworkId};
-use master_core::{CommandKind, Encoded, Position, Registry, Timestamp, command};
+use master_core::machine::CommandKind;
+use master_core::{Encoded, Position, Registry, Timestamp, command};
 use proto::v1::TaskState;
 use proto::v1::framework_info::capability::Type::PartitionAware;
 
@@ -42,12 +43,12 @@ static WORLD: LazyLock<Registry> = LazyLock::new(|| {
 });
 
 /// A command with something in it.
-pub(crate) fn command() -> master_core::Command {
+pub(crate) fn command() -> master_core::machine::Command {
     let admit = command::AdmitAgent {
         facts: understanding(7),
         replaces: Some(AgentId::from(AGENT)),
     };
-    master_core::Command::new(Timestamp(1_000_000), admit)
+    master_core::machine::Command::new(Timestamp(1_000_000), admit)
 }
 
 /// A clone, which costs next to nothing.
@@ -57,10 +58,10 @@ pub(crate) fn registry() -> Registry {
 
 /// Applies what the leader would propose, and checks everything.
 pub(crate) fn apply(registry: &mut Registry, kind: impl Into<CommandKind>) {
-    let command = master_core::Command::new(Timestamp(1_000_000_000), kind);
+    let command = master_core::machine::Command::new(Timestamp(1_000_000_000), kind);
     // As every replica reads it.
-    let command = master_core::Command::decode(&command.encode()).expect("a command survives the log");
-    drop(registry.apply(Position { term: 1, index: 100 }, &command));
+    let command = master_core::machine::Command::decode(&command.encode()).expect("a command survives the log");
+    drop(registry.apply_command(Position { term: 1, index: 100 }, &command));
     check(registry);
 }
 

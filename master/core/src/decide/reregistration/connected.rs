@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Reregistration, executor_of, reconciliations};
-use crate::command::{CommandKind, ReturnsFrom};
+use crate::command::ReturnsFrom;
+
 use crate::encoded::Encoded;
 use crate::registry::{Registry, Task};
 use crate::resources::Resources;
@@ -12,7 +13,7 @@ impl Reregistration {
     /// Whether the report leaves the agent's resources and their use as `registry` has them. It may still confirm launches
     /// and change the state of live tasks.
     pub fn keeps_resources(&self, registry: &Registry) -> bool {
-        let Some(CommandKind::ReregisterAgent(command)) = &self.command else {
+        let Some(command) = self.difference() else {
             return self.command.is_none();
         };
         let is_counted = |reported: &Encoded<proto::v1::Task>| {

@@ -18,7 +18,7 @@ use crate::fixture::{
     understanding, uuid_of, volume,
 };
 use crate::ids::AgentId;
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::resources::Resources;
 
 /// Admits an agent that says of itself what `change` makes of the usual facts.

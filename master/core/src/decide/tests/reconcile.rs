@@ -12,7 +12,8 @@ use crate::command::{AnnounceLeader, ImportState, MarkAgentGone, MarkAgentUnreac
 use crate::encoded::Encoded;
 use crate::fixture::{Fixture, MASTER_PID, agent_facts, status};
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 use crate::registry::tests::restoration::restored;
 use crate::timestamp::Timestamp;

@@ -3,7 +3,7 @@
 use super::Changes;
 use crate::command::AcknowledgeStatus;
 use crate::effect::Effect;
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::{Registry, Task};
 
 impl Registry {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::Changes;
 use crate::command::AnnounceLeader;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{LeaderRecord, Recovery, Registry};
 
 impl Registry {

@@ -9,7 +9,7 @@ use proto::v1::{TaskState, TaskStatus};
 use crate::effect::Effect;
 use crate::event::Event;
 use crate::ids::{AgentId, ExecutorId, FrameworkId};
-use crate::outcome::{Applied, Outcome};
+use crate::machine::{Applied, Outcome};
 use crate::registry::{Executor, Framework, Registry, Task, is_terminal};
 use crate::resources::Resources;
 use crate::timestamp::Timestamp;

@@ -5,7 +5,8 @@ use crate::command::DeactivateAgent;
 use crate::effect::Effect;
 use crate::event::Event;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Deactivation, Drain, Registry};
 
 impl Registry {

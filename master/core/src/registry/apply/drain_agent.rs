@@ -4,9 +4,10 @@
 //! leader has to notice it, and none can die before it does.
 
 use super::Changes;
-use crate::command::{CommandKind, DrainAgent};
+use crate::command::DrainAgent;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::{CommandKind, Outcome};
+use crate::outcome::Rejection;
 use crate::registry::{Deactivation, Drain, Registry};
 use crate::version::RESUMED_DRAINS;
 

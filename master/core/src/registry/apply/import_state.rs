@@ -3,7 +3,8 @@
 use super::Changes;
 use super::admit_agent::agent_record;
 use crate::command::{ImportState, UpdateQuota, UpdateWeights};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::agent::AWAITED;
 use crate::registry::{AgentRecord, Registry};
 

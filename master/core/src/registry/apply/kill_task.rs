@@ -9,7 +9,8 @@ use super::Changes;
 use crate::command::KillTask;
 use crate::effect::{Effect, SendKill};
 use crate::ids::{FrameworkId, TaskId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{KillRequest, Registry, Task};
 
 impl Registry {

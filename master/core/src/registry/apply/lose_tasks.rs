@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Changes;
 use super::changes::Verdict;
 use crate::command::LoseTasks;
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::{Registry, Task, is_terminal};
 
 impl Registry {

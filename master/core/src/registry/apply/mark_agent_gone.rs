@@ -10,7 +10,8 @@ use crate::effect::Effect;
 use crate::encoded::Encoded;
 use crate::event::Event;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{GoneAgent, Registry};
 
 /// Told to the agent when it tries to come back, too.

@@ -10,7 +10,8 @@ use super::changes::{Verdict, told_state};
 use crate::command::MarkAgentUnreachable;
 use crate::effect::Effect;
 use crate::event::Event;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Registry, Task, UnreachableAgent};
 
 /// Text of the updates.

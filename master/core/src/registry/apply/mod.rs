@@ -41,8 +41,9 @@ mod update_weights;
 
 use std::sync::Arc;
 
-use crate::command::{Command, CommandKind, ExtendedCommand, ExtendedKind, ResizeVolume};
-use crate::outcome::{Applied, Outcome, Rejection};
+use crate::command::ResizeVolume;
+use crate::machine::{Applied, Command, CommandKind, Outcome};
+use crate::outcome::Rejection;
 use crate::registry::{Position, Registry};
 use crate::timestamp::Timestamp;
 
@@ -52,7 +53,7 @@ impl Registry {
     /// Applies one committed command. Total and deterministic: whatever decodes is applied or refused, the same way on
     /// every replica, and nothing panics. Checks again what was validated before proposing, because other commands may
     /// have been committed in between.
-    pub fn apply(&mut self, position: Position, command: &Command) -> Applied {
+    pub fn apply_command(&mut self, position: Position, command: &Command) -> Applied {
         let mut changes = self.begin(command.proposed_at);
         let result = self.dispatch(&command.kind, &mut changes);
         if result.is_ok() {
@@ -67,33 +68,7 @@ impl Registry {
                 command.kind.name()
             );
         }
-        match result {
-            Ok(outcome) => changes.with(outcome),
-            Err(rejection) => changes.with(Outcome::Rejected(rejection)),
-        }
-    }
-
-    /// [`Registry::apply`] for the commands of later cluster versions.
-    pub fn apply_extended(&mut self, command: &ExtendedCommand) -> Applied {
-        let mut changes = self.begin(command.proposed_at);
-        let outcome = match &command.kind {
-            ExtendedKind::UpdateSettings(settings) => {
-                self.put_settings(Arc::new(settings.clone()));
-                Outcome::RecoveryRecorded
-            }
-            ExtendedKind::PruneAgents(before) => self.prune_agents(*before),
-            ExtendedKind::UpdateProviders(agent_id, report) => self
-                .update_providers(agent_id, report, &mut changes)
-                .unwrap_or_else(Outcome::Rejected),
-            ExtendedKind::SubscribeRelayed(command, session, claim) => self
-                .subscribe_framework(command, Some((session, *claim)), &mut changes)
-                .unwrap_or_else(Outcome::Rejected),
-            ExtendedKind::AcceptRelayed(framework_id, step, kind) => {
-                self.put_accept_step(framework_id, *step);
-                self.dispatch(kind, &mut changes).unwrap_or_else(Outcome::Rejected)
-            }
-        };
-        changes.with(outcome)
+        changes.with(result.unwrap_or_else(Outcome::Rejected))
     }
 
     /// Advances the clock to the time of a command.
@@ -142,6 +117,19 @@ impl Registry {
             CommandKind::RestoreState(command) => self.restore_state(command, changes),
             CommandKind::RaiseVersion(command) => self.raise_version(command, changes),
             CommandKind::RecordRecovery(command) => Ok(self.record_recovery(command)),
+            CommandKind::UpdateSettings(command) => {
+                self.put_settings(Arc::new(command.settings.clone()));
+                Ok(Outcome::SettingsUpdated)
+            }
+            CommandKind::PruneAgents(command) => Ok(self.prune_agents(command.before)),
+            CommandKind::UpdateProviders(it) => self.update_providers(&it.agent_id, &it.providers, changes),
+            CommandKind::SubscribeRelayed(it) => {
+                self.subscribe_framework(&it.subscribe, Some((&it.session, it.claim)), changes)
+            }
+            CommandKind::AcceptRelayed(command) => {
+                self.put_accept_step(&command.framework_id, command.step);
+                self.dispatch(&command.operation, changes)
+            }
             #[cfg(debug_assertions)]
             CommandKind::Rehearse(command) => Ok(self.rehearse(command)),
         }

@@ -1,6 +1,6 @@
 //! PruneAgents: agents that have long been unreachable or gone are forgotten.
 
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::Registry;
 use crate::timestamp::Timestamp;
 
@@ -20,6 +20,6 @@ impl Registry {
         for agent in former.gone_agents().filter(|agent| agent.since < before) {
             self.forget_gone_agent(&agent.id);
         }
-        Outcome::RecoveryRecorded
+        Outcome::AgentsPruned
     }
 }

@@ -2,7 +2,8 @@
 
 use super::Changes;
 use crate::command::ReactivateAgent;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

@@ -9,7 +9,8 @@ use crate::command::{AgentRemoval, RemoveAgent};
 use crate::effect::Effect;
 use crate::event::Event;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 /// Told to the agent and the frameworks with tasks on it.

@@ -3,7 +3,8 @@
 use super::Changes;
 use crate::command::RemoveExecutor;
 use crate::effect::Effect;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

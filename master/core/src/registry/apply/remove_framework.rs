@@ -11,7 +11,8 @@ use crate::command::{FrameworkRemoval, RemoveFramework};
 use crate::effect::Effect;
 use crate::event::Event;
 use crate::ids::{AgentId, ExecutorId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{CompletedFramework, Registry, Task};
 
 impl Registry {

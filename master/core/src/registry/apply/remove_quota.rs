@@ -1,7 +1,8 @@
 //! RemoveQuota: a role has neither guarantees nor limits any more.
 
 use crate::command::RemoveQuota;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

@@ -15,7 +15,8 @@ use crate::effect::Effect;
 use crate::encoded::Decoded;
 use crate::event::Event;
 use crate::ids::{AgentId, FrameworkId, TaskId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{AgentRecord, Executor, Framework, Launch, Registry, Task, is_terminal};
 use crate::resources::Resources;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::Changes;
 use crate::command::{ReregisterAgent, RestoreState};
 use crate::ids::{FrameworkId, TaskId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::record::Record;
 use crate::registry::{
     AgentRecord, Cluster, CompletedFramework, Deactivation, Executor, Framework, GoneAgent, Machine, Quota, Registry,

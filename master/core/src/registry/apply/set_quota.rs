@@ -1,7 +1,8 @@
 //! SetQuota: a first quota for a role, in the way of older versions of Mesos.
 
 use crate::command::SetQuota;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

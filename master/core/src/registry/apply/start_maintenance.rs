@@ -5,7 +5,8 @@ use super::remove_agent::MACHINE_DOWN;
 use crate::command::{AgentRemoval, StartMaintenance};
 use crate::effect::Effect;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Machine, Registry};
 
 impl Registry {

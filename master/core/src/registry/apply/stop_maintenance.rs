@@ -1,7 +1,8 @@
 //! StopMaintenance: machines are up again and leave the schedule; their agents may come back.
 
 use crate::command::StopMaintenance;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

@@ -3,7 +3,8 @@
 use super::Changes;
 use crate::command::UpdateAgent;
 use crate::effect::Effect;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::store::decode_resources;
 use crate::registry::{AgentRecord, Registry};
 use crate::resources::Resources;

@@ -6,7 +6,8 @@ use super::Changes;
 use crate::command::UpdateMaintenanceSchedule;
 use crate::effect::Effect;
 use crate::ids::AgentId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Machine, Registry};
 
 /// From when on a machine is unavailable, and for how long.

@@ -1,7 +1,8 @@
 //! UpdateQuota: all quotas of the command change, or none.
 
 use crate::command::UpdateQuota;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

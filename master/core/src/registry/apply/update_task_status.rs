@@ -13,7 +13,8 @@ use crate::command::{UpdateTaskStatus, UuidBytes};
 use crate::effect::{Effect, SendKill};
 use crate::event::Event;
 use crate::ids::{FrameworkId, TaskId};
-use crate::outcome::{Outcome, Rejection, StatusChange};
+use crate::machine::Outcome;
+use crate::outcome::{Rejection, StatusChange};
 use crate::registry::{Registry, Task, is_terminal, uuid_bytes};
 
 impl Registry {

@@ -1,7 +1,8 @@
 //! UpdateWeights: all weights of the command change, or none. A weight that was set stays until it is set again.
 
 use crate::command::UpdateWeights;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::Registry;
 
 impl Registry {

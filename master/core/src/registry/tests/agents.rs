@@ -14,7 +14,8 @@ use crate::effect::Effect;
 use crate::encoded::Encoded;
 use crate::fixture::{Fixture, agent_facts, allocated, executor_info, framework_info, scalar, status, uuid_of};
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::timestamp::Timestamp;
 
 fn unreachable(agent: &AgentId) -> MarkAgentUnreachable {

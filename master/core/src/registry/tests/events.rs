@@ -12,7 +12,7 @@ use crate::encoded::Encoded;
 use crate::event::Event;
 use crate::fixture::{Fixture, MASTER_PID, agent_facts, launch, status, task_info};
 use crate::ids::AgentId;
-use crate::outcome::Applied;
+use crate::machine::Applied;
 use crate::timestamp::Timestamp;
 
 fn told(applied: &Applied) -> Vec<String> {

@@ -7,9 +7,9 @@ use proto::v1::resource::disk_info::{Source, source};
 use proto::v1::{OperationState, Resource, ResourceProviderId, ResourceProviderInfo, Uuid, resource};
 
 use super::restoration::restored;
+use crate::command::{AcceptRelayed, PruneAgents, SubscribeRelayed, UpdateProviders, UpdateSettings};
 use crate::command::{
-    AdmitAgent, ApplyOperation, CommandKind, ExtendedKind, MarkAgentGone, MarkAgentUnreachable, SubscribeFramework,
-    UpdateOperationStatus,
+    AdmitAgent, ApplyOperation, MarkAgentGone, MarkAgentUnreachable, SubscribeFramework, UpdateOperationStatus,
 };
 use crate::encoded::Encoded;
 use crate::fixture::{
@@ -17,6 +17,7 @@ use crate::fixture::{
     uuid_of,
 };
 use crate::ids::AgentId;
+use crate::machine::CommandKind;
 use crate::registry::{AcceptStep, Claim, ClusterSettings, HistoryLimits, LocalDomain, Registry, RelaySession};
 use crate::timestamp::Timestamp;
 use crate::version::{RELAY_SESSIONS, RESOURCE_PROVIDERS};
@@ -51,7 +52,7 @@ fn mount() -> Resource {
 }
 
 /// `None`: the provider is away.
-fn report(agent_id: &AgentId, resources: Option<Vec<Resource>>) -> ExtendedKind {
+fn report(agent_id: &AgentId, resources: Option<Vec<Resource>>) -> UpdateProviders {
     let provider = resources.map(|total_resources| ResourceProvider {
         info: Some(ResourceProviderInfo {
             id: provider_id(),
@@ -64,11 +65,11 @@ fn report(agent_id: &AgentId, resources: Option<Vec<Resource>>) -> ExtendedKind 
         ..Default::default()
     });
     let providers = Vec::from_iter(provider);
-    ExtendedKind::UpdateProviders(agent_id.clone(), Encoded::new(&ResourceProviders { providers }))
+    UpdateProviders::new(agent_id.clone(), Encoded::new(&ResourceProviders { providers }))
 }
 
-fn settings(size: usize) -> ExtendedKind {
-    ExtendedKind::UpdateSettings(ClusterSettings {
+fn settings(size: usize) -> UpdateSettings {
+    UpdateSettings::new(ClusterSettings {
         local_domain: Some(LocalDomain::new("east", "a", false)),
         limits: HistoryLimits {
             completed_frameworks: size,
@@ -89,7 +90,7 @@ fn fixture() -> (Fixture, AgentId) {
         replaces: None,
     });
     let agent_id = AgentId::from("c-S0");
-    fixture.apply_extended(report(&agent_id, Some(vec![raw(), mount()])));
+    fixture.apply(report(&agent_id, Some(vec![raw(), mount()])));
     (fixture, agent_id)
 }
 
@@ -102,7 +103,7 @@ fn reread(registry: &Registry) -> Registry {
 #[test]
 fn settings_and_providers_survive_a_snapshot_and_settings_a_restore() {
     let (mut fixture, agent_id) = fixture();
-    fixture.apply_extended(settings(3));
+    fixture.apply(settings(3));
     let read = reread(&fixture.registry);
     assert_eq!(read.state_hash(), fixture.registry.state_hash());
     assert_eq!(read.provider(&agent_id, "p").map(|it| it.version), Some(uuid_of(1)));
@@ -125,7 +126,7 @@ fn the_log_decides_takeovers_and_keeps_the_progress_of_a_session() {
         };
         if let Some((session, driver, claim)) = relayed {
             let session = RelaySession::new(session, Some(driver.to_owned()));
-            fixture.apply_extended(ExtendedKind::SubscribeRelayed(command, session, claim));
+            fixture.apply(SubscribeRelayed::new(command, session, claim));
         } else {
             fixture.apply(command);
         }
@@ -135,7 +136,7 @@ fn the_log_decides_takeovers_and_keeps_the_progress_of_a_session() {
     assert!(subscribe(&mut fixture, "first", Some((1, "a", Claim::Resumption))));
     let (step, tasks) = (AcceptStep::first(1, 7), vec![task_info(&agent_id, "t", 1.0)]);
     let command = Box::new(launch(&id, &agent_id, tasks).into());
-    fixture.apply_extended(ExtendedKind::AcceptRelayed(id.clone(), step, command));
+    fixture.apply(AcceptRelayed::new(id.clone(), step, command));
     assert!(subscribe(&mut fixture, "resumed", Some((1, "a", Claim::Resumption))));
     assert!(fixture.registry.task(&id, &"t".into()).is_some());
     assert_eq!(fixture.registry.last_accept_step(&id), Some(step));
@@ -170,18 +171,18 @@ fn absent_agents_are_forgotten_by_age_and_by_count() {
             .each_ref()
             .map(|id| it.registry.unreachable_agent(id).is_some() || it.registry.gone_agent(id).is_some())
     };
-    fixture.apply_extended(ExtendedKind::PruneAgents(Timestamp(20)));
+    fixture.apply(PruneAgents::new(Timestamp(20)));
     assert_eq!(left(&fixture), [false, true, true, true]);
-    fixture.apply_extended(settings(1));
+    fixture.apply(settings(1));
     assert_eq!(left(&fixture), [false, false, true, true]);
-    fixture.apply_extended(ExtendedKind::PruneAgents(Timestamp(u64::MAX)));
+    fixture.apply(PruneAgents::new(Timestamp(u64::MAX)));
     assert_eq!(left(&fixture), [false; 4]);
 }
 
 #[derive(Clone, Debug)]
 enum Step {
     Released(CommandKind),
-    Extended(ExtendedKind),
+    Extended(CommandKind),
 }
 
 fn provider_command() -> impl Strategy<Value = CommandKind> {
@@ -234,9 +235,9 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => super::random::command().prop_map(|it| Step::Released(it.kind)),
         6 => provider_command().prop_map(Step::Released),
-        2 => disks.prop_map(|disks| Step::Extended(report(&"c-S0".into(), disks))),
-        1 => (0_usize..3).prop_map(|size| Step::Extended(settings(size))),
-        1 => any::<bool>().prop_map(|all| Step::Extended(ExtendedKind::PruneAgents(Timestamp(if all { u64::MAX } else { 4 })))),
+        2 => disks.prop_map(|disks| Step::Extended(report(&"c-S0".into(), disks).into())),
+        1 => (0_usize..3).prop_map(|size| Step::Extended(settings(size).into())),
+        1 => any::<bool>().prop_map(|all| Step::Extended(PruneAgents::new(Timestamp(if all { u64::MAX } else { 4 })).into())),
     ]
 }
 
@@ -251,7 +252,7 @@ proptest! {
             let mut replica = Fixture { registry: reread(&fixture.registry), index: fixture.index };
             let [one, other] = [&mut fixture, &mut replica].map(|it| match step.clone() {
                 Step::Released(command) => it.apply(command).outcome,
-                Step::Extended(command) => it.apply_extended(command).outcome,
+                Step::Extended(command) => it.apply(command).outcome,
             });
             prop_assert_eq!(one, other);
             prop_assert_eq!(fixture.registry.state_hash(), replica.registry.state_hash());

@@ -7,7 +7,8 @@ use crate::effect::Effect;
 use crate::encoded::Encoded;
 use crate::fixture::{Fixture, framework_info};
 use crate::ids::FrameworkId;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::COMPLETED_FRAMEWORKS_MAX;
 
 fn subscribe(id: &FrameworkId, name: &str) -> SubscribeFramework {

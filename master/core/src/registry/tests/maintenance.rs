@@ -12,7 +12,7 @@ use crate::encoded::Encoded;
 use crate::event::Event;
 use crate::fixture::{Fixture, agent_facts, machine, schedule};
 use crate::ids::AgentId;
-use crate::outcome::{Applied, Outcome};
+use crate::machine::{Applied, Outcome};
 
 fn plan(windows: &[&[&str]]) -> UpdateMaintenanceSchedule {
     UpdateMaintenanceSchedule {

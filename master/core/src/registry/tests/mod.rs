@@ -21,7 +21,7 @@ use proto::internal::StatusUpdate;
 use proto::v1::TaskState;
 
 use crate::effect::Effect;
-use crate::outcome::Applied;
+use crate::machine::Applied;
 
 /// The updates for frameworks among the effects.
 fn forwarded(applied: &Applied) -> Vec<&StatusUpdate> {

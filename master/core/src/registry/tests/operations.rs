@@ -14,7 +14,8 @@ use crate::fixture::{
     Fixture, agent_facts, create, dynamic, operation_status, reserve, understanding, uuid_of, volume,
 };
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::{Applied, Outcome, Rejection};
+use crate::machine::{Applied, Outcome};
+use crate::outcome::Rejection;
 use crate::timestamp::Timestamp;
 
 pub(super) fn admitted(fixture: &mut Fixture, facts: AgentFacts) -> AgentId {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use crate::command::{RemoveQuota, SetQuota, UpdateQuota, UpdateWeights};
 use crate::fixture::{Fixture, launch, task_info};
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Amounts, Quota, Weight};
 
 fn amounts(units: &[(&str, i64)]) -> Amounts {
@@ -37,7 +38,7 @@ fn roles(fixture: &Fixture) -> Vec<&str> {
 
 /// Applies a command that must be refused and change nothing.
 #[track_caller]
-fn refusal(fixture: &mut Fixture, command: impl Into<crate::CommandKind>) -> Rejection {
+fn refusal(fixture: &mut Fixture, command: impl Into<crate::machine::CommandKind>) -> Rejection {
     let quotas: Vec<_> = fixture.registry.quotas().cloned().collect();
     let weights: Vec<_> = fixture.registry.weights().cloned().collect();
     let applied = fixture.apply(command);

@@ -8,10 +8,10 @@ use proto::v1::task_status::Reason;
 
 use crate::command::{
     AcknowledgeOperationStatus, AcknowledgeStatus, AdmitAgent, AgentFacts, AgentRemoval, AnnounceLeader,
-    ApplyOperation, Command, CommandKind, DeactivateAgent, DrainAgent, FrameworkRemoval, KillTask, LaunchTasks,
-    LoseTasks, MarkAgentGone, MarkAgentUnreachable, ReactivateAgent, RemoveAgent, RemoveExecutor, RemoveFramework,
-    RemoveQuota, ReregisterAgent, ResizeVolume, ReturnsFrom, SetQuota, StartMaintenance, StopMaintenance,
-    SubscribeFramework, UpdateAgent, UpdateMaintenanceSchedule, UpdateOperationStatus, UpdateQuota, UpdateWeights,
+    ApplyOperation, DeactivateAgent, DrainAgent, FrameworkRemoval, KillTask, LaunchTasks, LoseTasks, MarkAgentGone,
+    MarkAgentUnreachable, ReactivateAgent, RemoveAgent, RemoveExecutor, RemoveFramework, RemoveQuota, ReregisterAgent,
+    ResizeVolume, ReturnsFrom, SetQuota, StartMaintenance, StopMaintenance, SubscribeFramework, UpdateAgent,
+    UpdateMaintenanceSchedule, UpdateOperationStatus, UpdateQuota, UpdateWeights,
 };
 use crate::encoded::Encoded;
 use crate::fixture::{
@@ -22,6 +22,7 @@ use crate::fixture::{
     create, dynamic, grow, machine, operation_status, reserve, schedule, shrink, understanding, volume,
 };
 use crate::ids::{AgentId, FrameworkId};
+use crate::machine::{Command, CommandKind};
 use crate::registry::{Amounts, Position, Quota, Registry, Weight};
 use crate::timestamp::Timestamp;
 
@@ -445,8 +446,8 @@ fn announced() -> Registry {
     crate::fixture::Fixture::new().registry
 }
 
-fn apply(registry: &mut Registry, index: usize, command: &Command) -> crate::Applied {
-    registry.apply(
+fn apply(registry: &mut Registry, index: usize, command: &Command) -> crate::machine::Applied {
+    registry.apply_command(
         Position {
             term: 1,
             index: index as u64,

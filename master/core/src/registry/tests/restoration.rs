@@ -16,7 +16,8 @@ use crate::fixture::{
     understanding, uuid_of,
 };
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::{Applied, Outcome, Rejection};
+use crate::machine::{Applied, Outcome};
+use crate::outcome::Rejection;
 use crate::registry::{Position, Registry, Restoration, RestorationParts};
 use crate::timestamp::Timestamp;
 use crate::version::EXACT_RESTORATION;

@@ -11,7 +11,8 @@ use crate::effect::Effect;
 use crate::encoded::Encoded;
 use crate::fixture::{Fixture, allocated, executor_info, launch, status, task_info, task_with_executor, uuid_of};
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::{Applied, Outcome, Rejection, StatusChange};
+use crate::machine::{Applied, Outcome};
+use crate::outcome::{Rejection, StatusChange};
 use crate::registry::{COMPLETED_TASKS_PER_FRAMEWORK_MAX, Registry, Task};
 use crate::resources::Resources;
 
@@ -402,7 +403,8 @@ fn an_ended_id_may_be_used_again_and_only_so_many_are_kept() {
 }
 
 fn finish(registry: &mut Registry, framework: &FrameworkId, agent: &AgentId) {
-    use crate::command::{AcknowledgeStatus, Command};
+    use crate::command::AcknowledgeStatus;
+    use crate::machine::Command;
     use crate::{Position, Timestamp};
     let acknowledgement = AcknowledgeStatus {
         framework_id: framework.clone(),
@@ -415,7 +417,7 @@ fn finish(registry: &mut Registry, framework: &FrameworkId, agent: &AgentId) {
         status(framework, agent, "t", TaskFinished, 1).into(),
         acknowledgement.into(),
     ] {
-        let applied = registry.apply(
+        let applied = registry.apply_command(
             Position::default(),
             &Command {
                 proposed_at: Timestamp(1),

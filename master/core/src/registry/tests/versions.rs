@@ -2,7 +2,8 @@
 
 use crate::command::{RaiseVersion, Rehearse, UpdateWeights};
 use crate::fixture::Fixture;
-use crate::outcome::{Outcome, Rejection};
+use crate::machine::Outcome;
+use crate::outcome::Rejection;
 use crate::registry::{Registry, SnapshotError, Weight};
 use crate::version::{ClusterVersion, READABLE, REHEARSAL};
 

@@ -11,9 +11,10 @@ mod subscription;
 mod tasks;
 
 use super::*;
-use crate::command::{AdmitAgent, AgentFacts, Command, CommandKind, LaunchTasks, SubscribeFramework};
+use crate::command::{AdmitAgent, AgentFacts, LaunchTasks, SubscribeFramework};
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, FrameworkId, OfferId};
+use crate::machine::{Command, CommandKind};
 use crate::registry::{Position, Registry};
 use crate::resources::Resources;
 use crate::timestamp::Timestamp;
@@ -91,9 +92,9 @@ impl Fixture {
             proposed_at: Timestamp::default(),
             kind,
         };
-        let applied = self.registry.apply(Position { term: 1, index: 1 }, &command);
+        let applied = self.registry.apply_command(Position { term: 1, index: 1 }, &command);
         assert!(
-            !matches!(applied.outcome, crate::Outcome::Rejected(_)),
+            !matches!(applied.outcome, crate::machine::Outcome::Rejected(_)),
             "{:?}",
             applied.outcome
         );

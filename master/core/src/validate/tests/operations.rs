@@ -10,7 +10,7 @@ use crate::fixture::{
     Fixture, create, dynamic, framework_info, grow, reserve, scalar, shrink, understanding, volume as disk_volume,
 };
 use crate::ids::{AgentId, FrameworkId};
-use crate::outcome::Outcome;
+use crate::machine::Outcome;
 use crate::registry::Registry;
 use crate::resources::upgrade_resource;
 use crate::validate::{operation, operation_format, operation_resources};

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::health::Kind;
-use crate::{Config, Master, actor};
+use crate::{Master, MasterConfig, actor};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -26,7 +26,7 @@ async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
 async fn three_masters(log_runtime: Option<Handle>) -> Vec<Master> {
     let ports = BTreeMap::from([1, 2, 3].map(|id| (id, test_ports::free_port())));
     let start = async |node_id| {
-        let config = Config {
+        let config = MasterConfig {
             node_id,
             port: 0,
             log_runtime: log_runtime.clone(),
@@ -39,9 +39,9 @@ async fn three_masters(log_runtime: Option<Handle>) -> Vec<Master> {
             raft_heartbeat: Duration::from_millis(250),
             raft_election_min: Duration::from_secs(1),
             raft_election_max: Duration::from_secs(2),
-            ..Config::default()
+            ..MasterConfig::default()
         };
-        Master::start(config, Seams::real()).await.unwrap()
+        Master::open(config, Seams::real()).await.unwrap()
     };
     join_all([1, 2, 3].map(start)).await
 }

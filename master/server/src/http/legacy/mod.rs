@@ -31,7 +31,7 @@ use super::guard;
 use super::roles::Roles;
 use super::service::{Route, current_state, local_state};
 use super::view::View;
-use super::{flags as flag_texts, registry_json, version_info};
+use super::{registry_json, version_info};
 use crate::actor::{Context, Input};
 use crate::leadership::reply::{Answer, Reply};
 use crate::version::VERSION;
@@ -59,12 +59,7 @@ pub(super) fn flags(context: &Context, request: &HttpRequest) -> HttpResponse {
     struct Flags<F> {
         flags: F,
     }
-    json(
-        &parameters(request),
-        &Flags {
-            flags: flag_texts::flags(context),
-        },
-    )
+    json(&parameters(request), &Flags { flags: context.flags() })
 }
 
 /// `/registrar(1)/registry`, answered by every replica; only a leader shows anything.
@@ -137,7 +132,7 @@ pub(super) async fn read(context: &Context, caller: &Caller, route: Route, reque
     };
     let process = state::Process {
         version: version_info::version_info(),
-        flags: flag_texts::flags(context),
+        flags: context.flags(),
         cluster: context.config.cluster.clone(),
         start_time: context.started_at as f64 / 1e6,
     };

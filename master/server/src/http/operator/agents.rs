@@ -1,8 +1,9 @@
 //! DRAIN_AGENT, DEACTIVATE_AGENT, REACTIVATE_AGENT and MARK_AGENT_GONE. Statuses and texts are Mesos's.
 
 use libprocess::HttpResponse;
+use master_core::Rejection;
 use master_core::command::{DeactivateAgent, DrainAgent, MarkAgentGone, ReactivateAgent};
-use master_core::{CommandKind, Outcome, Rejection};
+use master_core::machine::{CommandKind, Outcome};
 use proto::v1::AgentId;
 use proto::v1::master::{Call, call};
 

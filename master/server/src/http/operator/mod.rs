@@ -22,7 +22,7 @@ use super::legacy::operator_teardown;
 use super::scheduler::{accepted, content_type, decode, not_acceptable};
 use super::service::current_state;
 use super::view::View;
-use super::{answer, files, flags, logging, maintenance, metrics, operations, quota, version_info, weights};
+use super::{answer, files, logging, maintenance, metrics, operations, quota, version_info, weights};
 use crate::actor::Context;
 use crate::leadership::reply::Answer;
 use crate::leadership::stream::MediaType;
@@ -160,7 +160,7 @@ fn small_answer(context: &Context, kind: call::Type) -> Option<Response> {
                 name: name.to_owned(),
                 value: Some(value),
             };
-            let flags = flags::flags(context).into_iter().map(flag).collect();
+            let flags = context.flags().into_iter().map(flag).collect();
             Response {
                 get_flags: Some(response::GetFlags { flags }),
                 ..typed(Type::GetFlags)

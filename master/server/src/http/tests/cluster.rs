@@ -7,9 +7,10 @@ use master_core::command::{
     AcknowledgeStatus, AdmitAgent, AgentFacts, AnnounceLeader, FrameworkRemoval, LaunchTasks, MarkAgentUnreachable,
     RemoveFramework, SubscribeFramework, UpdateQuota, UpdateTaskStatus, UpdateWeights,
 };
+use master_core::machine::{Applied, Command, CommandKind, Outcome};
 use master_core::registry::{Quota, Weight};
 use master_core::resources::Resources;
-use master_core::{Applied, Command, CommandKind, Encoded, Outcome, Position, Registry, Timestamp};
+use master_core::{Encoded, Position, Registry, Timestamp};
 use proto::ext::resource::{allocated, ranges, scalar};
 use proto::internal::{CheckpointResourcesMessage, StatusUpdate};
 use proto::v1::task_status::Source;
@@ -38,7 +39,7 @@ impl Builder {
     fn apply(&mut self, kind: impl Into<CommandKind>) -> Applied {
         self.index += 1;
         let command = Command::new(Timestamp((START + self.index) * 1_000_000), kind);
-        let applied = self.registry.apply(
+        let applied = self.registry.apply_command(
             Position {
                 term: 1,
                 index: self.index,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use libprocess::{Headers, HttpRequest, HttpResponse, Initiator};
-use master_core::Outcome;
 use master_core::command::KillTask;
+use master_core::machine::Outcome;
 use pages::path;
 use pages::view::Action;
 use proto::v1::WeightInfo;

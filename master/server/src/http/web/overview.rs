@@ -190,7 +190,7 @@ fn setting_problems(scene: &Scene) -> Vec<Problem> {
     let flags = agreement::warnings(context)
         .into_iter()
         .chain(context.whitelist.warning())
-        .chain(context.policy.warnings.iter().cloned());
+        .chain(context.config.warnings.iter().cloned());
     starved
         .map(problem("Check its capabilities, roles and constraints.", path::WHY_NOT))
         .chain(flags.map(problem("Check the masters' flags.", path::MASTERS)))

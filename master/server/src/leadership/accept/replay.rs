@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use master_core::CommandKind;
-use master_core::command::ExtendedKind;
+use master_core::command::AcceptRelayed;
 use master_core::ids::{AgentId, FrameworkId, OfferId};
+use master_core::machine::CommandKind;
 use master_core::registry::AcceptStep;
 use master_core::resources::{Descriptions, Resources};
 use proto::v1::offer::{Operation, operation};
@@ -107,8 +107,8 @@ impl Leadership {
         };
         self.frameworks.note_accept_step(&pool.framework_id, step);
         crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
-        self.propose_extended(
-            ExtendedKind::AcceptRelayed(pool.framework_id.clone(), step, Box::new(kind)),
+        self.propose(
+            AcceptRelayed::new(pool.framework_id.clone(), step, Box::new(kind)),
             pending,
         );
     }

@@ -55,7 +55,7 @@ async fn what_is_said_of_a_former_task_is_not_taken_for_news_of_the_one_that_has
     let pid = agent.pid.to_string();
     let decision = decide::reregistration(&led.log.registry, &report, &pid, MASTER_PID, false);
     let command = decision.command.expect("the launch is sent again");
-    led.commit([(1, command)]);
+    led.commit([(1, command.into())]);
     let run = loop {
         let message = agent.next().await;
         if message.name == "mesos.internal.RunTaskMessage" {

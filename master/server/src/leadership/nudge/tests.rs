@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use master_core::command::{AdmitAgent, AgentFacts, AnnounceLeader};
-use master_core::{Command, CommandKind, Encoded, Position, Registry, Timestamp};
+use master_core::machine::{Command, CommandKind};
+use master_core::{Encoded, Position, Registry, Timestamp};
 use proto::v1::{self, AgentInfo};
 
 use super::super::fixture::{Listening, master, status_update};
@@ -19,7 +20,7 @@ fn registry(agents: &[&Upid]) -> (Registry, Vec<AgentId>) {
     let mut index = 0;
     let mut apply = |kind: CommandKind| {
         index += 1;
-        registry.apply(Position { term: 1, index }, &Command::new(Timestamp(index), kind));
+        registry.apply_command(Position { term: 1, index }, &Command::new(Timestamp(index), kind));
     };
     apply(CommandKind::AnnounceLeader(AnnounceLeader {
         node_id: 1,

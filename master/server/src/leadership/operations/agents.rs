@@ -5,9 +5,10 @@ use std::sync::Arc;
 use libprocess::Upid;
 use master_core::command::{UpdateOperationStatus, UuidBytes};
 use master_core::ids::{AgentId, FrameworkId};
+use master_core::machine::CommandKind;
 use master_core::registry::{Operation, uuid_bytes};
 use master_core::resources::is_strict_subrole;
-use master_core::{CommandKind, Encoded, Registry, validate};
+use master_core::{Encoded, Registry, validate};
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage, ResourceVersionUuid,
     UpdateOperationStatusMessage,

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use libprocess::HttpResponse;
 use master_core::allocator::{DEFAULT_REFUSE_SECONDS, MICROS_PER_SECOND};
 use master_core::ids::{AgentId, FrameworkId, OfferId};
+use master_core::machine::Outcome;
 use master_core::resources::{Conversion, Resources};
-use master_core::{Outcome, validate};
+use master_core::validate;
 use proto::v1::offer;
 use proto::v1::offer::operation::Type;
 

@@ -3,7 +3,7 @@
 
 use tokio::time::Instant;
 
-use crate::config::Config;
+use crate::config::MasterConfig;
 
 /// Fewer may well fail together.
 const AGENTS_MIN: usize = 3;
@@ -22,7 +22,7 @@ impl Blackout {
 
     /// Whether an agent that has missed its pings stays registered for now. After a blackout, each gets the full ping timeout
     /// to return.
-    pub(crate) fn holds(&mut self, config: &Config, agents: usize, now: Instant) -> bool {
+    pub(crate) fn holds(&mut self, config: &MasterConfig, agents: usize, now: Instant) -> bool {
         let (interval, count) = (config.agent_ping_timeout, config.max_agent_ping_timeouts);
         let was_holding = self.held_until.is_some_and(|until| now < until);
         if let Some(since) = self
@@ -56,7 +56,7 @@ mod tests {
             match expected {
                 None => blackout.heard(now),
                 Some(is_held) => assert_eq!(
-                    blackout.holds(&Config::default(), agents, now),
+                    blackout.holds(&MasterConfig::default(), agents, now),
                     *is_held,
                     "at {seconds} s"
                 ),

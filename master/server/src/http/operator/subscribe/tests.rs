@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use libprocess::{BodyReader, ClientError, HttpClient, Request, Response};
 use master_core::command::{AdmitAgent, AgentFacts, SubscribeFramework};
-use master_core::{Command, CommandKind, Encoded, Event as Happened, Timestamp};
+use master_core::machine::{Command, CommandKind};
+use master_core::{Encoded, Event as Happened, Timestamp};
 use prost::Message;
 use proto::v1::master::Call;
 use proto::v1::master::call;
@@ -17,21 +18,21 @@ use super::*;
 use crate::event_log::{EVENT_BYTES_MAX, LoggedEvent};
 use crate::leader::LeaderView;
 use crate::leadership::fixture::record_in;
-use crate::{Config, Master, log_entry};
+use crate::{Master, MasterConfig};
 
 /// A bound against hanging.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A single master that leads.
-async fn master(config: Config) -> Master {
+async fn master(config: MasterConfig) -> Master {
     let raft_port = test_ports::free_port();
-    let config = Config {
+    let config = MasterConfig {
         port: 0,
         raft_port,
         initial_cluster: BTreeMap::from([(1, format!("127.0.0.1:{raft_port}"))]),
         ..config
     };
-    let master = Master::start(config, Seams::real()).await.unwrap();
+    let master = Master::open(config, Seams::real()).await.unwrap();
     let mut leader = master.context().leader.subscribe();
     let leads = leader.wait_for(LeaderView::is_here);
     timeout(PATIENCE, leads).await.unwrap().unwrap();
@@ -39,8 +40,8 @@ async fn master(config: Config) -> Master {
 }
 
 async fn commit(master: &Master, kind: impl Into<CommandKind>) {
-    let command = Command::new(Timestamp(1), kind);
-    master.context().log.propose(log_entry(&command)).await.unwrap();
+    let entry = Command::new(Timestamp(1), kind).encode_behind(&[0; crate::state_machine::HEADER_BYTES]);
+    master.context().log.propose(entry).await.unwrap();
 }
 
 async fn add_framework(master: &Master, name: &str) {
@@ -146,7 +147,7 @@ fn position(event: &Event) -> EventPosition {
 
 #[tokio::test]
 async fn a_stream_starts_with_the_state_and_goes_on_with_what_follows_it_in_either_encoding() {
-    let master = master(Config::default()).await;
+    let master = master(MasterConfig::default()).await;
     add_agent(&master, "before").await;
     let mut seen = Vec::new();
     let mut readers = [
@@ -189,7 +190,7 @@ async fn a_stream_starts_with_the_state_and_goes_on_with_what_follows_it_in_eith
 
 #[tokio::test]
 async fn a_stream_goes_on_behind_a_position_or_says_that_it_cannot() {
-    let master = master(Config::default()).await;
+    let master = master(MasterConfig::default()).await;
     add_agent(&master, "first").await;
     let mut reader = Reader::open(&master, MediaType::Json, &[]).await;
     let start = reader.next().await.unwrap().position.unwrap();
@@ -244,9 +245,9 @@ async fn a_stream_goes_on_behind_a_position_or_says_that_it_cannot() {
 
 #[tokio::test]
 async fn the_oldest_stream_makes_room_and_the_encoding_decides_how_a_leader_ends_the_others() {
-    let config = Config {
+    let config = MasterConfig {
         max_operator_event_stream_subscribers: 2,
-        ..Config::default()
+        ..MasterConfig::default()
     };
     let master = master(config).await;
     let mut readers = Vec::new();

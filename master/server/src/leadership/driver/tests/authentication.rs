@@ -9,7 +9,7 @@ use proto::v1::FrameworkInfo;
 
 use super::framework::{error, info};
 use super::peer::{Peer, master_with};
-use crate::Config;
+use crate::MasterConfig;
 
 pub(super) fn register(principal: Option<&str>) -> RegisterFrameworkMessage {
     let framework = FrameworkInfo {
@@ -46,10 +46,10 @@ pub(super) async fn authenticate(driver: &mut Peer, principal: &str) {
 async fn a_driver_subscribes_as_the_principal_it_has_proved() {
     let file = std::env::temp_dir().join(format!("drivers-{}.credentials", std::process::id()));
     std::fs::write(&file, "marathon secret\n").unwrap();
-    let config = Config {
+    let config = MasterConfig {
         credentials: Some(file.clone()),
         authenticate_frameworks: true,
-        ..Config::default()
+        ..MasterConfig::default()
     };
     let master = master_with(config).await;
     let mut driver = Peer::start("scheduler(1)", &master).await;
@@ -76,9 +76,9 @@ async fn a_driver_subscribes_as_the_principal_it_has_proved() {
 async fn a_driver_without_the_right_to_its_role_is_ended() {
     let text = br#"{"register_frameworks": [{"principals": {"values": ["spark"]}, "roles": {"type": "NONE"}}]}"#;
     let acls = Some(authorization::Acls::parse(text).unwrap().0.into());
-    let master = master_with(Config {
+    let master = master_with(MasterConfig {
         acls,
-        ..Config::default()
+        ..MasterConfig::default()
     })
     .await;
     let mut driver = Peer::start("scheduler(1)", &master).await;

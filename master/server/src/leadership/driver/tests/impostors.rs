@@ -11,15 +11,15 @@ use seams::Seams;
 
 use super::framework::{heard, registered};
 use super::peer::{Peer, master_with, register_agent, scalar};
-use crate::{Config, Master};
+use crate::{Master, MasterConfig};
 
 async fn master() -> (Master, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "agents secret\n").unwrap();
-    let config = Config {
+    let config = MasterConfig {
         credentials: Some(file.path().to_owned()),
         authenticate_agents: true,
-        ..Config::default()
+        ..MasterConfig::default()
     };
     (master_with(config).await, file)
 }

@@ -15,18 +15,18 @@ use tokio::time::timeout;
 
 use crate::leader::LeaderView;
 use crate::leadership::fixture::{Listening, master_among};
-use crate::{Config, Master};
+use crate::{Master, MasterConfig};
 
 /// A bound against hanging.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A single master that leads.
 pub(super) async fn master() -> Master {
-    master_with(Config::default()).await
+    master_with(MasterConfig::default()).await
 }
 
-pub(super) async fn master_with(config: Config) -> Master {
-    let config = Config {
+pub(super) async fn master_with(config: MasterConfig) -> Master {
+    let config = MasterConfig {
         allocation_interval: Duration::from_millis(100),
         ..config
     };

@@ -9,12 +9,12 @@ use proto::v1::{FrameworkId, FrameworkInfo};
 use super::framework::{error, heard, info, is_connected, subscribe, until_connected_is};
 use super::peer::{Peer, master_with};
 use crate::actor::ask;
-use crate::{Config, Master};
+use crate::{Master, MasterConfig};
 
 async fn limited(limits: &str) -> Master {
-    master_with(Config {
+    master_with(MasterConfig {
         rate_limits: Some(limits.parse().unwrap()),
-        ..Config::default()
+        ..MasterConfig::default()
     })
     .await
 }

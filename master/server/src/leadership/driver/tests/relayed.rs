@@ -8,15 +8,12 @@ use proto::internal::{
 use super::authentication::{authenticate, register};
 use super::framework::{error, is_connected, named, registered, subscribe, until_connected_is, version};
 use super::peer::{Peer, agent, scalar};
-use crate::leadership::fixture::master_with_options;
-use crate::{Config, Master, Options, RelaySettings};
+use crate::leadership::fixture::master_among;
+use crate::{Master, MasterConfig, RelaySettings};
 
-async fn relay(config: Config) -> Master {
-    let options = Options {
-        relay: Some(RelaySettings::default()),
-        ..Options::default()
-    };
-    let master = master_with_options(1, config, options).await;
+async fn relay(config: MasterConfig) -> Master {
+    let relay = Some(RelaySettings::default());
+    let master = master_among(1, MasterConfig { relay, ..config }).await;
     let mut leader = master.context().leader.subscribe();
     leader.wait_for(|view| view.is_here()).await.unwrap();
     master
@@ -32,12 +29,12 @@ async fn authentication_acls_and_rate_limits_apply_to_the_principal_of_the_drive
     std::fs::write(&file, "marathon secret\nspark secret\n").unwrap();
     let acls = br#"{"register_frameworks": [{"principals": {"values": ["spark"]}, "roles": {"type": "NONE"}}]}"#;
     let limits = r#"{"limits":[{"principal":"marathon","qps":0.0001,"capacity":2}]}"#;
-    let master = relay(Config {
+    let master = relay(MasterConfig {
         credentials: Some(file.path().to_owned()),
         authenticate_frameworks: true,
         acls: Some(authorization::Acls::parse(acls).unwrap().0.into()),
         rate_limits: Some(limits.parse().unwrap()),
-        ..Config::default()
+        ..MasterConfig::default()
     })
     .await;
     let mut spark = Peer::start("scheduler(1)", &master).await;
@@ -77,7 +74,7 @@ async fn authentication_acls_and_rate_limits_apply_to_the_principal_of_the_drive
 
 #[tokio::test]
 async fn only_force_takes_a_framework_over_and_only_its_driver_speaks_for_it() {
-    let master = relay(Config::default()).await;
+    let master = relay(MasterConfig::default()).await;
     let (mut first, id) = registered(&master, "first", 600.0).await;
     let mut second = Peer::start("second", &master).await;
     second.send(&KillTaskMessage {
@@ -101,7 +98,7 @@ async fn only_force_takes_a_framework_over_and_only_its_driver_speaks_for_it() {
 
 #[tokio::test]
 async fn an_aborted_driver_loses_its_offers_and_can_still_tear_its_framework_down() {
-    let master = relay(Config::default()).await;
+    let master = relay(MasterConfig::default()).await;
     let _agent = agent(
         &master,
         vec![scalar("cpus", 1.0), scalar("mem", 64.0)],
@@ -124,7 +121,7 @@ async fn an_aborted_driver_loses_its_offers_and_can_still_tear_its_framework_dow
 
 #[tokio::test]
 async fn the_failover_timeout_starts_when_the_driver_dies() {
-    let master = relay(Config::default()).await;
+    let master = relay(MasterConfig::default()).await;
     let (driver, id) = registered(&master, "scheduler", 0.0).await;
     drop(driver);
     until_connected_is(&master, &id, None).await;
