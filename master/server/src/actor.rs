@@ -276,14 +276,18 @@ fn handle(state: &mut State, input: Input) {
     match input {
         Input::Scheduler(call) => leadership.scheduler_call(call),
         Input::Message(message, token) => leadership.receive(&message, token),
-        Input::StreamClosed(framework_id, stream) => leadership.stream_closed(&framework_id, stream),
-        Input::StreamHasRoom(framework_id, stream) => leadership.stream_has_room(&framework_id, stream),
+        Input::StreamClosed(framework_id, stream) => {
+            leadership.framework_handler().stream_closed(&framework_id, stream)
+        }
+        Input::StreamHasRoom(framework_id, stream) => {
+            leadership.framework_handler().stream_has_room(&framework_id, stream)
+        }
         Input::Read(Reader(read)) => read(leadership),
         Input::Teardown(framework_id, reply) => leadership.operator_teardown(&framework_id, reply),
         Input::Change(change) => leadership.change_settings(*change),
         Input::Operation(operation) => leadership.operator_operation(*operation),
     }
-    leadership.note_requested_runs();
+    leadership.offering().note_requested_runs();
 }
 
 /// Waits, if this leadership may have ended since `batch` was proposed, until a quorum confirms it or it has ended: then the

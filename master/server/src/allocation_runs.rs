@@ -99,7 +99,7 @@ mod tests {
         let mut log = Fixture::new();
         log.framework(&[]);
         let mut led = Led::new(master.context(), log);
-        led.leadership.note_requested_runs();
+        led.leadership.offering().note_requested_runs();
         let counts = |samples: &[Sample]| ["event_queue_dispatches", "allocation_runs"].map(|it| value(samples, it));
         assert_eq!(counts(&scrape().await), [1.0, 0.0]);
         led.leadership.end_turn();

@@ -82,6 +82,11 @@ impl Context {
         encode(ProposalId::NOBODY, &Command::new(now, kind))
     }
 
+    pub(crate) fn wall_seconds(&self) -> f64 {
+        // Exact below 2^53 microseconds, the year 2255.
+        self.seams.clock.now_micros() as f64 / 1e6
+    }
+
     /// For `/flags`.
     pub(crate) fn flags(&self) -> std::collections::BTreeMap<&'static str, String> {
         let mut flags = self.config.flags();

@@ -134,11 +134,12 @@ impl Leadership {
                 Reason::AgentDisconnected,
                 "Agent disconnected",
             );
-            self.recover_offered(framework_id, &pool.agent_id, &pool.available, None);
+            self.offering()
+                .recover_offered(framework_id, &pool.agent_id, &pool.available, None);
             return;
         }
         if accept.operations.iter().all(replay::is_empty) {
-            self.pass_on(first);
+            self.offering().pass_on(first);
         }
         self.carry_out(
             pool,
@@ -370,7 +371,7 @@ impl Leadership {
         let kind = group
             .as_ref()
             .map_or(operation::Type::Launch, |_| operation::Type::LaunchGroup);
-        self.count(&pool.framework_id, |it| it.operations.count(kind));
+        self.events().count(&pool.framework_id, |it| it.operations.count(kind));
         let command = LaunchTasks {
             framework_id: pool.framework_id.clone(),
             agent_id: pool.agent_id.clone(),
@@ -410,7 +411,7 @@ impl Leadership {
         else {
             // Of an earlier leadership of this replica: the allocator counts the agent anew.
             if let Some(task) = launched.first() {
-                self.agent_total_changed(&task.agent_id.clone());
+                self.agent_handler().agent_total_changed(&task.agent_id.clone());
             }
             return;
         };
@@ -434,13 +435,13 @@ impl Leadership {
         let missing = unused.take_available(&used);
         let unoffered = self.allocator.allocated(framework_id, agent_id, &used);
         if !unused.is_empty() {
-            self.recover_offered(framework_id, agent_id, &unused, None);
+            self.offering().recover_offered(framework_id, agent_id, &unused, None);
         }
         if !missing.is_empty() || !unoffered.is_empty() {
             // The registry counts more than was asked for, or the agent was counted anew while the launch was on its way:
             // the registry's books are the ones that hold.
             tracing::info!(%framework_id, %agent_id, %missing, %unoffered, "a launch uses more than its offers held");
-            self.agent_total_changed(agent_id);
+            self.agent_handler().agent_total_changed(agent_id);
         }
     }
 }

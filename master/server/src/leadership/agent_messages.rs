@@ -41,9 +41,9 @@ impl Leadership {
                     self.agents.pong(from);
                     self.blackout.heard(Instant::now());
                 }
-                self.agent_condition(message);
+                self.offering().agent_condition(message);
             }
-            CONDITION => self.agent_condition(message),
+            CONDITION => self.offering().agent_condition(message),
             "RegisterSlaveMessage" => self.decoded::<RegisterSlaveMessage>(message, Self::register),
             "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE => self.report(message),
             "StatusUpdateMessage" => self.decoded::<StatusUpdateMessage>(message, Self::status_update),
@@ -60,7 +60,8 @@ impl Leadership {
             "UnregisterSlaveMessage" => self.decoded::<UnregisterSlaveMessage>(message, Self::unregister),
             "SubmitSchedulerRequest" => {
                 if let Some(from) = &message.from {
-                    self.send_to_pid(from, &SubmitSchedulerResponse { okay: false });
+                    self.messenger()
+                        .send_to_pid(from, &SubmitSchedulerResponse { okay: false });
                 }
             }
             _ => self.driver_message(message),
@@ -122,7 +123,7 @@ impl Leadership {
         if !self.agents.contains(&agent_id) {
             // The agent sends it again once it is registered with this leadership.
             tracing::info!(%agent_id, %framework_id, %task_id, "dropping a status update: agent not reregistered");
-            self.stray_message(&agent_id, from);
+            self.messenger().stray_message(&agent_id, from);
             self.context.metrics.event(Counted::StatusUpdateInvalid);
             return;
         }
@@ -132,7 +133,7 @@ impl Leadership {
         self.context.metrics.event(Counted::StatusUpdateValid);
         if self.registry.is_completed_framework(&framework_id) {
             // The agent has missed the teardown, and would retry this update for ever.
-            return self.shut_down_framework_at(&agent_id, from, &framework_id);
+            return self.messenger().shut_down_framework_at(&agent_id, from, &framework_id);
         }
         if self.acknowledge_former(from, &message) {
             return;
@@ -151,10 +152,11 @@ impl Leadership {
             return;
         }
         if is_planted(Bug::UpdateBeforeCommit) {
-            self.forward_status(&key.framework_id, message.update.clone());
+            self.events().forward_status(&key.framework_id, message.update.clone());
         }
-        self.add_cause(&agent_id, &mut message.update);
-        self.check_executor_after_restart(&agent_id, &message.update);
+        self.confirmations().add_cause(&agent_id, &mut message.update);
+        self.confirmations()
+            .check_executor_after_restart(&agent_id, &message.update);
         let command = UpdateTaskStatus {
             agent_id,
             update: Encoded::new(&message.update),
@@ -203,7 +205,7 @@ impl Leadership {
             }),
             ..event(event::Type::Message)
         };
-        self.send_event(&framework_id, &event);
+        self.events().send_event(&framework_id, &event);
     }
 
     /// Proposes only what differs from the registry.
@@ -227,7 +229,7 @@ impl Leadership {
         // and its own report was dropped while the other was in the log.
         let is_ours = (self.registry.agent(&agent_id)).is_some_and(|agent| agent.deduplicates_launches);
         if is_ours && command.resource_version.is_some() {
-            self.nudge(from);
+            self.messenger().nudge(from);
         }
         self.propose(CommandKind::UpdateAgent(UpdateAgent { ..command }), Pending::Nobody);
     }

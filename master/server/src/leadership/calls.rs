@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use libprocess::{HttpResponse, PeerClosed};
 use master_core::Encoded;
-use master_core::command::{AcknowledgeStatus, KillTask};
+use master_core::command::{AcknowledgeStatus, FrameworkRemoval, KillTask, RemoveFramework};
 use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::machine::CommandKind;
 use proto::internal::StatusUpdateAcknowledgementMessage;
@@ -14,6 +14,7 @@ use proto::v1::scheduler::{Call, call};
 
 use super::Leadership;
 use super::accept::replay::Replay;
+use super::driver_retries::DriverCall;
 use super::proposals::Pending;
 use super::relayed::Relayed;
 use super::reply::Reply;
@@ -148,25 +149,25 @@ impl Leadership {
     ) {
         let _span = super::spans::call(framework_id, kind, &call);
         self.audit_ending(framework_id, peer, kind, &call);
-        self.count(framework_id, |it| it.calls.count(kind));
+        self.events().count(framework_id, |it| it.calls.count(kind));
         match kind {
             call::Type::Teardown => self.teardown(framework_id, reply),
             call::Type::Accept => with(call.accept, "accept", reply, |it, reply| {
                 self.accept(framework_id, peer, it, replay, reply)
             }),
             call::Type::Decline => with(call.decline, "decline", reply, |it, reply| {
-                self.decline(framework_id, &it);
+                self.offering().decline(framework_id, &it);
                 reply.send(HttpResponse::new(202));
             }),
             call::Type::Revive => {
-                self.revive(
+                self.offering().revive(
                     framework_id,
                     &call.revive.map(|revive| revive.roles).unwrap_or_default(),
                 );
                 reply.send(HttpResponse::new(202));
             }
             call::Type::Suppress => {
-                self.suppress(
+                self.offering().suppress(
                     framework_id,
                     &call.suppress.map(|suppress| suppress.roles).unwrap_or_default(),
                 );
@@ -195,39 +196,26 @@ impl Leadership {
                 });
             }
             call::Type::AcceptInverseOffers => {
-                with(
-                    call.accept_inverse_offers,
-                    "accept_inverse_offers",
-                    reply,
-                    |it, reply| {
-                        self.answer_inverse_offers(
-                            framework_id,
-                            &it.inverse_offer_ids,
-                            Status::Accept,
-                            it.filters.as_ref(),
-                        );
-                        reply.send(HttpResponse::new(202));
-                    },
-                );
+                let body = call.accept_inverse_offers;
+                with(body, "accept_inverse_offers", reply, |it, reply| {
+                    let (ids, filters) = (&it.inverse_offer_ids, it.filters.as_ref());
+                    self.offering()
+                        .answer_inverse_offers(framework_id, ids, Status::Accept, filters);
+                    reply.send(HttpResponse::new(202));
+                });
             }
             call::Type::DeclineInverseOffers => {
-                with(
-                    call.decline_inverse_offers,
-                    "decline_inverse_offers",
-                    reply,
-                    |it, reply| {
-                        self.answer_inverse_offers(
-                            framework_id,
-                            &it.inverse_offer_ids,
-                            Status::Decline,
-                            it.filters.as_ref(),
-                        );
-                        reply.send(HttpResponse::new(202));
-                    },
-                );
+                let body = call.decline_inverse_offers;
+                with(body, "decline_inverse_offers", reply, |it, reply| {
+                    let (ids, filters) = (&it.inverse_offer_ids, it.filters.as_ref());
+                    self.offering()
+                        .answer_inverse_offers(framework_id, ids, Status::Decline, filters);
+                    reply.send(HttpResponse::new(202));
+                });
             }
             call::Type::Request => {
-                self.request_reoffers(framework_id, call.request.unwrap_or_default());
+                self.offering()
+                    .request_reoffers(framework_id, call.request.unwrap_or_default());
                 reply.send(HttpResponse::new(202));
             }
             call::Type::AcknowledgeOperationStatus => {
@@ -291,7 +279,7 @@ impl Leadership {
             return;
         }
         // An Apache Mesos agent aborts on a UUID of an unknown version. Ours takes any 16 bytes from its executors.
-        if uuid.is_none_or(|uuid| !(1..=5).contains(&(uuid[6] >> 4))) && self.is_apache(&agent_id) {
+        if uuid.is_none_or(|uuid| !(1..=5).contains(&(uuid[6] >> 4))) && self.messenger().is_apache(&agent_id) {
             self.context.metrics.event(Event::AcknowledgementInvalid);
             return reply.send(HttpResponse::text(
                 400,
@@ -305,13 +293,42 @@ impl Leadership {
             uuid: acknowledge.uuid,
         };
         // Dropped when the agent is away: it sends the update again when it is back.
-        let is_sent = self.send_to_agent(&agent_id, &message);
+        let is_sent = self.messenger().send_to_agent(&agent_id, &message);
         self.context.metrics.event(if is_sent {
             Event::AcknowledgementValid
         } else {
             Event::AcknowledgementInvalid
         });
         reply.send(HttpResponse::new(202));
+    }
+
+    /// TEARDOWN, by the framework itself or by an operator.
+    pub(super) fn teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
+        self.frameworks.begin_removal(framework_id);
+        let pending = if reply.is_heard() {
+            Pending::Call(reply)
+        } else {
+            Pending::DriverCall(Box::new(DriverCall::Teardown(framework_id.clone())))
+        };
+        self.propose(
+            CommandKind::RemoveFramework(RemoveFramework {
+                framework_id: framework_id.clone(),
+                reason: FrameworkRemoval::Teardown,
+            }),
+            pending,
+        );
+    }
+
+    /// TEARDOWN of the operator API.
+    pub(crate) fn operator_teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
+        if self.registry.framework(framework_id).is_none() {
+            reply.send(libprocess::HttpResponse::text(
+                400,
+                "No framework found with specified ID",
+            ));
+            return;
+        }
+        self.teardown(framework_id, reply);
     }
 }
 

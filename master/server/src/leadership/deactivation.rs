@@ -2,17 +2,16 @@
 //! each time they come back.
 
 use master_core::ids::AgentId;
-use proto::internal::DrainSlaveMessage;
 
-use super::Leadership;
+use super::handlers::OfferHandler;
 
-impl Leadership {
+impl OfferHandler<'_> {
     /// An operator's word about the agent is committed.
     pub(super) fn agent_use_changed(&mut self, agent_id: &AgentId) {
         if !self.offer_if_used(agent_id) {
             self.rescind_offers_of_agent(agent_id);
             self.rescind_inverse_offers(agent_id);
-            self.send_drain(agent_id);
+            self.messenger().send_drain(agent_id);
         }
     }
 
@@ -26,13 +25,5 @@ impl Leadership {
             self.allocator.deactivate_agent(agent_id);
         }
         is_offered
-    }
-
-    /// DrainSlaveMessage, if the agent is drained; one that has nothing ignores it.
-    pub(super) fn send_drain(&self, agent_id: &AgentId) {
-        if let Some(drain) = self.registry.drain(agent_id) {
-            let config = drain.config();
-            self.send_to_agent(agent_id, &DrainSlaveMessage { config });
-        }
     }
 }

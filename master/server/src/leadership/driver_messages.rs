@@ -134,7 +134,7 @@ impl Leadership {
         if self.is_driver_of(framework_id, from, "DeactivateFrameworkMessage")
             && self.frameworks.subscriber(framework_id).is_some()
         {
-            self.deactivate_framework(framework_id);
+            self.framework_handler().deactivate_framework(framework_id);
         }
     }
 

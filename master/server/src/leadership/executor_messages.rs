@@ -83,7 +83,7 @@ impl Leadership {
     /// Returns false if the message is dropped.
     fn send_when_registered<M: Message + Name>(&mut self, agent_id: &AgentId, message: &M) -> bool {
         if self.flush_executor_messages(agent_id) {
-            return self.send_to_agent(agent_id, message);
+            return self.messenger().send_to_agent(agent_id, message);
         }
         let (name, body) = (M::full_name(), message.encode_to_vec().into());
         self.registry.agent(agent_id).is_some() && self.executor_messages.push(agent_id, Queued { name, body })
@@ -91,8 +91,8 @@ impl Leadership {
 
     /// Sends what waits if the agent is registered, and returns whether it is.
     pub(super) fn flush_executor_messages(&mut self, agent_id: &AgentId) -> bool {
-        let was_asked = self.unconfirmed.get(agent_id).is_some_and(|it| it.asked_at.is_some());
-        let pid = self.connected_at(agent_id);
+        let was_asked = self.unconfirmed.owes_report(agent_id);
+        let pid = self.messenger().connected_at(agent_id);
         let Some(pid) = pid
             .filter(|pid| !was_asked && !self.agents.is_registering(pid))
             .cloned()
@@ -100,7 +100,7 @@ impl Leadership {
             return false;
         };
         for Queued { name, body } in self.executor_messages.take(agent_id) {
-            let (actor, token) = (self.names.known_to(&pid), self.token_of(&pid));
+            let (actor, token) = (self.names.known_to(&pid), self.messenger().token_of(&pid));
             self.context.links.send_with_token(actor, &pid, &name, body, token);
         }
         true

@@ -13,7 +13,7 @@ impl Leadership {
     pub(crate) fn explain(&mut self, demand: &Demand, agents: &[&AgentId]) -> Vec<Explained> {
         let mut explained = self
             .allocator
-            .explain(self.now_micros(), demand, agents.iter().copied());
+            .explain(self.tenure.age_micros(), demand, agents.iter().copied());
         for (finding, _) in &mut explained {
             if let Finding::Filtered(until) = finding {
                 *until = self.on_wall_clock(*until);
@@ -24,7 +24,7 @@ impl Leadership {
 
     /// The framework's filters on these agents.
     pub(crate) fn declined(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Vec<Declined> {
-        let mut declined = self.allocator.declined(self.now_micros(), framework_id, agents);
+        let mut declined = self.allocator.declined(self.tenure.age_micros(), framework_id, agents);
         for filter in &mut declined {
             filter.until = self.on_wall_clock(filter.until);
         }
@@ -34,7 +34,7 @@ impl Leadership {
     /// Only when they end, by the allocator's clock, with the role and the place of the agent in `agents`.
     pub(crate) fn filter_ends(&self, framework_id: &FrameworkId, agents: &[&AgentId]) -> Vec<(u64, Arc<str>, usize)> {
         self.allocator
-            .filter_ends(self.now_micros(), framework_id, agents.iter().copied())
+            .filter_ends(self.tenure.age_micros(), framework_id, agents.iter().copied())
     }
 
     pub(crate) fn offer_history(&self, framework_id: &FrameworkId) -> OfferHistory {

@@ -24,7 +24,7 @@ impl Leadership {
             .launched_at
             .is_some_and(|at| self.was_launched_since(&framework_id.into(), &task_id.into(), at));
         if is_former && let Some(acknowledgement) = acknowledgement_of(update) {
-            self.send_to_pid(from, &acknowledgement);
+            self.messenger().send_to_pid(from, &acknowledgement);
         }
         is_former
     }

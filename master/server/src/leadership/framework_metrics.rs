@@ -14,6 +14,7 @@ use proto::v1::offer::operation;
 use proto::v1::scheduler::{call, event};
 
 use super::Leadership;
+use super::handlers::{EventSender, FrameworkHandler};
 use super::state::offer_history::Fate;
 
 /// Above the numbers of all types and states.
@@ -71,7 +72,13 @@ pub(crate) struct FrameworkMetrics {
     suppressed_roles: Vec<String>,
 }
 
-impl Leadership {
+fn offer_counts(offers: &super::Offers, framework_id: &FrameworkId) -> Option<[u64; 4]> {
+    let history = offers.history(framework_id)?;
+    let [accepted, declined, rescinded] = [Fate::Accepted, Fate::Declined, Fate::Rescinded].map(|it| history.count(it));
+    Some([history.total(), accepted, declined, rescinded])
+}
+
+impl EventSender<'_> {
     pub(super) fn count(&mut self, framework_id: &FrameworkId, count: impl FnOnce(&mut FrameworkCounters)) {
         match self.framework_counters.get_mut(framework_id) {
             Some(counters) => count(counters),
@@ -102,23 +109,20 @@ impl Leadership {
             self.count(framework_id, |it| it.terminal_tasks.count(state));
         }
     }
+}
 
-    fn offer_counts(&self, framework_id: &FrameworkId) -> Option<[u64; 4]> {
-        let history = self.offers.history(framework_id)?;
-        let [accepted, declined, rescinded] =
-            [Fate::Accepted, Fate::Declined, Fate::Rescinded].map(|it| history.count(it));
-        Some([history.total(), accepted, declined, rescinded])
-    }
-
+impl FrameworkHandler<'_> {
     /// The framework was removed, and may have displaced another from the completed ones.
     pub(super) fn freeze_counters(&mut self, framework_id: &FrameworkId) {
-        let offers = self.offer_counts(framework_id).unwrap_or_default();
-        self.count(framework_id, |it| it.offers = offers);
+        let offers = offer_counts(self.offers, framework_id).unwrap_or_default();
+        self.events().count(framework_id, |it| it.offers = offers);
         let registry = &self.registry;
         (self.framework_counters)
             .retain(|id, _| registry.framework(id).is_some() || registry.is_completed_framework(id));
     }
+}
 
+impl Leadership {
     pub(crate) fn framework_metrics(&self) -> Vec<FrameworkMetrics> {
         if !self.context.config.publish_per_framework_metrics {
             return Vec::new();
@@ -127,7 +131,7 @@ impl Leadership {
         let completed = completed.filter(|id| self.framework_counters.contains_key(*id));
         let of = |id: &FrameworkId| {
             let mut counters = self.framework_counters.get(id).cloned().unwrap_or_default();
-            counters.offers = self.offer_counts(id).unwrap_or(counters.offers);
+            counters.offers = offer_counts(&self.offers, id).unwrap_or(counters.offers);
             let connection = self.frameworks.get(id);
             FrameworkMetrics {
                 id: id.clone(),

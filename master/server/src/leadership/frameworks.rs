@@ -1,32 +1,27 @@
 //! Connections of frameworks: heartbeats, disconnection and failover timeouts.
 
-use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use libprocess::{Exited, Upid};
+use libprocess::Exited;
+use master_core::allocator::FrameworkFacts;
 use master_core::command::{FrameworkRemoval, RemoveFramework};
 use master_core::ids::FrameworkId;
 use master_core::machine::CommandKind;
 use master_core::registry::FAILED_OVER;
 use planted::{Bug, is_planted};
-use proto::v1::scheduler::{Event, event};
+use proto::v1::scheduler::event;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Leadership;
-use super::driver_retries::DriverCall;
-use super::proposals::Pending;
-use super::registration::NO_PID;
-use super::reply::Reply;
-use super::stream::{NotReading, Sent, error_event, event};
+use super::handlers::FrameworkHandler;
+use super::stream::{NotReading, error_event, event};
 use super::subscriber::Subscriber;
 use super::timers::{Owner, Timer};
-use crate::metrics;
 
 /// Pause before the removal of a framework is proposed again.
 const REMOVAL_RETRY: Duration = Duration::from_secs(5);
 
-impl Leadership {
+impl FrameworkHandler<'_> {
     /// Frameworks of the registry wait for their schedulers: the failover timers start now. Those that do not mean to survive
     /// their own disconnection have to survive that of the master: each gets as long as agents that do not answer.
     pub(super) fn recover_frameworks(&mut self, now: Instant) {
@@ -69,45 +64,6 @@ impl Leadership {
         }
     }
 
-    /// Where executors may write to a framework directly: the address of its driver, or the empty one.
-    pub(super) fn pid_for_agents(&self, framework_id: &FrameworkId) -> String {
-        let driver = self.frameworks.get(framework_id).and_then(|it| it.driver());
-        driver.map_or_else(|| NO_PID.to_owned(), Upid::to_string)
-    }
-
-    /// Where the drivers of frameworks with tasks are, or last were.
-    pub(crate) fn drivers_with_tasks(&self) -> impl Iterator<Item = SocketAddrV4> {
-        self.frameworks.iter().filter_map(|(id, connection)| {
-            let address = connection.driver()?.address;
-            self.registry.tasks_of_framework(id).next().map(|_| address)
-        })
-    }
-
-    /// Sends an event; a framework that does not read is disconnected. Returns whether it was queued.
-    pub(super) fn send_event(&mut self, framework_id: &FrameworkId, event: &Event) -> bool {
-        let Some(subscriber) = self.frameworks.subscriber_mut(framework_id) else {
-            return false;
-        };
-        let sent = subscriber.send(event, &self.registry);
-        self.count(framework_id, |it| it.events.count(event.r#type()));
-        match sent {
-            Ok(Sent::Now) => true,
-            Ok(Sent::HeldBack) => {
-                self.context.metrics.event(metrics::Event::UpdateHeldBack);
-                true
-            }
-            Err(NotReading) => {
-                self.does_not_read(framework_id);
-                false
-            }
-        }
-    }
-
-    fn does_not_read(&mut self, framework_id: &FrameworkId) {
-        tracing::info!(%framework_id, "the framework does not read its event stream; disconnecting it");
-        self.disconnect_framework(framework_id);
-    }
-
     /// A framework that read slowly has read on: it is told more.
     pub(crate) fn stream_has_room(&mut self, framework_id: &FrameworkId, stream: Uuid) {
         let subscriber = self.frameworks.subscriber_mut(framework_id);
@@ -116,7 +72,7 @@ impl Leadership {
         };
         match subscriber.resume() {
             Ok(()) => self.answer_questions(framework_id),
-            Err(NotReading) => self.does_not_read(framework_id),
+            Err(NotReading) => self.events().does_not_read(framework_id),
         }
     }
 
@@ -125,7 +81,7 @@ impl Leadership {
         if current.is_none_or(|current| current.id() != subscriber) {
             return;
         }
-        if self.send_event(framework_id, &event(event::Type::Heartbeat)) {
+        if self.events().send_event(framework_id, &event(event::Type::Heartbeat)) {
             let next = now + self.context.config.heartbeat_interval;
             self.timers.at(next, Timer::Heartbeat(framework_id.clone(), subscriber));
         }
@@ -143,19 +99,6 @@ impl Leadership {
         }
     }
 
-    /// The outbound connection to `exited.address` broke: every driver behind it is disconnected.
-    pub(super) fn driver_connection_exited(&mut self, exited: &Exited) {
-        let gone: Vec<FrameworkId> = self
-            .frameworks
-            .subscribers()
-            .filter(|(_, subscriber)| subscriber.has_exited(exited))
-            .map(|(id, _)| id.clone())
-            .collect();
-        for framework_id in gone {
-            self.exit_in_turn(framework_id, exited);
-        }
-    }
-
     /// Disconnects the framework, unless its scheduler is behind another link by now.
     pub(super) fn driver_exited(&mut self, framework_id: &FrameworkId, exited: &Exited) {
         if self
@@ -165,7 +108,8 @@ impl Leadership {
         {
             tracing::info!(%framework_id, address = %exited.address, "driver disconnected");
             // In case it lives, and only the connection broke: nothing else would tell it.
-            self.send_event(framework_id, &error_event("Framework disconnected"));
+            self.events()
+                .send_event(framework_id, &error_event("Framework disconnected"));
             self.disconnect_framework(framework_id);
         }
     }
@@ -177,7 +121,7 @@ impl Leadership {
             // A framework that closes its own end frees the socket, so a second descriptor stands for it.
             std::mem::forget((subscriber, std::fs::File::open("/dev/null")));
         }
-        self.discard_offers_of_framework(framework_id);
+        self.offering().discard_offers_of_framework(framework_id);
         self.allocator.deactivate_framework(framework_id);
         // Losing the relay is like losing the master, and not the framework's doing.
         let relayed = self.frameworks.get(framework_id).and_then(|it| it.relayed());
@@ -204,42 +148,11 @@ impl Leadership {
         }
         self.frameworks.begin_removal(framework_id);
         tracing::info!(%framework_id, "failover timeout expired; removing the framework");
-        self.propose(
-            CommandKind::RemoveFramework(RemoveFramework {
+        self.proposer()
+            .propose_unattended(CommandKind::RemoveFramework(RemoveFramework {
                 framework_id: framework_id.clone(),
                 reason: FrameworkRemoval::FailoverTimeout,
-            }),
-            Pending::Nobody,
-        );
-    }
-
-    /// TEARDOWN, by the framework itself or by an operator.
-    pub(super) fn teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
-        self.frameworks.begin_removal(framework_id);
-        let pending = if reply.is_heard() {
-            Pending::Call(reply)
-        } else {
-            Pending::DriverCall(Box::new(DriverCall::Teardown(framework_id.clone())))
-        };
-        self.propose(
-            CommandKind::RemoveFramework(RemoveFramework {
-                framework_id: framework_id.clone(),
-                reason: FrameworkRemoval::Teardown,
-            }),
-            pending,
-        );
-    }
-
-    /// TEARDOWN of the operator API.
-    pub(crate) fn operator_teardown(&mut self, framework_id: &FrameworkId, reply: Reply) {
-        if self.registry.framework(framework_id).is_none() {
-            reply.send(libprocess::HttpResponse::text(
-                400,
-                "No framework found with specified ID",
-            ));
-            return;
-        }
-        self.teardown(framework_id, reply);
+            }));
     }
 
     /// An aborted driver: its offers return, and it gets none until it subscribes again.
@@ -247,19 +160,19 @@ impl Leadership {
         self.frameworks.deactivate(framework_id);
         tracing::info!(%framework_id, "framework deactivated");
         self.allocator.deactivate_framework(framework_id);
-        self.rescind_offers_of_framework(framework_id);
+        self.offering().rescind_offers_of_framework(framework_id);
     }
 
     /// The framework is gone from the registry: its stream ends cleanly, without an ERROR.
     pub(super) fn forget_framework(&mut self, framework_id: &FrameworkId) {
-        self.discard_offers_of_framework(framework_id);
+        self.offering().discard_offers_of_framework(framework_id);
         self.freeze_counters(framework_id);
         self.offers.forget_history(framework_id);
         self.timers.cancel(&Owner::Framework(framework_id.clone()));
-        self.forget_idle_principals();
+
         let subscriber = self.frameworks.forget(framework_id);
         if let Some(address) = subscriber.and_then(Subscriber::finish) {
-            self.release_link(address);
+            self.messenger().release_link(address);
         }
         self.allocator.remove_framework(framework_id);
     }
@@ -271,27 +184,32 @@ impl Leadership {
         let is_same = last.is_some_and(|last| driver.is_some() && last.pid() == driver.as_ref());
         if is_same {
             // It may have answered offers while it believed itself disconnected, and not have sent that.
-            self.rescind_offers_of_framework(framework_id);
+            self.offering().rescind_offers_of_framework(framework_id);
         } else {
             if let Some(last) = self.frameworks.subscriber_mut(framework_id) {
                 // It learns from the end of its stream as well, if it does not read.
-                last.send(&error_event(FAILED_OVER), &self.registry).ok();
+                last.send(&error_event(FAILED_OVER), self.registry).ok();
             }
-            self.discard_offers_of_framework(framework_id);
+            self.offering().discard_offers_of_framework(framework_id);
         }
         let now = self.context.seams.clock.now_micros();
         let last = self.frameworks.connect(framework_id, subscriber, now);
         if let Some(address) = last.and_then(Subscriber::finish) {
-            self.release_link(address);
+            self.messenger().release_link(address);
         }
     }
 
-    /// Closes the connection to somebody who is not needed any more, unless others are behind the same address. What is
-    /// queued is still sent.
-    pub(super) fn release_link(&self, address: SocketAddrV4) {
-        if !self.linked_addresses().any(|needed| needed == address) {
-            self.context.links.unlink(address);
-        }
+    /// Makes the framework known to the allocator, or brings what it knows up to date.
+    pub(super) fn framework_to_allocator(&mut self, framework_id: &FrameworkId) {
+        let Some(framework) = self.registry.framework(framework_id) else {
+            return;
+        };
+        let connection = self.frameworks.get(framework_id);
+        let suppressed: Vec<String> = connection.map(|it| it.suppressed_roles()).unwrap_or_default();
+        let constraints = connection.and_then(|it| it.offer_constraints());
+        let facts = FrameworkFacts::from_info(&framework.info, &suppressed, constraints);
+        let is_active = connection.is_some_and(|it| it.is_active());
+        self.allocator.add_framework(framework_id.clone(), facts, is_active);
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the web UI reads of a leadership. Unlike [`SoftState`](super::SoftState) it copies neither all agents nor all offers.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use master_core::Registry;
@@ -124,5 +125,13 @@ impl Leadership {
             Some((id, copy))
         };
         ids.filter_map(copy).collect()
+    }
+
+    /// Where the drivers of frameworks with tasks are, or last were.
+    pub(crate) fn drivers_with_tasks(&self) -> impl Iterator<Item = SocketAddrV4> {
+        self.frameworks.iter().filter_map(|(id, connection)| {
+            let address = connection.driver()?.address;
+            self.registry.tasks_of_framework(id).next().map(|_| address)
+        })
     }
 }

@@ -10,7 +10,7 @@ use libprocess::Message;
 use master_core::ids::AgentId;
 use pages::text::printable;
 
-use super::Leadership;
+use super::handlers::OfferHandler;
 use crate::actor::Context;
 
 /// Its body is a [`Condition`].
@@ -36,7 +36,7 @@ struct Condition {
     setting: String,
 }
 
-impl Leadership {
+impl OfferHandler<'_> {
     pub(super) fn agent_condition(&mut self, message: &Message) {
         let agent_id = message.from.as_ref().and_then(|from| self.agents.at(from));
         let Some(agent_id) = agent_id.filter(|id| self.agents.is_connected(id)).cloned() else {

@@ -14,12 +14,13 @@ use proto::v1::scheduler::{Event, event};
 use proto::v1::{self, Filters, InverseOffer};
 use tokio::time::Instant;
 
-use super::Leadership;
+use super::agents::used_by_framework;
+use super::handlers::OfferHandler;
 use super::offers::agent_url;
 use super::state::inverse_offers::Asked;
 use super::stream::event;
 
-impl Leadership {
+impl OfferHandler<'_> {
     /// The schedule, or whether the agent is here, may have changed.
     pub(super) fn note_unavailability(&mut self, agent_id: &AgentId) {
         let is_here = self.agents.contains(agent_id);
@@ -44,7 +45,7 @@ impl Leadership {
         let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
         for asked in self.inverse_offers.due(self.concerned(), now) {
             let id = self.offers.mint_id();
-            if let Some(offer) = self.inverse_offer(&id, &asked) {
+            if let Some(offer) = inverse_offer(self.registry, self.agents, &id, &asked) {
                 by_framework.entry(asked.1.clone()).or_default().push(offer);
                 self.inverse_offers.insert(id, asked);
             }
@@ -55,7 +56,7 @@ impl Leadership {
                 ..event(event::Type::InverseOffers)
             };
             // A framework that does not read is disconnected by this, and what it was asked is void.
-            self.send_event(&framework_id, &event);
+            self.events().send_event(&framework_id, &event);
         }
     }
 
@@ -71,34 +72,11 @@ impl Leadership {
             .map(|(agent_id, framework_id)| (agent_id.clone(), framework_id.clone()))
             .collect();
         for agent_id in unavailable {
-            let used = self.used_by_framework(agent_id).into_iter();
+            let used = used_by_framework(self.registry, agent_id).into_iter();
             concerned.extend(used.map(|(framework_id, _)| (agent_id.clone(), framework_id)));
         }
         concerned.retain(|(_, id)| self.frameworks.subscriber(id).is_some());
         concerned
-    }
-
-    pub(super) fn outstanding_inverse_offers(&self) -> BTreeMap<FrameworkId, Vec<InverseOffer>> {
-        let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
-        for (id, asked) in self.inverse_offers.outstanding() {
-            let offers = by_framework.entry(asked.1.clone()).or_default();
-            offers.extend(self.inverse_offer(id, asked));
-        }
-        by_framework
-    }
-
-    fn inverse_offer(&self, id: &OfferId, (agent_id, framework_id): &Asked) -> Option<InverseOffer> {
-        let agent = self.registry.agent(agent_id)?;
-        let connection = self.agents.get(agent_id).filter(|agent| agent.is_connected())?;
-        Some(InverseOffer {
-            id: id.to_proto(),
-            url: Some(agent_url(agent.hostname(), connection.pid())),
-            framework_id: framework_id.to_proto(),
-            agent_id: Some(agent_id.to_proto()),
-            unavailability: self.registry.machine_of(agent)?.unavailability(),
-            // The whole machine is meant.
-            resources: Vec::new(),
-        })
     }
 
     /// ACCEPT_INVERSE_OFFERS or DECLINE_INVERSE_OFFERS; what the framework was not asked is passed over.
@@ -132,7 +110,37 @@ impl Leadership {
                 }),
                 ..event(event::Type::RescindInverseOffer)
             };
-            self.send_event(&framework_id, &rescind);
+            self.events().send_event(&framework_id, &rescind);
         }
     }
+}
+
+impl super::Leadership {
+    pub(super) fn outstanding_inverse_offers(&self) -> BTreeMap<FrameworkId, Vec<InverseOffer>> {
+        let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
+        for (id, asked) in self.inverse_offers.outstanding() {
+            let offers = by_framework.entry(asked.1.clone()).or_default();
+            offers.extend(inverse_offer(&self.registry, &self.agents, id, asked));
+        }
+        by_framework
+    }
+}
+
+fn inverse_offer(
+    registry: &master_core::Registry,
+    agents: &super::Agents,
+    id: &OfferId,
+    (agent_id, framework_id): &Asked,
+) -> Option<InverseOffer> {
+    let agent = registry.agent(agent_id)?;
+    let connection = agents.get(agent_id).filter(|agent| agent.is_connected())?;
+    Some(InverseOffer {
+        id: id.to_proto(),
+        url: Some(agent_url(agent.hostname(), connection.pid())),
+        framework_id: framework_id.to_proto(),
+        agent_id: Some(agent_id.to_proto()),
+        unavailability: registry.machine_of(agent)?.unavailability(),
+        // The whole machine is meant.
+        resources: Vec::new(),
+    })
 }

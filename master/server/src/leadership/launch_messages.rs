@@ -13,7 +13,7 @@ use master_core::{Decoded, Timestamp};
 use proto::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use proto::v1::{ExecutorInfo, FrameworkInfo, Resource, ResourceProviderId, TaskGroupInfo, TaskInfo};
 
-use super::Leadership;
+use super::handlers::Messenger;
 use super::operations::uuid;
 
 /// What an agent is to start.
@@ -154,7 +154,7 @@ fn resources<'a>(
         .collect()
 }
 
-impl Leadership {
+impl Messenger<'_> {
     pub(super) fn send_launch(&self, pid: &Upid, launch: Launch) {
         match launch.0 {
             Message::Task(message) => self.send_to_pid(pid, &*message),

@@ -48,7 +48,7 @@ impl Leadership {
     pub(crate) fn samples(&self) -> Vec<Sample> {
         let mut samples = self.traffic();
         samples.extend(self.stuck_samples(Instant::now()));
-        for (role, it) in self.allocator.role_statistics(self.now_micros()) {
+        for (role, it) in self.allocator.role_statistics(self.tenure.age_micros()) {
             samples.extend([
                 Sample::gauge(
                     format!("allocator/mesos/roles/{role}/shares/dominant"),

@@ -7,8 +7,8 @@
 //! What happens to a call is in the file named after it; [`effects`] is the only place that talks to agents and
 //! frameworks on behalf of a committed command.
 //!
-//! The state is divided into parts that keep their fields to themselves, most of them in [`state`]. The handlers in this folder
-//! hold no state: they take one input, and tell the parts what follows from it.
+//! The state is divided into parts that keep their fields to themselves, most of them in [`state`]. [`handlers`] lists who may
+//! read and change each of them.
 
 pub(crate) mod accept;
 mod agent_messages;
@@ -22,6 +22,7 @@ pub(crate) mod driver_calls;
 mod driver_messages;
 mod driver_retries;
 mod effects;
+mod events;
 mod executor_messages;
 mod explanations;
 #[cfg(test)]
@@ -30,12 +31,14 @@ mod former_tasks;
 mod framework_metrics;
 mod frameworks;
 pub(crate) mod glance;
+mod handlers;
 mod held_back;
 pub(crate) mod impaired_agents;
 mod inverse_offers;
 mod launch_messages;
 mod launch_sizes;
 mod measurements;
+mod messenger;
 mod moved_agents;
 pub(crate) mod names;
 mod nudge;
@@ -61,7 +64,6 @@ mod spans;
 pub(crate) mod starvation;
 mod state;
 pub(crate) mod stream;
-pub(crate) mod stuck;
 mod subscribe;
 pub(crate) mod subscriber;
 #[cfg(test)]
@@ -72,7 +74,7 @@ mod timers;
 mod timing_tests;
 mod unconfirmed;
 
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,10 +110,11 @@ pub(crate) use state::senders::Origin;
 use state::senders::Senders;
 use state::tenure::Tenure;
 use state::throttle::Throttle;
-use state::unconfirmed::Unconfirmed;
 pub(crate) use subscribe::stream_response;
 use throttling::Throttled;
 use timers::{Timer, Timers};
+use unconfirmed::Unconfirmed;
+pub(crate) use unconfirmed::stuck;
 
 /// Soft state of this replica while it leads.
 #[derive(Debug)]
@@ -154,9 +157,6 @@ pub(crate) struct Leadership {
     proposals: Proposals,
     roll_call: RollCall,
     timers: Timers,
-    /// The commands that were proposed, for tests to commit.
-    #[cfg(test)]
-    proposed: Vec<(u64, master_core::machine::CommandKind)>,
 }
 
 impl Leadership {
@@ -192,8 +192,7 @@ impl Leadership {
             proposals: Proposals::new(term),
             roll_call: RollCall::new(term, &registry, context.log.leader_silence()),
             timers: Timers::default(),
-            #[cfg(test)]
-            proposed: Vec::new(),
+
             span: spans::leadership(term),
             tenure,
             registry,
@@ -213,7 +212,7 @@ impl Leadership {
                 .timers
                 .at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
         }
-        leadership.recover_frameworks(now);
+        leadership.framework_handler().recover_frameworks(now);
         leadership.recover_settings();
         leadership.begin_policy(now);
         leadership
@@ -247,19 +246,29 @@ impl Leadership {
             match timer {
                 Timer::Allocate => {
                     self.follow_whitelist();
-                    self.allocate_periodically(due, now);
+                    self.offering().allocate_periodically(due, now);
                     self.check_starvation();
                 }
+                Timer::Disconnected(id) if self.frameworks.subscriber(&id).is_none() => {
+                    self.framework_handler().disconnect_framework(&id)
+                }
+                Timer::Disconnected(_) => {}
                 Timer::PruneAgents => self.prune_agents(now),
-                Timer::Heartbeat(framework_id, stream) => self.heartbeat(&framework_id, stream, now),
-                Timer::FailoverTimeout(framework_id, due) => self.failover_timeout(&framework_id, due, now),
-                Timer::Ping(agent_id, generation) => self.ping_due(&agent_id, generation, now),
-                Timer::ReregisterTimeout(agent_id, generation) => self.reregister_timeout(&agent_id, generation, now),
-                Timer::RecoveredAgents => self.recovered_agents_due(now),
-                Timer::Nudge(after) => self.nudge_due(after.as_ref(), now),
-                Timer::CheckAgent(agent_id) => self.check_agent(&agent_id, now),
+                Timer::Heartbeat(framework_id, stream) => {
+                    self.framework_handler().heartbeat(&framework_id, stream, now)
+                }
+                Timer::FailoverTimeout(framework_id, due) => {
+                    self.framework_handler().failover_timeout(&framework_id, due, now)
+                }
+                Timer::Ping(agent_id, generation) => self.agent_handler().ping_due(&agent_id, generation, now),
+                Timer::ReregisterTimeout(agent_id, generation) => {
+                    self.agent_handler().reregister_timeout(&agent_id, generation, now)
+                }
+                Timer::RecoveredAgents => self.removals().recovered_agents_due(now),
+                Timer::Nudge(after) => self.agent_handler().nudge_due(after.as_ref(), now),
+                Timer::CheckAgent(agent_id) => self.confirmations().check_agent(&agent_id, now),
                 Timer::Retry(call) => self.retry(call),
-                Timer::OfferTimeout(offer_id) => self.rescind(&offer_id),
+                Timer::OfferTimeout(offer_id) => self.offering().rescind(&offer_id),
                 Timer::Authentication(number) => self.authentication_timeout(number),
                 Timer::WeakPeers => {
                     self.publish_weak_peers();
@@ -269,7 +278,7 @@ impl Leadership {
                 Timer::SweepProposals => {
                     self.proposals.sweep(now, self.context.config.propose_timeout);
                     self.settle_doubtful();
-                    self.sweep_unconfirmed(now);
+                    self.confirmations().sweep_unconfirmed(now);
                     self.sweep_deliveries();
                     self.sweep_executor_messages();
                     self.displaced_offers.expire(now);
@@ -336,7 +345,7 @@ impl Leadership {
             self.outcome(pending, command.applied, &before);
         }
         // Only now: the registry is that of the end of the batch.
-        self.recount_agents();
+        self.agent_handler().recount_agents();
     }
 
     /// A proposal that will not come back in a batch, or a confirmed read.
@@ -381,7 +390,7 @@ impl Leadership {
         if !self.context.links.is_linked(exited.address) {
             self.sessions.forget_proofs(exited.address);
         }
-        self.agent_connection_exited(exited);
+        self.agent_handler().agent_connection_exited(exited);
         self.driver_connection_exited(exited);
     }
 
@@ -389,25 +398,8 @@ impl Leadership {
     pub(crate) fn end_turn(&mut self) {
         let _span = self.enter();
         self.ask_for_confirmation();
-        self.allocate_requested();
-    }
-
-    /// Tells the metrics how many requests wait for a run of the allocator; returns since when, if any do.
-    pub(crate) fn note_requested_runs(&self) -> Option<Instant> {
-        self.context
-            .metrics
-            .allocation_runs
-            .set_requests(self.allocator.requests())
-    }
-
-    /// Where the agents and drivers are that this leadership keeps connections to.
-    fn linked_addresses(&self) -> impl Iterator<Item = SocketAddrV4> {
-        let agents = self.agents.pids().map(|pid| pid.address);
-        agents.chain(self.frameworks.linked_addresses())
-    }
-
-    fn now_micros(&self) -> u64 {
-        micros(Instant::now() - self.tenure.started())
+        self.agent_handler().recount_agents();
+        self.offering().allocate_requested();
     }
 }
 
@@ -420,7 +412,7 @@ impl Drop for Leadership {
         self.context.service.agent_settings.store(Arc::default());
         self.context.starved_frameworks.store(Arc::default());
         // Whoever leads next keeps its own connections; messages already queued are still sent.
-        for address in self.linked_addresses() {
+        for address in self.messenger().linked_addresses() {
             self.context.links.unlink(address);
         }
     }

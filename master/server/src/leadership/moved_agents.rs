@@ -28,7 +28,8 @@ impl Leadership {
             None => true,
             Some(Contest::Opened(former)) => {
                 tracing::warn!(%agent_id, %former, %from, "an agent has a new address; probing its previous one");
-                self.send_to_agent(agent_id, &PingSlaveMessage { connected: true });
+                self.messenger()
+                    .send_to_agent(agent_id, &PingSlaveMessage { connected: true });
                 false
             }
             Some(Contest::Refuted(former)) => {
@@ -43,7 +44,7 @@ impl Leadership {
             }
             Some(Contest::Unanswered(silence)) if silence < self.context.config.agent_ping_timeout => false,
             Some(Contest::Unanswered(_)) => {
-                self.disconnect_agent(agent_id);
+                self.agent_handler().disconnect_agent(agent_id);
                 true
             }
         }

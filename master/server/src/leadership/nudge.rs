@@ -10,12 +10,10 @@ use std::time::Duration;
 
 use libprocess::Upid;
 use master_core::ids::AgentId;
-use proto::internal::PingSlaveMessage;
 use tokio::time::Instant;
 
-use super::Leadership;
+use super::handlers::AgentHandler;
 use super::timers::Timer;
-use crate::metrics::Event;
 
 /// Time agents get to come back by themselves before the first of them is asked.
 pub(super) const FIRST_NUDGE: Duration = Duration::from_millis(750);
@@ -29,7 +27,7 @@ const TURN_PAUSE: Duration = Duration::from_millis(250);
 /// Pause before all that are still missing are asked again.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
-impl Leadership {
+impl AgentHandler<'_> {
     /// Pings the next recovered agents that have not come back; `after` is the last one asked in this round.
     pub(super) fn nudge_due(&mut self, after: Option<&AgentId>, now: Instant) {
         // While agents keep coming, those that are missing probably wait in line: asked now, they would come twice.
@@ -52,7 +50,7 @@ impl Leadership {
             .collect();
         for pid in missing.iter().filter_map(|(_, pid)| pid.as_ref()) {
             if !self.agents.is_registering(pid) {
-                self.nudge(pid);
+                self.messenger().nudge(pid);
             }
         }
         match missing.last() {
@@ -63,22 +61,6 @@ impl Leadership {
             None if after.is_none() => {}
             _ => self.timers.at(now + ROUND_PAUSE, Timer::Nudge(None)),
         }
-    }
-
-    /// Something came from an agent that is not registered with this leadership: it is dropped, and the agent told to come
-    /// back. It repeats what was not acknowledged then.
-    pub(super) fn stray_message(&self, agent_id: &AgentId, from: &Upid) {
-        self.context.metrics.dropped_message();
-        let may_return = self.registry.gone_agent(agent_id).is_none();
-        if may_return && !self.agents.is_registering(from) {
-            self.nudge(from);
-        }
-    }
-
-    /// Tells one agent that this leadership does not know it.
-    pub(super) fn nudge(&self, pid: &Upid) {
-        self.context.metrics.event(Event::AgentNudged);
-        self.send_to_pid(pid, &PingSlaveMessage { connected: false });
     }
 }
 

@@ -13,7 +13,7 @@ use proto::v1::scheduler::{Event, call, event};
 use proto::v1::{self};
 use tokio::time::Instant;
 
-use super::Leadership;
+use super::handlers::OfferHandler;
 use super::state::offer_history::Fate;
 use super::state::offers::Offer;
 use super::stream::event;
@@ -25,7 +25,13 @@ pub(super) const LONG_LINE: usize = 1_000;
 /// While they do, one of so many is offered at once.
 const OFFERED_ONE_OF: usize = 32;
 
-impl Leadership {
+pub(super) fn roles_of(registry: &Registry, framework_id: &FrameworkId) -> Vec<String> {
+    registry.framework(framework_id).map_or_else(Vec::new, |framework| {
+        framework.roles().into_iter().map(str::to_owned).collect()
+    })
+}
+
+impl OfferHandler<'_> {
     pub(super) fn allocate_periodically(&mut self, due: Instant, now: Instant) {
         // This run offers again what was declined.
         if !self.agents_wait(due) && !self.roll_call.has_unoffered() {
@@ -46,7 +52,6 @@ impl Leadership {
 
     /// Offers what the last inputs made available.
     pub(super) fn allocate_requested(&mut self) {
-        self.recount_agents();
         self.reoffer_freed();
         self.offer_declined();
         if self.roll_call.offers_due().is_some_and(|due| due <= Instant::now()) {
@@ -76,13 +81,13 @@ impl Leadership {
         self.offer_declined();
         let began = Instant::now();
         let seed = self.context.seams.random_u64();
-        let allocations = self.allocator.allocate(self.now_micros(), seed, only);
+        let allocations = self.allocator.allocate(self.tenure.age_micros(), seed, only);
         self.context.metrics.allocation_runs.record(due, began, Instant::now());
         self.send_offers(allocations);
     }
 
     fn offer_declined(&mut self) {
-        let allocations = self.allocator.allocate_declined(self.now_micros());
+        let allocations = self.allocator.allocate_declined(self.tenure.age_micros());
         if !allocations.is_empty() {
             self.send_offers(allocations);
         }
@@ -91,8 +96,12 @@ impl Leadership {
     /// Has the resources of a declined offer go to the next framework at the end of this turn.
     pub(super) fn pass_on(&mut self, offer: &Offer) {
         if !self.agents_wait(Instant::now()) {
-            self.allocator
-                .note_decline(self.now_micros(), &offer.framework_id, &offer.role, &offer.agent_id);
+            self.allocator.note_decline(
+                self.tenure.age_micros(),
+                &offer.framework_id,
+                &offer.role,
+                &offer.agent_id,
+            );
         }
     }
 
@@ -125,7 +134,7 @@ impl Leadership {
                 ..event(event::Type::Offers)
             };
             // A framework that does not read is disconnected by this, and its offers return.
-            self.send_event(&framework_id, &event);
+            self.events().send_event(&framework_id, &event);
         }
     }
 
@@ -150,7 +159,7 @@ impl Leadership {
             allocation_info: multi_role.then(|| v1::resource::AllocationInfo {
                 role: Some(offer.role.clone()),
             }),
-            ..bare_offer(&self.registry, offer_id, &framework.id, agent, connection.pid(), |_| {
+            ..bare_offer(self.registry, offer_id, &framework.id, agent, connection.pid(), |_| {
                 true
             })
         })
@@ -180,7 +189,7 @@ impl Leadership {
         resources: &Resources,
         refuse: Option<u64>,
     ) {
-        let now = self.now_micros();
+        let now = self.tenure.age_micros();
         let unknown = self
             .allocator
             .recover_offered(now, framework_id, agent_id, resources, refuse);
@@ -204,7 +213,7 @@ impl Leadership {
             return;
         }
         let named = if roles.is_empty() {
-            self.roles_of(framework_id)
+            roles_of(self.registry, framework_id)
         } else {
             roles.to_vec()
         };
@@ -214,16 +223,8 @@ impl Leadership {
 
     /// One role that is not subscribed drops the whole call, as in Mesos.
     fn subscribed_roles(&self, framework_id: &FrameworkId, roles: &[String]) -> bool {
-        let subscribed = std::collections::BTreeSet::from_iter(self.roles_of(framework_id));
+        let subscribed = std::collections::BTreeSet::from_iter(roles_of(self.registry, framework_id));
         roles.iter().all(|role| subscribed.contains(role))
-    }
-
-    pub(super) fn roles_of(&self, framework_id: &FrameworkId) -> Vec<String> {
-        self.registry
-            .framework(framework_id)
-            .map_or_else(Vec::new, |framework| {
-                framework.roles().into_iter().map(str::to_owned).collect()
-            })
     }
 
     /// Takes one offer back and tells the framework.
@@ -243,7 +244,7 @@ impl Leadership {
             }),
             ..event(event::Type::Rescind)
         };
-        self.send_event(&offer.framework_id, &rescind);
+        self.events().send_event(&offer.framework_id, &rescind);
     }
 
     pub(super) fn rescind_offers_of_agent(&mut self, agent_id: &AgentId) {
@@ -254,7 +255,7 @@ impl Leadership {
 
     /// Offers of roles the framework no longer subscribes to.
     pub(super) fn rescind_foreign_roles(&mut self, framework_id: &FrameworkId) {
-        let roles = std::collections::BTreeSet::from_iter(self.roles_of(framework_id));
+        let roles = std::collections::BTreeSet::from_iter(roles_of(self.registry, framework_id));
         for id in self
             .offers
             .ids_where(|offer| offer.framework_id == *framework_id && !roles.contains(&offer.role))
@@ -277,6 +278,14 @@ impl Leadership {
                 self.take_back(&offer, None);
             }
         }
+    }
+
+    /// Tells the metrics how many requests wait for a run of the allocator; returns since when, if any do.
+    pub(crate) fn note_requested_runs(&self) -> Option<Instant> {
+        self.context
+            .metrics
+            .allocation_runs
+            .set_requests(self.allocator.requests())
     }
 }
 
@@ -347,7 +356,7 @@ mod tests {
         let runs = || context.metrics.allocation_runs.samples(Instant::now())[0].value;
         let allocates = |led: &mut Led, last_run: Instant| {
             let (before, due) = (runs(), last_run + context.config.allocation_interval);
-            led.leadership.allocate_periodically(due, due);
+            led.leadership.offering().allocate_periodically(due, due);
             runs() > before
         };
         let start = Instant::now();
@@ -383,14 +392,14 @@ mod tests {
         let context = master.context();
         let mut led = Led::new(context, log);
         let _events = led.events_of(&framework_id, MediaType::Protobuf);
-        led.leadership.framework_to_allocator(&framework_id);
-        led.leadership.allocate_requested();
+        led.leadership.framework_handler().framework_to_allocator(&framework_id);
+        led.leadership.offering().allocate_requested();
         let come_back = |led: &mut Led, reports: &[libprocess::Message], before: u64| {
             for (number, report) in (before + 1..).zip(reports) {
                 led.leadership.message(report);
                 led.confirm(number);
             }
-            led.leadership.allocate_requested();
+            led.leadership.offering().allocate_requested();
             led.leadership.offers.ids_where(|_| true).len()
         };
 

@@ -121,7 +121,8 @@ impl Leadership {
 
     fn propose_operation(&mut self, pool: &Pool, operation: offer::Operation, conversions: Vec<Conversion>) {
         self.remainders.begin_operation(pool.number);
-        self.count(&pool.framework_id, |it| it.operations.count(operation.r#type()));
+        self.events()
+            .count(&pool.framework_id, |it| it.operations.count(operation.r#type()));
         let id = operation.id.clone();
         let command = self.operation_command(&pool.agent_id, Some(&pool.framework_id), operation);
         let pending = AcceptedOperation {
@@ -135,7 +136,7 @@ impl Leadership {
         self.propose_accepted(pool, command, Pending::Operation(Box::new(pending)));
     }
 
-    fn operation_command(
+    pub(super) fn operation_command(
         &self,
         agent_id: &AgentId,
         framework_id: Option<&FrameworkId>,
@@ -205,7 +206,7 @@ impl Leadership {
     }
 
     /// Rescinds the offers that still hold a copy of a destroyed shared volume.
-    fn rescind_destroyed(&mut self, agent_id: &AgentId, conversions: &[Conversion]) {
+    pub(super) fn rescind_destroyed(&mut self, agent_id: &AgentId, conversions: &[Conversion]) {
         let consumed: Resources = conversions.iter().map(|conversion| &conversion.consumed).sum();
         let destroyed = consumed.unallocated().take_shared();
         if destroyed.is_empty() {
@@ -223,7 +224,7 @@ impl Leadership {
             .map(|(id, _)| id.clone())
             .collect();
         for offer_id in outdated {
-            self.rescind_refused(&offer_id, None);
+            self.offering().rescind_refused(&offer_id, None);
         }
     }
 
@@ -247,14 +248,16 @@ impl Leadership {
     fn accept_settled(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, settled: Settled) {
         let Settled::Done(rest) = settled else {
             // What is held is not what was expected: the registry's books are the ones that hold.
-            self.agent_total_changed(agent_id);
+            self.agent_handler().agent_total_changed(agent_id);
             return;
         };
         if !rest.produced.is_empty() {
-            self.recover_offered(framework_id, agent_id, &rest.produced, None);
+            self.offering()
+                .recover_offered(framework_id, agent_id, &rest.produced, None);
         }
         if !rest.unused.is_empty() {
-            self.recover_offered(framework_id, agent_id, &rest.unused, rest.refuse);
+            self.offering()
+                .recover_offered(framework_id, agent_id, &rest.unused, rest.refuse);
         }
     }
 
@@ -275,7 +278,7 @@ impl Leadership {
             update_operation_status: Some(event::UpdateOperationStatus { status }),
             ..event(event::Type::UpdateOperationStatus)
         };
-        self.send_event(framework_id, &update)
+        self.events().send_event(framework_id, &update)
     }
 
     /// ACKNOWLEDGE_OPERATION_STATUS; what is not known is passed over.

@@ -12,6 +12,7 @@ use proto::v1::offer::Operation;
 use super::Leadership;
 use super::accept::launched_by;
 use super::former_tasks::acknowledgement_of;
+use super::offers::roles_of;
 use super::reply::Reply;
 use super::state::offers::Offer;
 
@@ -33,7 +34,10 @@ pub(super) fn accept_unchecked(
     let offer = Offer {
         framework_id: framework_id.clone(),
         agent_id: AgentId::from(&first.agent_id),
-        role: leadership.roles_of(framework_id).into_iter().next().unwrap_or_default(),
+        role: roles_of(&leadership.registry, framework_id)
+            .into_iter()
+            .next()
+            .unwrap_or_default(),
         resources: named.iter().sum(),
     };
     let mut pool = leadership.pool(&offer, peer, offer.resources.clone(), reply);
@@ -53,7 +57,7 @@ pub(super) fn send_at_once(leadership: &Leadership, kind: &CommandKind) {
         .effects
     {
         if let Effect::SendTasks(launch) = effect {
-            leadership.send_tasks(&launch);
+            leadership.messenger().send_tasks(&launch);
         }
     }
 }
@@ -61,6 +65,8 @@ pub(super) fn send_at_once(leadership: &Leadership, kind: &CommandKind) {
 /// An acknowledgement in place of the framework's.
 pub(super) fn acknowledge(leadership: &Leadership, update: &StatusUpdate) {
     if let Some(message) = acknowledgement_of(update) {
-        leadership.send_to_agent(&AgentId::from(&message.slave_id), &message);
+        leadership
+            .messenger()
+            .send_to_agent(&AgentId::from(&message.slave_id), &message);
     }
 }

@@ -54,7 +54,7 @@ impl Leadership {
         tracing::info!(region, "the local region has changed");
         self.allocator.set_local_region(region);
         for offer_id in self.offers.ids_where(|_| true) {
-            self.rescind(&offer_id);
+            self.offering().rescind(&offer_id);
         }
     }
 

@@ -15,6 +15,7 @@ use proto::v1::task_status::Reason;
 use replicated_log::{ProposeError, ReadError};
 
 use super::Leadership;
+use super::handlers::Proposer;
 use super::reply::{Reply, SharedReply};
 use super::settings::Answering;
 use super::state::proposals::PROPOSALS_IN_FLIGHT;
@@ -131,35 +132,8 @@ impl Leadership {
     /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
     /// [`Leadership::proposal_failed`].
     pub(super) fn propose(&mut self, kind: impl Into<CommandKind>, pending: Pending) {
-        self.submit(kind.into(), pending);
-    }
-
-    fn submit(&mut self, mut kind: CommandKind, pending: Pending) {
-        let inserted = match kind.feature().filter(|feature| !self.registry.has(*feature)) {
-            Some(missing) => Err((pending, not_yet(missing))),
-            None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
-        };
-        let id = match inserted {
-            Ok(id) => id,
-            Err((pending, reason)) => return self.proposal_failed(pending, &ProposeError::Unavailable { reason }),
-        };
-        let now = Timestamp(self.context.seams.clock.now_micros());
-        let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
-        crate::secrets::encrypt(&self.context, &self.registry, &mut kind);
-        #[cfg(test)]
-        self.proposed.push((id.number, kind.clone()));
-        let entry = state_machine::encode(id, &Command::new(proposed_at, kind));
-        let completions = self.context.completions.clone();
-        let queued = self.context.log.propose_with(entry, move |result| {
-            if let Err(error) = result {
-                // Nobody listens any more only when the master is stopping.
-                completions.send(Completion::Failed(id, error)).ok();
-            }
-        });
-        if queued.is_err()
-            && let Some(pending) = self.proposals.take(id)
-        {
-            self.proposal_failed(pending, &ProposeError::Unavailable { reason: too_many() });
+        if let Some((pending, reason)) = self.proposer().submit(kind.into(), pending) {
+            self.proposal_failed(pending, &ProposeError::Unavailable { reason });
         }
     }
 
@@ -299,7 +273,8 @@ impl Leadership {
                         self.task_not_launched(&framework_id, &agent_id, &task_id, error);
                     }
                     self.launches.end_task(&framework_id, &task_id);
-                    self.recover_offered(&framework_id, &agent_id, &resources, None);
+                    self.offering()
+                        .recover_offered(&framework_id, &agent_id, &resources, None);
                 }
                 if asks_leader {
                     reply.ask_leader();
@@ -314,19 +289,55 @@ impl Leadership {
             Pending::Reregister(reregistering) => {
                 self.agents.end_registration(&reregistering.pid);
             }
-            Pending::Unreachable(agent_id) => self.unreachable_not_marked(&agent_id),
+            Pending::Unreachable(agent_id) => self.removals().unreachable_not_marked(&agent_id),
             Pending::StatusUpdate(update) => {
                 // The agent sends it again.
                 self.proposals.end_update(&update);
             }
             Pending::DriverCall(call) if !is_too_large => self.retry_later(call),
-            Pending::AgentMessage(agent_id) => self.require_report(&agent_id),
-            Pending::Providers(report) if !is_too_large => self.require_report(&report.agent_id),
+            Pending::AgentMessage(agent_id) => self.confirmations().require_report(&agent_id),
+            Pending::Providers(report) if !is_too_large => self.confirmations().require_report(&report.agent_id),
             Pending::Providers(report) => {
                 tracing::error!(agent_id = %report.agent_id, %error, "the resources of an agent's providers are not offered");
             }
             Pending::DriverCall(_) | Pending::Nobody => {}
         }
+    }
+}
+
+impl Proposer<'_> {
+    /// For a command that leaves nothing to undo if it fails.
+    pub(super) fn propose_unattended(&mut self, kind: impl Into<CommandKind>) {
+        if let Some((_, error)) = self.submit(kind.into(), Pending::Nobody) {
+            tracing::info!(error, "a proposal failed");
+        }
+    }
+
+    /// Returns `pending` and the reason if the log does not take the command.
+    #[must_use]
+    pub(super) fn submit(&mut self, mut kind: CommandKind, pending: Pending) -> Option<(Pending, String)> {
+        let inserted = match kind.feature().filter(|feature| !self.registry.has(*feature)) {
+            Some(missing) => Err((pending, not_yet(missing))),
+            None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
+        };
+        let id = match inserted {
+            Ok(id) => id,
+            Err(rejected) => return Some(rejected),
+        };
+        let now = Timestamp(self.context.seams.clock.now_micros());
+        let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
+        crate::secrets::encrypt(self.context, self.registry, &mut kind);
+        #[cfg(test)]
+        self.proposals.proposed.push((id.number, kind.clone()));
+        let entry = state_machine::encode(id, &Command::new(proposed_at, kind));
+        let completions = self.context.completions.clone();
+        let queued = self.context.log.propose_with(entry, move |result| {
+            if let Err(error) = result {
+                // Nobody listens any more only when the master is stopping.
+                completions.send(Completion::Failed(id, error)).ok();
+            }
+        });
+        queued.err().and_then(|_| Some((self.proposals.take(id)?, too_many())))
     }
 }
 

@@ -20,9 +20,10 @@ use proto::v1::{OperationState, OperationStatus, ResourceProviderId, offer};
 use tokio::time::Instant;
 
 use super::Leadership;
+use super::handlers::AgentHandler;
 use super::operations::uuid;
 use super::proposals::{Pending, not_yet};
-use super::state::unconfirmed::{CONFIRMATION_TIMEOUT, Request};
+use super::unconfirmed::{CONFIRMATION_TIMEOUT, Request};
 
 /// A report on its way through the log.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ fn has_provider_resources(agent: &Agent) -> bool {
     agent.total.iter().any(|entry| entry.kind().provider().is_some())
 }
 
-impl Leadership {
+impl AgentHandler<'_> {
     /// The part of an agent's total that the allocator gets.
     pub(super) fn offerable(&self, agent: &Agent) -> Resources {
         if !self.registry.has(RESOURCE_PROVIDERS) || !has_provider_resources(agent) {
@@ -49,11 +50,13 @@ impl Leadership {
         total.take_available(&self.registry.busy_disks(&agent.id));
         total
     }
+}
 
+impl Leadership {
     /// The agent's providers are not used until its next report is committed.
     pub(super) fn outdate_providers(&mut self, agent_id: &AgentId) {
         if self.provider_reports.outdate(agent_id) {
-            self.agent_total_changed(agent_id);
+            self.agent_handler().agent_total_changed(agent_id);
         }
     }
 
@@ -63,8 +66,8 @@ impl Leadership {
         let incomplete =
             connected.filter(|it| has_provider_resources(it) && self.registry.providers(&it.id).is_empty());
         for agent_id in Vec::from_iter(incomplete.map(|agent| agent.id.clone())) {
-            self.agent_total_changed(&agent_id);
-            self.require_report(&agent_id);
+            self.agent_handler().agent_total_changed(&agent_id);
+            self.confirmations().require_report(&agent_id);
         }
     }
 
@@ -140,8 +143,9 @@ impl Leadership {
             operations: vec![question],
             framework_id: asker.map(FrameworkId::to_proto),
         };
-        self.connected_at(agent_id)
-            .map(|pid| self.send_to_pid(pid, &message))
+        self.messenger()
+            .connected_at(agent_id)
+            .map(|pid| self.messenger().send_to_pid(pid, &message))
             .is_some()
     }
 
@@ -177,7 +181,7 @@ impl Leadership {
         if !self.registry.has(RESOURCE_PROVIDERS) {
             return Err(not_yet(RESOURCE_PROVIDERS));
         }
-        if self.registry.provider(agent_id, provider).is_none() || self.connected_at(agent_id).is_none() {
+        if self.registry.provider(agent_id, provider).is_none() || self.messenger().connected_at(agent_id).is_none() {
             return Err(format!("Resource provider {provider} is not connected"));
         }
         if !self.provider_reports.is_current(agent_id) {
@@ -225,7 +229,7 @@ impl Leadership {
         let was_missing = self.provider_reports.lacks(agent_id, &operation.uuid);
         if operation.is_pending() && (was_missing || !was_carried_out) {
             self.outdate_providers(agent_id);
-            self.require_report(agent_id);
+            self.confirmations().require_report(agent_id);
         }
         let command = UpdateOperationStatus {
             agent_id: agent_id.clone(),

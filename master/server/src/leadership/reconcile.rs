@@ -12,12 +12,12 @@ use master_core::ids::{AgentId, FrameworkId, TaskId};
 use proto::v1::scheduler::{Event, call, event};
 use proto::v1::{TaskState, TaskStatus};
 
-use super::Leadership;
+use super::handlers::FrameworkHandler;
 use super::reply::Reply;
 use super::state::frameworks::Question;
 use super::stream::event;
 
-impl Leadership {
+impl FrameworkHandler<'_> {
     /// The lead is confirmed: sends one UPDATE per task, as far as the framework reads, then answers the call.
     pub(super) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[call::reconcile::Task], reply: Reply) {
         if tasks.is_empty() {
@@ -49,12 +49,12 @@ impl Leadership {
             let Some(mut status) = self.answer_question(framework_id, &question, &mut awaited) else {
                 continue;
             };
-            status.timestamp.get_or_insert(self.wall_seconds());
+            status.timestamp.get_or_insert(self.context.wall_seconds());
             let update = Event {
                 update: Some(event::Update { status }),
                 ..event(event::Type::Update)
             };
-            self.send_event(framework_id, &update);
+            self.events().send_event(framework_id, &update);
         }
     }
 
@@ -70,7 +70,7 @@ impl Leadership {
             is_implicit,
         } = question;
         if *is_implicit {
-            return decide::reconcile_implicit(&self.registry, framework_id, task_id);
+            return decide::reconcile_implicit(self.registry, framework_id, task_id);
         }
         // A driver asks right behind its launch, without an answer in between; others when their launch was answered
         // "unknown". What is on its way through the log is neither known nor unknown: an update will tell, or the
@@ -83,7 +83,7 @@ impl Leadership {
             Some(agent_id) if is_known(agent_id) => Awaited::Known,
             _ => *awaited.get_or_insert_with(|| self.awaited()),
         };
-        let mut status = decide::reconcile_explicit(&self.registry, framework_id, task_id, agent_id.as_ref(), awaited)?;
+        let mut status = decide::reconcile_explicit(self.registry, framework_id, task_id, agent_id.as_ref(), awaited)?;
         if status.state() == TaskState::TaskGone && self.may_return(framework_id, task_id) {
             status.set_state(TaskState::TaskLost);
         }
@@ -108,10 +108,5 @@ impl Leadership {
         } else {
             Awaited::Nobody
         }
-    }
-
-    pub(super) fn wall_seconds(&self) -> f64 {
-        // Exact below 2^53 microseconds, the year 2255.
-        self.context.seams.clock.now_micros() as f64 / 1e6
     }
 }

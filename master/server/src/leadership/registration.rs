@@ -11,10 +11,7 @@ use master_core::ids::AgentId;
 use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
 use master_core::{decide, validate};
-use proto::internal::{
-    MasterSlaveConnection, RegisterSlaveMessage, ReregisterSlaveMessage, SlaveRegisteredMessage,
-    SlaveReregisteredMessage,
-};
+use proto::internal::{RegisterSlaveMessage, ReregisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,13 +39,6 @@ pub(crate) struct Reregistering {
 }
 
 impl Leadership {
-    pub(super) fn connection(&self) -> Option<MasterSlaveConnection> {
-        let seconds = self.context.config.total_ping_timeout().as_secs_f64();
-        Some(MasterSlaveConnection {
-            total_ping_timeout_seconds: Some(seconds),
-        })
-    }
-
     pub(super) fn register(&mut self, from: &Upid, message: RegisterSlaveMessage) {
         let _span = super::spans::registration(from, None);
         let pid = from.to_string();
@@ -99,16 +89,16 @@ impl Leadership {
         self.agents.end_registration(pid);
         tracing::info!(%agent_id, %pid, "agent registered");
         self.context.metrics.event(Event::AgentRegistered);
-        self.agent_connected(agent_id, pid);
+        self.agent_handler().agent_connected(agent_id, pid);
         self.answer_registration(agent_id, pid);
     }
 
     fn answer_registration(&self, agent_id: &AgentId, pid: &Upid) {
         let answer = SlaveRegisteredMessage {
             slave_id: agent_id.to_proto(),
-            connection: self.connection(),
+            connection: self.messenger().connection(),
         };
-        self.send_to_pid(pid, &answer);
+        self.messenger().send_to_pid(pid, &answer);
     }
 
     /// ReregisterSlaveMessage. Agents that wait in a long line ask again; serving that too would make the line longer still.
@@ -156,7 +146,7 @@ impl Leadership {
         self.forget_former(message);
         let kills = self.kills_of_revived_tasks(&agent_id, message);
         let version = uuid_bytes(message.resource_version_uuid.as_ref().map(|uuid| &*uuid.value));
-        let is_continuous = self.connected_at(&agent_id) == Some(from)
+        let is_continuous = self.messenger().connected_at(&agent_id) == Some(from)
             && (self.registry.agent(&agent_id)).is_some_and(|agent| agent.resource_version == version);
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
         let decision = report.decide(&self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
@@ -170,7 +160,7 @@ impl Leadership {
         let reregistering = Box::new(Reregistering {
             is_recovered: self.registry.agent(&agent_id).is_some() && !self.agents.contains(&agent_id),
             keeps_resources: is_continuous
-                && !self.is_abandoning(&agent_id)
+                && !self.unconfirmed.is_abandoning(&agent_id)
                 && decision.keeps_resources(&self.registry),
             agent_id,
             pid: from.clone(),
@@ -206,7 +196,7 @@ impl Leadership {
             from,
             TaskDigest::MISMATCH,
             bytes::Bytes::new(),
-            self.token_of(from),
+            self.messenger().token_of(from),
         );
         false
     }
@@ -247,13 +237,14 @@ impl Leadership {
             is_short,
         } = reregistering;
         let _span = super::spans::registration(&pid, Some(&agent_id));
-        let is_connected = self.connected_at(&agent_id) == Some(&pid);
+        let is_connected = self.messenger().connected_at(&agent_id) == Some(&pid);
         decision.bring_up_to_date(&self.registry, &agent_id);
-        if self.is_apache(&agent_id) {
+        if self.messenger().is_apache(&agent_id) {
             self.fence_operations(&agent_id, self.context.links.link(pid.address), &mut decision);
         }
-        self.conclude_from_report(&agent_id, &mut decision, Instant::now());
-        self.expect_all(&agent_id, &decision);
+        self.confirmations()
+            .conclude_from_report(&agent_id, &mut decision, Instant::now());
+        self.confirmations().expect_all(&agent_id, &decision);
         self.agents.end_registration(&pid);
         tracing::info!(%agent_id, %pid, "agent reregistered");
         let was_here = self.agents.contains(&agent_id);
@@ -268,28 +259,29 @@ impl Leadership {
             let now = Instant::now();
             let can_wait = is_short && self.roll_call.is_in_burst(now);
             let later = now + self.context.config.agent_ping_timeout / 2;
-            self.connect_agent(&agent_id, &pid, if can_wait { later } else { now });
+            self.agent_handler()
+                .connect_agent(&agent_id, &pid, if can_wait { later } else { now });
             self.agents.answer_report(&agent_id, digest);
         }
         if !was_here {
-            self.send_drain(&agent_id);
+            self.messenger().send_drain(&agent_id);
         }
         let answer = SlaveReregisteredMessage {
             slave_id: agent_id.to_proto(),
             reconciliations: std::mem::take(&mut decision.reconcile),
-            connection: self.connection(),
+            connection: self.messenger().connection(),
         };
-        self.send_to_pid(&pid, &answer);
+        self.messenger().send_to_pid(&pid, &answer);
         if was_here {
-            self.send_drain(&agent_id);
+            self.messenger().send_drain(&agent_id);
         }
         for framework_id in &decision.shutdown_frameworks {
-            self.shut_down_framework_at(&agent_id, &pid, framework_id);
+            self.messenger().shut_down_framework_at(&agent_id, &pid, framework_id);
         }
         for framework_id in &decision.framework_updates {
-            self.await_framework(framework_id);
-            if let Some(update) = self.framework_update(framework_id) {
-                self.send_to_pid(&pid, &update);
+            self.framework_handler().await_framework(framework_id);
+            if let Some(update) = self.messenger().framework_update(framework_id) {
+                self.messenger().send_to_pid(&pid, &update);
             }
         }
         let metrics = &self.context.metrics;
@@ -309,10 +301,10 @@ impl Leadership {
         }
         if sends_again {
             // Drained since that was decided: an agent that had nothing before has ignored it.
-            self.send_drain(&agent_id);
+            self.messenger().send_drain(&agent_id);
         }
         for kill in decision.kill_again {
-            self.send_kill(&kill);
+            self.messenger().send_kill(&kill);
         }
         self.flush_executor_messages(&agent_id);
     }
@@ -357,7 +349,7 @@ mod tests {
         let id = admitted(&mut log, &agent, facts);
         let master = master().await;
         let mut led = Led::new(master.context(), log);
-        led.leadership.agent_connected(&id, &agent.pid);
+        led.leadership.agent_handler().agent_connected(&id, &agent.pid);
         let update = UpdateSlaveMessage {
             slave_id: id.to_proto(),
             resource_version_uuid: Some(Uuid {

@@ -60,7 +60,7 @@ impl Leadership {
     /// A relayed driver has aborted. `None` if the stream is not the framework's any more.
     pub(crate) fn deactivate_relayed(&mut self, framework_id: &FrameworkId, stream_id: &str) -> Option<()> {
         self.is_current_stream(framework_id, Some(stream_id))
-            .then(|| self.deactivate_framework(framework_id))
+            .then(|| self.framework_handler().deactivate_framework(framework_id))
     }
 
     /// Sends an update for each task whose state is not the one that the scheduler knows. Returns the tasks that are
@@ -103,16 +103,19 @@ impl Leadership {
                 agent_id,
                 is_implicit: false,
             };
-            let Some(mut status) = self.answer_question(framework_id, &question, &mut awaited) else {
+            let Some(mut status) = self
+                .framework_handler()
+                .answer_question(framework_id, &question, &mut awaited)
+            else {
                 return true;
             };
             if status.state != known.state.unwrap_or(TaskState::TaskStaging.into()) {
-                status.timestamp.get_or_insert(self.wall_seconds());
+                status.timestamp.get_or_insert(self.context.wall_seconds());
                 let update = Event {
                     update: Some(event::Update { status }),
                     ..event(event::Type::Update)
                 };
-                self.send_event(framework_id, &update);
+                self.events().send_event(framework_id, &update);
             }
             false
         });

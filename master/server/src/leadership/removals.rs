@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use master_core::Timestamp;
+use master_core::command::MarkAgentUnreachable;
 use master_core::ids::AgentId;
 use tokio::time::Instant;
 
-use super::Leadership;
+use super::handlers::RemovalHandler;
+use super::proposals::Pending;
 use super::timers::Timer;
+use crate::metrics::Event;
 
 /// Agents marked unreachable in one go; the rest follow a moment later, so that a mass failure does not flood the log.
 const UNREACHABLE_PER_TURN: usize = 100;
@@ -15,7 +19,7 @@ const UNREACHABLE_PER_TURN: usize = 100;
 /// Pause between two such goes.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(250);
 
-impl Leadership {
+impl RemovalHandler<'_> {
     /// Agents of the registry that have not come back to this leadership in time. If they are more than the limit none is
     /// given up, where a Mesos master ends: whoever led next would find the same.
     pub(super) fn recovered_agents_due(&mut self, now: Instant) {
@@ -47,6 +51,36 @@ impl Leadership {
             }
         }
         self.timers.at(again, Timer::RecoveredAgents);
+    }
+
+    /// Errors: too many agents were marked lately; the next may be then.
+    pub(super) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str, now: Instant) -> Result<(), Instant> {
+        if self.agents.get(agent_id).is_some_and(|agent| agent.is_removing()) {
+            return Ok(());
+        }
+        if let Some(limit) = self.context.config.agent_removal_rate_limit {
+            self.agents.pace_removal(limit.interval(), now)?;
+        }
+        self.agents.set_removing(agent_id, true);
+        tracing::info!(%agent_id, why, "marking agent unreachable");
+        self.context.metrics.event(Event::UnreachableScheduled);
+        let since = Timestamp(self.context.seams.clock.now_micros());
+        let command = MarkAgentUnreachable {
+            agent_id: agent_id.clone(),
+            since,
+        };
+        let pending = Pending::Unreachable(agent_id.clone());
+        if let Some((_, error)) = self.proposer().submit(command.into(), pending) {
+            tracing::info!(%agent_id, error, "a proposal failed");
+            self.unreachable_not_marked(agent_id);
+        }
+        Ok(())
+    }
+
+    /// The proposal failed; the next missed ping or timeout tries again.
+    pub(super) fn unreachable_not_marked(&mut self, agent_id: &AgentId) {
+        self.context.metrics.event(Event::UnreachableCanceled);
+        self.agents.set_removing(agent_id, false);
     }
 }
 

@@ -12,7 +12,8 @@ use proto::v1::scheduler::call;
 use proto::v1::task_status::Source;
 use tokio::time::Instant;
 
-use super::Leadership;
+use super::handlers::OfferHandler;
+use super::offers::roles_of;
 
 const LABEL: &str = "mesoraft/reoffer";
 const REQUEST_LIFETIME: Duration = Duration::from_secs(15);
@@ -31,7 +32,7 @@ impl Reoffers {
     }
 }
 
-impl Leadership {
+impl OfferHandler<'_> {
     fn wants_reoffers(&self, framework_id: &FrameworkId) -> bool {
         let framework = self.registry.framework(framework_id);
         let labels = framework.and_then(|framework| framework.info.labels.as_ref());
@@ -43,7 +44,7 @@ impl Leadership {
         if !self.wants_reoffers(framework_id) {
             return;
         }
-        let (roles, expiry) = (self.roles_of(framework_id), Instant::now() + REQUEST_LIFETIME);
+        let (roles, expiry) = (roles_of(self.registry, framework_id), Instant::now() + REQUEST_LIFETIME);
         for request in call.requests {
             let role = request
                 .resources

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::fixture::{Led, Listening, TERM, admitted, master, record_in, reregistration, status_update};
-use super::state::unconfirmed::CONFIRMATION_TIMEOUT;
 use super::stream::MediaType;
+use super::unconfirmed::CONFIRMATION_TIMEOUT;
 use super::{Completion, ProposalId};
 use crate::Master;
 
@@ -50,8 +50,8 @@ impl Scenario {
         let master = master().await;
         let mut led = Led::new(master.context(), log);
         let events = led.events_of(&framework_id, MediaType::Json);
-        led.leadership.agent_connected(&agent_id, &agent.pid);
-        led.leadership.framework_to_allocator(&framework_id);
+        led.leadership.agent_handler().agent_connected(&agent_id, &agent.pid);
+        led.leadership.framework_handler().framework_to_allocator(&framework_id);
         Scenario {
             led,
             agent,
@@ -84,15 +84,15 @@ impl Scenario {
         for read in self.led.leadership.proposals.take_unasked() {
             self.led.confirm(read.number);
         }
-        while !self.led.leadership.proposed.is_empty() {
-            let proposed = std::mem::take(&mut self.led.leadership.proposed);
+        while !self.led.leadership.proposals.proposed.is_empty() {
+            let proposed = std::mem::take(&mut self.led.leadership.proposals.proposed);
             self.led.commit(proposed);
         }
     }
 
     /// Has the log reject what the leadership has proposed.
     pub(super) fn reject(&mut self) {
-        for (number, _) in std::mem::take(&mut self.led.leadership.proposed) {
+        for (number, _) in std::mem::take(&mut self.led.leadership.proposals.proposed) {
             let error = ProposeError::Unavailable {
                 reason: "test".to_owned(),
             };
@@ -193,7 +193,9 @@ impl Scenario {
     /// The names of the messages about tasks and operations since the last call.
     pub(super) async fn received(&mut self) -> Vec<String> {
         // Messages to one agent arrive in order, so this one marks the end.
-        (self.led.leadership).send_to_pid(&self.agent.pid, &ShutdownMessage::default());
+        (self.led.leadership)
+            .messenger()
+            .send_to_pid(&self.agent.pid, &ShutdownMessage::default());
         let mut names = Vec::new();
         loop {
             let message = self.agent.next().await;

@@ -77,7 +77,7 @@ impl Leadership {
         let agents = self.registry.agents().map(|agent| &agent.id);
         let missing: Vec<AgentId> = agents.filter(|id| !self.allocator.knows_agent(id)).cloned().collect();
         for agent_id in missing {
-            self.add_agent_to_allocator(&agent_id);
+            self.agent_handler().add_agent_to_allocator(&agent_id);
             self.allocator.deactivate_agent(&agent_id);
         }
     }
@@ -94,14 +94,14 @@ impl Leadership {
         let is_changed = |role: &str| changed.contains(top_level_role(role));
         for (offer_id, role, resources) in self.offers_where(is_changed) {
             if self.allocator.exceeds_limit(&role, &resources) {
-                self.rescind(&offer_id);
+                self.offering().rescind(&offer_id);
             }
         }
         let mut quotas = roles.iter().filter_map(|role| self.registry.quota(role));
         if quotas.any(|quota| !quota.guarantees.is_empty()) {
             for (offer_id, role, resources) in self.offers_where(|_| true) {
                 if self.allocator.lacks_headroom(&role, &resources) {
-                    self.rescind(&offer_id);
+                    self.offering().rescind(&offer_id);
                 }
             }
         }
@@ -126,7 +126,7 @@ impl Leadership {
         drop(subscribed);
         if concerns_anybody {
             let offers: Vec<OfferId> = self.offers.iter().map(|(id, _)| id.clone()).collect();
-            offers.iter().for_each(|offer_id| self.rescind(offer_id));
+            offers.iter().for_each(|offer_id| self.offering().rescind(offer_id));
         }
     }
 }

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use libprocess::{HttpResponse, PeerClosed, StreamItem, Upid};
-use master_core::allocator::FrameworkFacts;
 use master_core::command::{SubscribeFramework, SubscribeRelayed, UpdateFramework};
 use master_core::ids::FrameworkId;
 use master_core::machine::CommandKind;
@@ -229,18 +228,20 @@ impl Leadership {
         let is_resubscription = self.frameworks.contains(framework_id);
         let (subscriber, answer) = self.connect(framework_id, caller);
         let subscriber_id = subscriber.id();
-        self.replace_subscriber(framework_id, subscriber);
+        self.framework_handler().replace_subscriber(framework_id, subscriber);
         self.frameworks.set_relayed(framework_id, relayed);
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.roll_call.framework_subscribed(framework_id);
-        self.count(framework_id, |it| it.calls.count(call::Type::Subscribe));
+        self.events()
+            .count(framework_id, |it| it.calls.count(call::Type::Subscribe));
         self.tell_subscribed(framework_id);
         // Also starts the periodic ones.
-        self.heartbeat(framework_id, subscriber_id, Instant::now());
+        self.framework_handler()
+            .heartbeat(framework_id, subscriber_id, Instant::now());
         reply.send(answer);
         tracing::info!(%framework_id, is_resubscription, relay, "framework subscribed");
-        self.framework_to_allocator(framework_id);
+        self.framework_handler().framework_to_allocator(framework_id);
         self.allocator.activate_framework(framework_id);
     }
 
@@ -251,7 +252,7 @@ impl Leadership {
             heartbeat_interval_seconds: Some(self.context.config.heartbeat_interval.as_secs_f64()),
             master_info: Some(self.master_info()),
         };
-        self.send_event(
+        self.events().send_event(
             framework_id,
             &proto::v1::scheduler::Event {
                 subscribed: Some(subscribed),
@@ -306,19 +307,6 @@ impl Leadership {
                 }
             }
         });
-    }
-
-    /// Makes the framework known to the allocator, or brings what it knows up to date.
-    pub(super) fn framework_to_allocator(&mut self, framework_id: &FrameworkId) {
-        let Some(framework) = self.registry.framework(framework_id) else {
-            return;
-        };
-        let connection = self.frameworks.get(framework_id);
-        let suppressed: Vec<String> = connection.map(|it| it.suppressed_roles()).unwrap_or_default();
-        let constraints = connection.and_then(|it| it.offer_constraints());
-        let facts = FrameworkFacts::from_info(&framework.info, &suppressed, constraints);
-        let is_active = connection.is_some_and(|it| it.is_active());
-        self.allocator.add_framework(framework_id.clone(), facts, is_active);
     }
 
     pub(super) fn master_info(&self) -> MasterInfo {

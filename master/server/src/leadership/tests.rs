@@ -112,7 +112,9 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
     led.leadership
         .subscribe(again, None, ([127, 0, 0, 1], 1).into(), caller, reply);
     let due = led.leadership.frameworks.get(&patient).unwrap().removal_due().unwrap();
-    led.leadership.failover_timeout(&patient, due, later);
+    led.leadership
+        .framework_handler()
+        .failover_timeout(&patient, due, later);
     assert!(!led.is_leaving(&patient));
     master.shutdown(false).await;
 }
@@ -137,7 +139,7 @@ async fn a_subscription_is_not_overtaken_by_the_changed_info_of_an_earlier_one()
         };
         (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
     }
-    let proposed = std::mem::take(&mut led.leadership.proposed);
+    let proposed = std::mem::take(&mut led.leadership.proposals.proposed);
     led.commit(proposed);
     assert_eq!(name(&led), original);
     master.shutdown(false).await;
@@ -152,11 +154,12 @@ async fn the_stream_of_a_removed_or_replaced_scheduler_is_not_aborted() {
     let mut replaced = led.events_of(&framework, MediaType::Protobuf);
     let (stream, mut removed) = EventStream::new(Uuid::from_bytes(uuid_of(2)), MediaType::Protobuf, 7);
     led.leadership
+        .framework_handler()
         .replace_subscriber(&framework, Subscriber::Stream(stream));
     let error = record_in(replaced.try_recv().unwrap());
     assert!(error.ends_with(b"Framework failed over"), "{error:?}");
     assert_eq!(replaced.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
-    led.leadership.forget_framework(&framework);
+    led.leadership.framework_handler().forget_framework(&framework);
     assert_eq!(removed.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
     master.shutdown(false).await;
 }
@@ -170,9 +173,11 @@ async fn a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends() {
     let waiting = led.leadership.frameworks.get(&framework).unwrap();
     let due = waiting.removal_due().unwrap();
     let mut body = led.events_of(&framework, MediaType::Protobuf);
-    led.leadership.failover_timeout(&framework, due, Instant::now());
+    led.leadership
+        .framework_handler()
+        .failover_timeout(&framework, due, Instant::now());
     assert!(!led.is_leaving(&framework));
-    led.leadership.disconnect_framework(&framework);
+    led.leadership.framework_handler().disconnect_framework(&framework);
     assert_eq!(body.try_recv(), Ok(StreamItem::Abort));
     assert_eq!(body.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
     master.shutdown(false).await;
@@ -204,10 +209,13 @@ async fn a_task_on_its_way_through_the_log_is_not_said_to_be_unknown() {
     let launching = TaskId::from("t");
     led.leadership.launches.begin_task(&framework, &launching);
     led.leadership
+        .framework_handler()
         .reconcile(&framework, std::slice::from_ref(&task), Reply::channel().0);
     assert_eq!(answers(), 0);
     led.leadership.launches.end_task(&framework, &launching);
-    led.leadership.reconcile(&framework, &[task], Reply::channel().0);
+    led.leadership
+        .framework_handler()
+        .reconcile(&framework, &[task], Reply::channel().0);
     assert_eq!(answers(), 1);
     master.shutdown(false).await;
 }
@@ -249,7 +257,7 @@ async fn two_launches_under_way_take_the_resources_of_their_executor_once() {
     let id = admitted(&mut log, &agent, agent_facts(0));
     let master = master().await;
     let mut led = Led::new(master.context(), log);
-    led.leadership.agent_connected(&id, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&id, &agent.pid);
     led.leadership.allocator.activate_framework(&framework);
 
     let task = |name: &str, cpus: f64| {
@@ -267,7 +275,7 @@ async fn two_launches_under_way_take_the_resources_of_their_executor_once() {
     let mut answers = Vec::new();
     for task in &tasks {
         led.leadership.allocator.revive(&framework, &[]);
-        led.leadership.allocate(None, Instant::now());
+        led.leadership.offering().allocate(None, Instant::now());
         answers.push(accept(&mut led.leadership, &framework, task));
     }
     assert_eq!(led.leadership.proposals.len(), 2, "neither was refused");
@@ -298,7 +306,7 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
     let id = admitted(&mut log, &agent, agent_facts(0));
     let master = master().await;
     let mut led = Led::new(master.context(), log);
-    led.leadership.agent_connected(&id, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&id, &agent.pid);
     led.leadership.allocator.activate_framework(&framework);
     let mut body = led.events_of(&framework, MediaType::Json);
     let mut is_unknown = |led: &mut Led, task: &str| {
@@ -307,7 +315,9 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
             task_id: v1::TaskId::from(task),
             agent_id: None,
         };
-        led.leadership.reconcile(&framework, &[task], Reply::channel().0);
+        led.leadership
+            .framework_handler()
+            .reconcile(&framework, &[task], Reply::channel().0);
         let heard: Vec<_> = std::iter::from_fn(|| body.try_recv().ok()).map(record_in).collect();
         heard
             .iter()
@@ -317,7 +327,7 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
     for is_in_log in [true, false] {
         let name = if is_in_log { "late" } else { "never" };
         led.leadership.allocator.revive(&framework, &[]);
-        led.leadership.allocate(None, Instant::now());
+        led.leadership.offering().allocate(None, Instant::now());
         let task = task_info(&id, name, 1.0);
         let answer = accept(&mut led.leadership, &framework, &task);
         number += 1;
@@ -378,13 +388,19 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
         .frameworks
         .connect(&framework, Subscriber::Stream(stream), 0);
     // Asking again while half of the answers wait does not double them.
-    led.leadership.reconcile(&framework, &[], Reply::channel().0);
-    led.leadership.reconcile(&framework, &[], Reply::channel().0);
+    led.leadership
+        .framework_handler()
+        .reconcile(&framework, &[], Reply::channel().0);
+    led.leadership
+        .framework_handler()
+        .reconcile(&framework, &[], Reply::channel().0);
     let unknown = call::reconcile::Task {
         task_id: v1::TaskId::from("unheard-of"),
         agent_id: None,
     };
-    led.leadership.reconcile(&framework, &[unknown], Reply::channel().0);
+    led.leadership
+        .framework_handler()
+        .reconcile(&framework, &[unknown], Reply::channel().0);
     // One ends before the answer for it is due.
     let acknowledgement = AcknowledgeStatus {
         framework_id: framework.clone(),
@@ -404,7 +420,7 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
         }
         let notified = tokio::time::timeout(Duration::from_secs(10), room.notified()).await;
         notified.expect("the framework has read everything, and nobody was told");
-        led.leadership.stream_has_room(&framework, id);
+        led.leadership.framework_handler().stream_has_room(&framework, id);
     }
     let about = |name: &str| told.iter().filter(|event| event.contains(name)).count();
     for number in 0..TASKS {

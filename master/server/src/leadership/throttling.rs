@@ -88,7 +88,7 @@ impl Leadership {
             Admission::Now => return Some(call),
             Admission::Rejected(error) => {
                 if self.is_current_stream(&framework_id, call.stream_id.as_deref()) {
-                    self.send_event(&framework_id, &error_event(&error));
+                    self.events().send_event(&framework_id, &error_event(&error));
                 }
                 call.reply.send(HttpResponse::text(429, error));
             }
@@ -105,7 +105,7 @@ impl Leadership {
         let queue = self.throttle.queue_of(self.principal_of(&framework_id).as_deref());
         match queue.filter(|queue| !self.throttle.is_empty(*queue)) {
             Some(queue) => self.wait_in(queue, Throttled::Exit(framework_id, *exited), 0),
-            None => self.driver_exited(&framework_id, exited),
+            None => self.framework_handler().driver_exited(&framework_id, exited),
         }
     }
 
@@ -131,7 +131,7 @@ impl Leadership {
                 self.throttle.count_processed(principal.as_deref());
                 self.admitted_call(*call);
             }
-            Throttled::Exit(framework_id, exited) => self.driver_exited(&framework_id, &exited),
+            Throttled::Exit(framework_id, exited) => self.framework_handler().driver_exited(&framework_id, &exited),
         }
     }
 
@@ -152,5 +152,18 @@ impl Leadership {
 
     fn principal_of(&self, framework_id: &FrameworkId) -> Option<String> {
         self.registry.framework(framework_id)?.info.principal.clone()
+    }
+
+    /// The outbound connection to `exited.address` broke: every driver behind it is disconnected.
+    pub(super) fn driver_connection_exited(&mut self, exited: &Exited) {
+        let gone: Vec<FrameworkId> = self
+            .frameworks
+            .subscribers()
+            .filter(|(_, subscriber)| subscriber.has_exited(exited))
+            .map(|(id, _)| id.clone())
+            .collect();
+        for framework_id in gone {
+            self.exit_in_turn(framework_id, exited);
+        }
     }
 }

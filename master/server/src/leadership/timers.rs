@@ -21,6 +21,8 @@ pub(crate) enum Timer {
     PruneAgents,
     /// Send HEARTBEAT on the stream, if it is still this one.
     Heartbeat(FrameworkId, Uuid),
+    /// A framework has lost its stream because it did not read.
+    Disconnected(FrameworkId),
     /// A disconnected framework's failover timeout, if it still ends at that moment.
     FailoverTimeout(FrameworkId, Instant),
     /// Ping the agent and count a missing answer; the number names the registration that started the pings.
@@ -57,7 +59,9 @@ pub(crate) enum Owner {
 impl Timer {
     fn owner(&self) -> Option<Owner> {
         match self {
-            Timer::FailoverTimeout(framework_id, _) => Some(Owner::Framework(framework_id.clone())),
+            Timer::Disconnected(framework_id) | Timer::FailoverTimeout(framework_id, _) => {
+                Some(Owner::Framework(framework_id.clone()))
+            }
             Timer::ReregisterTimeout(agent_id, _) => Some(Owner::Agent(agent_id.clone())),
             _ => None,
         }

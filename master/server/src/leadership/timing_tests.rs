@@ -26,7 +26,7 @@ impl Scenario {
 
     /// Launches a task on everything that is offered.
     fn accept(&mut self, task_id: &str, cpus: f64) {
-        self.led.leadership.allocate(None, Instant::now());
+        self.led.leadership.offering().allocate(None, Instant::now());
         let launch = Operation {
             r#type: Some(operation::Type::Launch.into()),
             launch: Some(operation::Launch {
@@ -104,7 +104,7 @@ async fn the_resources_of_a_launch_in_flight_are_not_offered_again_when_its_agen
     let offered = |it: &mut Scenario| -> i64 {
         let leadership = &mut it.led.leadership;
         leadership.end_turn();
-        leadership.allocate(None, Instant::now());
+        leadership.offering().allocate(None, Instant::now());
         leadership
             .offers
             .iter()
@@ -112,7 +112,7 @@ async fn the_resources_of_a_launch_in_flight_are_not_offered_again_when_its_agen
             .sum()
     };
     it.accept("t", 3.0);
-    it.led.leadership.agent_total_changed(&it.agent_id);
+    it.led.leadership.agent_handler().agent_total_changed(&it.agent_id);
     assert_eq!(offered(&mut it), 0);
     it.settle();
     assert_eq!(offered(&mut it), 1_000);
@@ -177,7 +177,7 @@ async fn an_operation_that_a_removed_framework_has_not_acknowledged_does_not_blo
 #[tokio::test]
 async fn marking_a_disconnected_agent_unreachable_is_retried_when_the_log_rejects_it() {
     let mut it = Scenario::start(true).await;
-    it.led.leadership.disconnect_agent(&it.agent_id);
+    it.led.leadership.agent_handler().disconnect_agent(&it.agent_id);
     it.now = Instant::now() + it.led.leadership.context.config.agent_reregister_timeout;
     it.round().await;
     it.reject();

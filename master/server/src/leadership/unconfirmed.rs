@@ -6,6 +6,9 @@
 //!
 //! An Apache Mesos agent drops its executors' messages while it reregisters, so it is first asked about a launch without that.
 
+mod state;
+pub(crate) mod stuck;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +24,12 @@ use proto::v1::task_status::Reason;
 use proto::v1::{OperationState, OperationStatus, TaskState, TaskStatus};
 use tokio::time::Instant;
 
-use super::Leadership;
+pub(super) use self::state::{CONFIRMATION_TIMEOUT, Request, Unconfirmed};
+use self::state::{Overdue, Subject, TaskRun, Watch};
+use super::handlers::UnconfirmedHandler;
 use super::offers::LONG_LINE;
 use super::operations::uuid;
-use super::proposals::Pending;
-use super::state::deliveries::Delivery;
-use super::state::unconfirmed::{CONFIRMATION_TIMEOUT, Overdue, Request, Subject, TaskRun, Watch};
+use super::state::deliveries::{Deliveries, Delivery};
 use super::timers::Timer;
 use crate::metrics::Event;
 
@@ -59,7 +62,33 @@ fn kill_of(task: &Task) -> SendKill {
     }
 }
 
-impl Leadership {
+/// Whether this leader delays the request, which the agent then cannot have missed.
+pub(super) fn is_held(deliveries: &Deliveries, subject: &Subject, now: Instant) -> bool {
+    match subject {
+        Subject::Launch(task) => deliveries.is_launch_held(&task.agent_id, &task.framework_id, &task.id),
+        Subject::Kill(_) => false,
+        Subject::Operation(operation) => match deliveries.get(operation) {
+            Some(Delivery::Unsent) => true,
+            Some(Delivery::Fenced { until }) => now < until,
+            Some(Delivery::Sent { .. }) | None => false,
+        },
+    }
+}
+
+/// The reason why a connected agent does not have a task.
+pub(super) fn launch_failure(context: &crate::actor::Context, task: &Task) -> String {
+    let keys = &context.config.secrets_keys;
+    let problem = task.launch.as_ref().and_then(|launch| {
+        let executor = || keys.open(&task.framework_id, &launch.group.as_ref()?.executor).err();
+        keys.open(&task.framework_id, &launch.task).err().or_else(executor)
+    });
+    match problem {
+        Some(problem) => format!("The launch cannot be sent to the agent: {problem}"),
+        None => "The agent ignored the launch".to_owned(),
+    }
+}
+
+impl UnconfirmedHandler<'_> {
     pub(super) fn expect_launches(&mut self, tasks: &[Arc<Task>]) {
         for task in tasks {
             self.unconfirmed
@@ -112,7 +141,7 @@ impl Leadership {
             let Some((since, agent_id, request)) = self.unconfirmed.pop_expired(now) else {
                 return;
             };
-            if request.subject(&self.registry, &agent_id).is_some() {
+            if request.subject(self.registry, &agent_id).is_some() {
                 self.watch(&agent_id, now).requests.entry(request).or_insert(Overdue {
                     since,
                     due: now,
@@ -131,12 +160,12 @@ impl Leadership {
         };
         watch
             .requests
-            .retain(|request, _| request.subject(&self.registry, agent_id).is_some());
+            .retain(|request, _| request.subject(self.registry, agent_id).is_some());
         // An agent that was removed and returns is expected to confirm everything from scratch.
         if !self.agents.contains(agent_id) || (watch.requests.is_empty() && !watch.needs_report) {
             return;
         }
-        match self.connected_at(agent_id) {
+        match self.messenger().connected_at(agent_id) {
             // It reregisters by itself, or is marked unreachable.
             None => (watch.asked_at, watch.ignored) = (None, 0),
             // The confirmations may be in the backlog, and reports would make that longer.
@@ -158,7 +187,7 @@ impl Leadership {
             if CONFIRMATION_TIMEOUT * watch.ignored >= self.context.config.agent_reregister_timeout {
                 let why = "agent neither confirms requests nor reregisters";
                 // If the rate limit delays that, the next check tries again.
-                self.mark_unreachable(agent_id, why, now).ok();
+                self.removals().mark_unreachable(agent_id, why, now).ok();
             }
         } else {
             let mut needs_report = watch.needs_report;
@@ -174,23 +203,23 @@ impl Leadership {
                 overdue.awaits_report = true;
             }
         }
-        if let Some(pid) = self.connected_at(agent_id) {
+        if let Some(pid) = self.messenger().connected_at(agent_id) {
             // Compared with the time of a pong, which timers do not supply.
             watch.asked_at = Some(Instant::now());
-            self.nudge(pid);
+            self.messenger().nudge(pid);
         }
     }
 
     /// Acts on a request that is due. Returns whether that takes a report.
     fn attempt(&self, agent_id: &AgentId, request: &Request, overdue: &mut Overdue, now: Instant) -> bool {
-        let subject = request.subject(&self.registry, agent_id);
-        if subject.as_ref().is_some_and(|it| self.is_held(it, now)) {
+        let subject = request.subject(self.registry, agent_id);
+        if subject.as_ref().is_some_and(|it| is_held(self.deliveries, it, now)) {
             return false;
         }
         overdue.attempts = overdue.attempts.saturating_add(1);
         let task = match subject {
             Some(Subject::Kill(task)) => task,
-            Some(Subject::Launch(task)) if overdue.attempts == 1 && self.is_apache(agent_id) => {
+            Some(Subject::Launch(task)) if overdue.attempts == 1 && self.messenger().is_apache(agent_id) => {
                 self.ask_about(&task);
                 (overdue.due, overdue.is_probed) = (now + BACKOFF_MAX, true);
                 return false;
@@ -205,23 +234,10 @@ impl Leadership {
         // A kill is idempotent and does not restart the grace period, so one that was lost need not wait for its end.
         if task.state != TaskState::TaskKilling {
             self.context.metrics.event(Event::KillRedelivered);
-            self.send_kill(&kill_of(&task));
+            self.messenger().send_kill(&kill_of(&task));
         }
         overdue.due = now.max(overdue.since + grace_period(&task) + CONFIRMATION_TIMEOUT);
         false
-    }
-
-    /// Whether this leader delays the request, which the agent then cannot have missed.
-    pub(super) fn is_held(&self, subject: &Subject, now: Instant) -> bool {
-        match subject {
-            Subject::Launch(task) => self.is_launch_held(&task.agent_id, &task.framework_id, &task.id),
-            Subject::Kill(_) => false,
-            Subject::Operation(operation) => match self.deliveries.get(operation) {
-                Some(Delivery::Unsent) => true,
-                Some(Delivery::Fenced { until }) => now < until,
-                Some(Delivery::Sent { .. }) | None => false,
-            },
-        }
     }
 
     /// A registered Apache Mesos agent accepts another answer to its reregistration, and denies the task if it lacks it.
@@ -238,21 +254,9 @@ impl Leadership {
                 framework: (self.registry.framework(&task.framework_id)).map(|it| it.info.message().as_ref().clone()),
                 launched_at: Vec::new(),
             }],
-            connection: self.connection(),
+            connection: self.messenger().connection(),
         };
-        self.send_to_agent(&task.agent_id, &question);
-    }
-
-    /// Whether the report that the agent owes was requested at that moment or later.
-    pub(super) fn was_asked_since(&self, agent_id: &AgentId, moment: Instant) -> bool {
-        let watch = self.unconfirmed.get(agent_id).filter(|watch| watch.asked_at.is_some());
-        watch.is_some_and(|watch| watch.first_asked_at >= Some(moment))
-    }
-
-    /// Whether the end of a request on this agent may be in flight in the log.
-    pub(super) fn is_abandoning(&self, agent_id: &AgentId) -> bool {
-        let watch = self.unconfirmed.get(agent_id);
-        watch.is_some_and(|watch| watch.requests.values().any(|it| it.misses >= MISSES_TO_ABANDON))
+        self.messenger().send_to_agent(&task.agent_id, &question);
     }
 
     /// Draws the conclusions from a committed report, and takes out of `decision` what is not to be sent again.
@@ -262,13 +266,13 @@ impl Leadership {
         };
         (watch.asked_at, watch.ignored, watch.needs_report) = (None, 0, false);
         watch.requests.retain(|request, _| {
-            !matches!(request.subject(&self.registry, agent_id), Some(Subject::Operation(it)) if self.registry.is_for_provider(&it))
+            !matches!(request.subject(self.registry, agent_id), Some(Subject::Operation(it)) if self.registry.is_for_provider(&it))
         });
         let (missing, mut abandoned) = (missing_tasks(decision), Vec::new());
         for (request, overdue) in &mut watch.requests {
             let is_conclusive = std::mem::take(&mut overdue.awaits_report);
-            let subject = request.subject(&self.registry, agent_id);
-            let Some(subject) = subject.filter(|it| is_conclusive && !self.is_held(it, now)) else {
+            let subject = request.subject(self.registry, agent_id);
+            let Some(subject) = subject.filter(|it| is_conclusive && !is_held(self.deliveries, it, now)) else {
                 continue;
             };
             if let Subject::Launch(task) | Subject::Kill(task) = &subject
@@ -286,7 +290,7 @@ impl Leadership {
             }
         }
         // The agent's denial ends the task, and makes our agents reject any late copy of its launch.
-        decision.reconcile_instead_of_resending(&self.registry, |task| {
+        decision.reconcile_instead_of_resending(self.registry, |task| {
             let overdue = watch.requests.get(&Request::Launch(TaskRun::of(task)));
             overdue.is_some_and(|overdue| overdue.misses >= MISSES_TO_RECONCILE)
         });
@@ -319,7 +323,7 @@ impl Leadership {
                 task_id: task.id.clone(),
                 kill_policy: None,
             };
-            self.propose(kill, Pending::Nobody);
+            self.proposer().propose_unattended(kill);
         }
         let is_unused = |executor_id: &&_| {
             let executor = self.registry.executor(agent_id, framework_id, executor_id);
@@ -330,7 +334,7 @@ impl Leadership {
         };
         let executor = task.executor_id.as_ref().filter(is_unused);
         let (state, message) = match task.launch {
-            Some(_) => (TaskState::TaskDropped, self.launch_failure(task)),
+            Some(_) => (TaskState::TaskDropped, launch_failure(self.context, task)),
             None => (
                 TaskState::TaskGone,
                 "The agent no longer has the task and does not respond to its kill".to_owned(),
@@ -344,7 +348,7 @@ impl Leadership {
             reason: Reason::Reconciliation,
             message,
         };
-        self.propose(command, Pending::Nobody);
+        self.proposer().propose_unattended(command);
     }
 
     /// Reports in the agent's place what its reservations and volumes show.
@@ -371,20 +375,7 @@ impl Leadership {
             agent_id: operation.agent_id.clone(),
             update: Encoded::new(&update),
         };
-        self.propose(command, Pending::Nobody);
-    }
-
-    /// The reason why a connected agent does not have a task.
-    pub(super) fn launch_failure(&self, task: &Task) -> String {
-        let keys = &self.context.config.secrets_keys;
-        let problem = task.launch.as_ref().and_then(|launch| {
-            let executor = || keys.open(&task.framework_id, &launch.group.as_ref()?.executor).err();
-            keys.open(&task.framework_id, &launch.task).err().or_else(executor)
-        });
-        match problem {
-            Some(problem) => format!("The launch cannot be sent to the agent: {problem}"),
-            None => "The agent ignored the launch".to_owned(),
-        }
+        self.proposer().propose_unattended(command);
     }
 
     /// Adds the cause to an agent's denial of a task whose launch it has missed; the agent does not know it.
@@ -396,7 +387,7 @@ impl Leadership {
             && let Some(overdue) = watch.requests.get(&Request::Launch(TaskRun::of(task)))
             && (overdue.misses > 0 || overdue.is_probed)
         {
-            status.message = Some(format!("{} ({})", self.launch_failure(task), status.message()));
+            status.message = Some(format!("{} ({})", launch_failure(self.context, task), status.message()));
         }
     }
 
@@ -425,7 +416,7 @@ impl Leadership {
                 self.require_report(&agent_id);
                 let ended = (self.registry).completed_task(framework_id, &(&update.status.task_id).into());
                 if let Some(task) = ended.filter(|task| task.agent_id == agent_id && task.kill.is_some()) {
-                    self.send_kill(&kill_of(task));
+                    self.messenger().send_kill(&kill_of(task));
                 }
             }
         }

@@ -97,7 +97,8 @@ impl AgentProbes {
         }
         // Authenticated agents up to 0.4.0 respond only to the leader's token. A full mailbox drops the round.
         let sending = actor::ask(context, move |leadership| {
-            pids.iter().for_each(|pid| send(pid, leadership.token_of(pid)));
+            pids.iter()
+                .for_each(|pid| send(pid, leadership.messenger().token_of(pid)));
         });
         sending.now_or_never();
     }

@@ -43,7 +43,7 @@ impl Leadership {
     pub(super) fn return_offers(&mut self, framework_id: &FrameworkId, offer_ids: &[OfferId]) {
         for offer_id in offer_ids {
             if let Some(offer) = self.offers.remove_own(framework_id, offer_id, Fate::Rescinded) {
-                self.take_back(&offer, None);
+                self.offering().take_back(&offer, None);
             }
         }
     }
@@ -144,7 +144,7 @@ impl Leadership {
         reason: Reason,
         message: &str,
     ) {
-        let timestamp = self.wall_seconds();
+        let timestamp = self.context.wall_seconds();
         let status = TaskStatus {
             task_id: task.task_id.clone(),
             state: state as i32,
@@ -162,7 +162,7 @@ impl Leadership {
             uuid: None,
             latest_state: None,
         };
-        self.count_status(framework_id, state);
-        self.forward_status(framework_id, update);
+        self.events().count_status(framework_id, state);
+        self.events().forward_status(framework_id, update);
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{Pool, launched_by};
 use crate::leadership::Leadership;
+use crate::leadership::offers::roles_of;
 use crate::leadership::proposals::Pending;
 use crate::leadership::reply::Reply;
 use crate::leadership::state::offers::Offer;
@@ -125,7 +126,7 @@ impl Leadership {
         let (agent_id, role, expiry) = match source {
             _ if accept.operations.iter().all(is_empty) => return None,
             Some(OfferSource { agent_id, role }) => {
-                let role = role.or_else(|| self.roles_of(framework_id).pop())?;
+                let role = role.or_else(|| roles_of(&self.registry, framework_id).pop())?;
                 (AgentId::from(&agent_id), role, Instant::now() + VOIDED_OFFER_LIFETIME)
             }
             // The expiry is inherited, so that frameworks cannot displace each other for ever.
@@ -141,7 +142,7 @@ impl Leadership {
         }
         for id in in_the_way {
             if let Some(offer) = self.offers.get(&id).cloned() {
-                self.rescind(&id);
+                self.offering().rescind(&id);
                 self.displaced_offers.0.insert(id, (offer, expiry));
             }
         }

@@ -23,7 +23,7 @@ async fn an_agent_that_stood_still_until_it_was_given_up_is_told_at_once_and_whe
     let id = admitted(&mut log, &agent, agent_facts(0));
     let master = master().await;
     let mut led = Led::new(master.context(), log);
-    led.leadership.agent_connected(&id, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&id, &agent.pid);
     led.leadership.run_timers(Instant::now());
     assert!(agent.ping().await);
     let unreachable = MarkAgentUnreachable {
@@ -46,8 +46,8 @@ async fn an_agent_admitted_twice_is_one_agent_once_it_is_back() {
     let phantom = admitted(&mut log, &agent, agent_facts(1));
     let master = master().await;
     let mut led = Led::new(master.context(), log);
-    led.leadership.agent_connected(&phantom, &agent.pid);
-    led.leadership.agent_connected(&own, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&phantom, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&own, &agent.pid);
     let is_connected = |led: &Led, id: &AgentId| led.leadership.agents.is_connected(id);
     assert!(is_connected(&led, &own) && !is_connected(&led, &phantom));
     let unreachable = MarkAgentUnreachable {
@@ -77,8 +77,8 @@ async fn an_agent_that_repeats_its_registration_is_answered_and_stays_offered() 
     led.leadership.allocator.activate_framework(&framework);
     led.leadership.message(&reregistration(&id, &agent.pid));
     led.confirm(1);
-    led.leadership.recount_agents();
-    led.leadership.allocate(None, Instant::now());
+    led.leadership.agent_handler().recount_agents();
+    led.leadership.offering().allocate(None, Instant::now());
     led.leadership.run_timers(Instant::now());
     let offered = led.leadership.offers.of_agent(&id);
     assert_eq!(offered.len(), 1);
@@ -86,7 +86,7 @@ async fn an_agent_that_repeats_its_registration_is_answered_and_stays_offered() 
     for number in 2..4 {
         led.leadership.message(&reregistration(&id, &agent.pid));
         led.confirm(number);
-        led.leadership.recount_agents();
+        led.leadership.agent_handler().recount_agents();
         led.leadership.run_timers(Instant::now());
     }
     assert_eq!(led.leadership.offers.of_agent(&id), offered);
@@ -187,7 +187,7 @@ async fn a_new_agent_is_not_taken_for_the_one_whose_return_was_being_confirmed_w
 
     // Its first process may repeat itself.
     let mut led = Led::new(master.context(), led.log);
-    led.leadership.agent_connected(&id, &agent.pid);
+    led.leadership.agent_handler().agent_connected(&id, &agent.pid);
     led.leadership.message(&successor(7));
     assert_eq!(led.leadership.proposals.len(), 0);
     assert_eq!(agent.next().await.name, "mesos.internal.SlaveRegisteredMessage");
@@ -221,7 +221,7 @@ async fn an_agent_that_leaves_before_it_is_back_is_removed_and_nobody_else_can_s
 
 /// The agent registers, and its connection breaks.
 async fn connect_and_break(led: &mut Led, id: &AgentId, agent: &mut Listening) {
-    led.leadership.agent_connected(id, &agent.pid);
+    led.leadership.agent_handler().agent_connected(id, &agent.pid);
     let address = agent.pid.address;
     // The link stands; its generation is that of the agent's connection.
     let generation = led.leadership.context.links.link(address);
@@ -306,7 +306,9 @@ async fn a_task_that_was_lost_with_a_connection_is_gone_only_once_its_agent_is_b
             task_id: "t".into(),
             agent_id: Some(scenario.agent_id.to_proto()),
         };
-        (scenario.led.leadership).reconcile(&scenario.framework_id, &[task], Reply::to_nobody());
+        (scenario.led.leadership)
+            .framework_handler()
+            .reconcile(&scenario.framework_id, &[task], Reply::to_nobody());
         scenario.events()
     };
     assert!(reconciled(&mut scenario).contains("TASK_LOST"));

@@ -60,8 +60,8 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
     let context = master.context();
 
     let mut first = leadership(context, 1, &registry);
-    first.agent_connected(&ids[0], &absent.pid);
-    first.agent_connected(&ids[1], &back.pid);
+    first.agent_handler().agent_connected(&ids[0], &absent.pid);
+    first.agent_handler().agent_connected(&ids[1], &back.pid);
     first.run_timers(Instant::now());
     assert!(
         absent.ping().await && back.ping().await,
@@ -72,7 +72,7 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
     // It returns. One agent comes back by itself.
     let mut second = leadership(context, 3, &registry);
     let started = second.tenure.started();
-    second.agent_connected(&ids[1], &back.pid);
+    second.agent_handler().agent_connected(&ids[1], &back.pid);
     second.run_timers(started + FIRST_NUDGE - Duration::from_millis(1));
     second.run_timers(started + FIRST_NUDGE);
     assert!(!absent.ping().await, "it is told that this leadership does not know it");
@@ -83,7 +83,7 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
     assert!(!absent.ping().await);
     second.message(&status_update(&ids[0], &absent.pid));
     assert!(!absent.ping().await);
-    second.agent_connected(&ids[0], &absent.pid);
+    second.agent_handler().agent_connected(&ids[0], &absent.pid);
     second.run_timers(Instant::now());
     assert!(absent.ping().await, "it is back");
     second.run_timers(started + FIRST_NUDGE + 2 * ROUND_PAUSE);
@@ -91,7 +91,7 @@ async fn agents_that_did_not_see_leadership_leave_and_return_are_asked_to_come_b
     // Messages to one agent arrive in order: a late question would come before this.
     for agent in [&mut absent, &mut back] {
         let last = leadership(context, 5, &registry);
-        last.nudge(&agent.pid);
+        last.messenger().nudge(&agent.pid);
         assert!(!agent.ping().await);
         assert!(agent.received.try_recv().is_err(), "nothing else was sent");
     }

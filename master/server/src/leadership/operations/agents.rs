@@ -19,9 +19,10 @@ use proto::v1::{OperationStatus, ResourceProviderId, offer};
 use super::uuid;
 use crate::leadership::Leadership;
 use crate::leadership::accept::allocate_to;
+use crate::leadership::offers::roles_of;
 use crate::leadership::proposals::Pending;
 use crate::leadership::state::deliveries::Delivery;
-use crate::leadership::state::unconfirmed::Request;
+use crate::leadership::unconfirmed::Request;
 
 impl Leadership {
     /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it
@@ -32,7 +33,7 @@ impl Leadership {
         let info = operation.info.decode().unwrap_or_default();
         if let Err(problem) = self.check_provider(&operation.agent_id, &info) {
             self.drop_provider_operation(operation, &problem);
-        } else if operation.provider().is_none() && self.is_apache(&operation.agent_id) {
+        } else if operation.provider().is_none() && self.messenger().is_apache(&operation.agent_id) {
             self.deliveries.set(operation, Delivery::Unsent);
             self.deliver_operations(&operation.agent_id);
         } else if operation.provider().is_some() || self.agents.awaits_operation(&operation.agent_id, operation.number)
@@ -47,7 +48,7 @@ impl Leadership {
         let Some((agent, pid)) = self
             .registry
             .agent(&operation.agent_id)
-            .zip(self.connected_at(&operation.agent_id))
+            .zip(self.messenger().connected_at(&operation.agent_id))
         else {
             return;
         };
@@ -55,7 +56,7 @@ impl Leadership {
             return;
         };
         if let Some(framework_id) = &operation.framework_id {
-            complete_roles(&mut operation_info, &self.roles_of(framework_id));
+            complete_roles(&mut operation_info, &roles_of(&self.registry, framework_id));
         }
         let provider = operation.provider();
         let version = match provider.as_ref().map(|id| self.registry.provider(&agent.id, id)) {
@@ -72,7 +73,7 @@ impl Leadership {
                 uuid: uuid(&version),
             },
         };
-        self.send_to_pid(pid, &message);
+        self.messenger().send_to_pid(pid, &message);
         if let Some(link) = self.agents.link(&agent.id).filter(|_| !agent.deduplicates_launches) {
             self.deliveries.set(operation, Delivery::Sent { link });
         }
@@ -80,7 +81,11 @@ impl Leadership {
 
     /// CheckpointResourcesMessage with the whole list, likewise only on the link of the registration.
     pub(in crate::leadership) fn send_checkpointed_resources(&self, agent_id: &AgentId) {
-        let Some((agent, pid)) = self.registry.agent(agent_id).zip(self.connected_at(agent_id)) else {
+        let Some((agent, pid)) = self
+            .registry
+            .agent(agent_id)
+            .zip(self.messenger().connected_at(agent_id))
+        else {
             return;
         };
         let checkpointed = agent.total.checkpointed();
@@ -93,7 +98,8 @@ impl Leadership {
         } else {
             checkpointed.to_proto_pre_refinement()
         };
-        self.send_to_pid(pid, &CheckpointResourcesMessage { resources });
+        self.messenger()
+            .send_to_pid(pid, &CheckpointResourcesMessage { resources });
     }
 
     /// An agent is back: it gets the operations it has missed, or the whole list if it does not understand operations.
@@ -111,7 +117,7 @@ impl Leadership {
         if !agent.has_capability(Capability::ResourceProvider) {
             self.send_checkpointed_resources(agent_id);
         }
-        if self.is_apache(agent_id) {
+        if self.messenger().is_apache(agent_id) {
             return self.deliver_operations(agent_id);
         }
         for operation in operations {
@@ -168,7 +174,7 @@ impl Leadership {
             operation_uuid: uuid(operation),
             resource_provider_id: provider,
         };
-        self.send_to_agent(agent_id, &message);
+        self.messenger().send_to_agent(agent_id, &message);
     }
 
     /// UpdateOperationStatusMessage.
@@ -177,7 +183,7 @@ impl Leadership {
             return;
         };
         if !self.agents.contains(&agent_id) {
-            self.stray_message(&agent_id, from);
+            self.messenger().stray_message(&agent_id, from);
             return;
         }
         if !self.is_from_agent(&agent_id, from) {

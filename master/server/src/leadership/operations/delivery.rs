@@ -4,7 +4,7 @@
 use master_core::Registry;
 use master_core::decide::Reregistration;
 use master_core::effect::SendTasks;
-use master_core::ids::{AgentId, FrameworkId, TaskId};
+use master_core::ids::{AgentId, FrameworkId};
 use master_core::registry::{Operation, Task};
 use planted::Defect;
 use tokio::time::Instant;
@@ -19,13 +19,6 @@ fn pending<'a>(registry: &'a Registry, agent_id: &'a AgentId) -> impl Iterator<I
 }
 
 impl Leadership {
-    /// Whether the agent may be one of Apache Mesos.
-    pub(in crate::leadership) fn is_apache(&self, agent_id: &AgentId) -> bool {
-        self.registry
-            .agent(agent_id)
-            .is_some_and(|it| !it.deduplicates_launches)
-    }
-
     /// Decides which of the operations that a committed report lacks can be sent.
     pub(in crate::leadership) fn fence_operations(
         &mut self,
@@ -39,7 +32,8 @@ impl Leadership {
             if missing.binary_search_by_key(&operation.number, |it| it.number).is_err() {
                 self.deliveries.set(operation, Delivery::Sent { link });
             } else if let Some(until) = self.deliveries.missing(operation, link, now)
-                && (self.was_asked_since(agent_id, until) || planted::is_injected(Defect::UnfencedOperation))
+                && (self.unconfirmed.was_asked_since(agent_id, until)
+                    || planted::is_injected(Defect::UnfencedOperation))
             {
                 self.deliveries.set(operation, Delivery::Unsent);
             }
@@ -47,16 +41,18 @@ impl Leadership {
         // The agent would deny a task whose launch is still to be sent.
         for asked in &mut decision.reconcile {
             let framework_id = FrameworkId::from(&asked.framework_id);
-            asked
-                .statuses
-                .retain(|it| !self.is_launch_held(agent_id, &framework_id, &(&it.task_id).into()));
+            asked.statuses.retain(|it| {
+                !self
+                    .deliveries
+                    .is_launch_held(agent_id, &framework_id, &(&it.task_id).into())
+            });
         }
         decision.reconcile.retain(|asked| !asked.statuses.is_empty());
     }
 
     /// Sends what no fenced operation precedes.
     pub(in crate::leadership) fn deliver_operations(&mut self, agent_id: &AgentId) {
-        if self.connected_at(agent_id).is_none() || !self.agents.awaits_operation(agent_id, u64::MAX) {
+        if self.messenger().connected_at(agent_id).is_none() || !self.agents.awaits_operation(agent_id, u64::MAX) {
             return;
         }
         let registry = self.registry.clone();
@@ -68,7 +64,7 @@ impl Leadership {
             }
         }
         for launch in self.deliveries.release_launches(agent_id, &registry) {
-            self.send_tasks(&launch);
+            self.messenger().send_tasks(&launch);
         }
     }
 
@@ -107,17 +103,7 @@ impl Leadership {
         let is_blocked = !held.is_empty() || pending(&self.registry, agent_id).any(is_behind);
         match is_blocked && launch.tasks.iter().any(|task| must_wait(task)) {
             true => self.deliveries.hold(launch.clone()),
-            false => self.send_tasks(launch),
+            false => self.messenger().send_tasks(launch),
         }
-    }
-
-    pub(in crate::leadership) fn is_launch_held(
-        &self,
-        agent_id: &AgentId,
-        framework_id: &FrameworkId,
-        task_id: &TaskId,
-    ) -> bool {
-        let mut held = self.deliveries.held_launches(agent_id).iter().flat_map(|it| &it.tasks);
-        held.any(|task| task.framework_id == *framework_id && task.id == *task_id)
     }
 }

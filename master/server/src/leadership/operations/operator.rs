@@ -164,7 +164,7 @@ impl Leadership {
             }
             let helps = without(&wanted, &offered) != wanted;
             if helps {
-                self.rescind_refused(&offer_id, Some(REFUSE_MICROS));
+                self.offering().rescind_refused(&offer_id, Some(REFUSE_MICROS));
             }
         }
     }
@@ -184,7 +184,7 @@ impl Leadership {
                 .convert_available(&operation.agent_id, consumed, converted);
         if !is_done {
             // The agent was counted anew, or came back, while the command was on its way.
-            self.agent_total_changed(&operation.agent_id);
+            self.agent_handler().agent_total_changed(&operation.agent_id);
         }
     }
 

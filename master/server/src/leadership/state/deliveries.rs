@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use master_core::Registry;
 use master_core::effect::SendTasks;
-use master_core::ids::AgentId;
+use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::registry::Operation;
 use tokio::time::Instant;
 
@@ -81,6 +81,11 @@ impl Deliveries {
 
     pub(crate) fn held_launches(&self, agent_id: &AgentId) -> &[SendTasks] {
         self.by_agent.get(agent_id).map_or(&[], |it| &it.launches)
+    }
+
+    pub(crate) fn is_launch_held(&self, agent_id: &AgentId, framework_id: &FrameworkId, task_id: &TaskId) -> bool {
+        let mut held = self.held_launches(agent_id).iter().flat_map(|it| &it.tasks);
+        held.any(|task| task.framework_id == *framework_id && task.id == *task_id)
     }
 
     pub(crate) fn hold(&mut self, launch: SendTasks) {

@@ -16,4 +16,3 @@ pub(super) mod roll_call;
 pub(super) mod senders;
 pub(super) mod tenure;
 pub(super) mod throttle;
-pub(super) mod unconfirmed;

@@ -31,6 +31,10 @@ struct Waiting {
 /// The table of proposals under way.
 #[derive(Debug)]
 pub(crate) struct Proposals {
+    /// The commands that were proposed, for tests to commit.
+    #[cfg(test)]
+    pub(crate) proposed: Vec<(u64, master_core::machine::CommandKind)>,
+
     term: u64,
     next: u64,
     waiting: BTreeMap<ProposalId, Waiting>,
@@ -49,6 +53,8 @@ pub(crate) struct Proposals {
 impl Proposals {
     pub(crate) fn new(term: u64) -> Proposals {
         Proposals {
+            #[cfg(test)]
+            proposed: Vec::new(),
             term,
             next: 0,
             waiting: BTreeMap::new(),

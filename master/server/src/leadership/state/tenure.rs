@@ -28,6 +28,11 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
+    /// The allocator's clock.
+    pub(crate) fn age_micros(&self) -> u64 {
+        crate::leadership::micros(self.started().elapsed())
+    }
+
     /// Begins now, which is `elected_at` in microseconds of the wall clock.
     pub(crate) fn begin(term: u64, master_id: String, address: SocketAddrV4, elected_at: u64) -> Tenure {
         let now = Instant::now();

@@ -31,8 +31,8 @@ async fn a_slow_launch_causes_one_question_that_rescinds_no_offer() {
     for deduplicates in [true, false] {
         let mut it = Scenario::start(deduplicates).await;
         it.launch("slow");
-        it.led.leadership.agent_total_changed(&it.agent_id);
-        it.led.leadership.recount_agents();
+        it.led.leadership.agent_handler().agent_total_changed(&it.agent_id);
+        it.led.leadership.agent_handler().recount_agents();
         assert_eq!(it.received().await, ["RunTask"]);
         match deduplicates {
             true => assert_eq!(it.round_with(&["slow"]).await, NOTHING),
@@ -254,7 +254,7 @@ async fn messages_to_executors_wait_for_the_end_of_a_reregistration() {
         if is_failover {
             it.fail_over();
         } else {
-            it.led.leadership.require_report(&it.agent_id);
+            it.led.leadership.confirmations().require_report(&it.agent_id);
             assert_eq!(it.round().await, [REQUEST_FOR_REPORT]);
         }
         let (agent_id, executor_id) = (it.agent_id.to_proto(), "e".into());
@@ -355,6 +355,7 @@ async fn a_task_that_was_declared_gone_because_of_an_outdated_report_is_killed()
     let (outdated, current) = (it.report_of(&[]), it.report_of(&["t"]));
     it.led
         .leadership
+        .removals()
         .mark_unreachable(&it.agent_id, "test", it.now)
         .unwrap();
     it.settle();

@@ -112,33 +112,33 @@ impl Request {
 
 /// The progress of a request whose time is up.
 #[derive(Debug)]
-pub(crate) struct Overdue {
+pub(super) struct Overdue {
     /// When this leadership first sent it.
-    pub(crate) since: Instant,
+    pub(super) since: Instant,
     /// When to act on it next.
-    pub(crate) due: Instant,
+    pub(super) due: Instant,
     /// Times that it was acted on.
-    pub(crate) attempts: u32,
+    pub(super) attempts: u32,
     /// The agent was asked to reregister after it got the request, so its next report is conclusive.
-    pub(crate) awaits_report: bool,
+    pub(super) awaits_report: bool,
     /// The agent was asked about this launch, and would have denied it unless it is merely slow.
-    pub(crate) is_probed: bool,
+    pub(super) is_probed: bool,
     /// Conclusive reports in a row that did not account for it.
-    pub(crate) misses: u32,
+    pub(super) misses: u32,
 }
 
 /// An agent that has overdue requests, or whose state the registry may lack.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
-    pub(crate) requests: BTreeMap<Request, Overdue>,
+pub(super) struct Watch {
+    pub(super) requests: BTreeMap<Request, Overdue>,
     /// Something that the agent said, and will not repeat, is not in the registry.
-    pub(crate) needs_report: bool,
+    pub(super) needs_report: bool,
     /// When the agent was last asked to reregister, until it does.
-    pub(crate) asked_at: Option<Instant>,
+    pub(super) asked_at: Option<Instant>,
     /// When the latest series of such requests began.
-    pub(crate) first_asked_at: Option<Instant>,
+    pub(super) first_asked_at: Option<Instant>,
     /// Such requests in a row after which it responded to pings only.
-    pub(crate) ignored: u32,
+    pub(super) ignored: u32,
 }
 
 /// Invariant: every watched agent has exactly one timer.
@@ -156,13 +156,13 @@ impl Unconfirmed {
     }
 
     /// Takes the oldest request if its time is up, with the time at which it was sent.
-    pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Instant, AgentId, Request)> {
+    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<(Instant, AgentId, Request)> {
         let (sent_at, ..) = self.recent.front()?;
         (*sent_at + CONFIRMATION_TIMEOUT <= now).then(|| self.recent.pop_front())?
     }
 
     /// The agent's watch, and the time for its timer if it is new.
-    pub(crate) fn watch(&mut self, agent_id: &AgentId, now: Instant) -> (&mut Watch, Option<Instant>) {
+    pub(super) fn watch(&mut self, agent_id: &AgentId, now: Instant) -> (&mut Watch, Option<Instant>) {
         let mut first_check = None;
         if !self.watches.contains_key(agent_id) {
             first_check = Some(self.last_check.map_or(now, |last| now.max(last + CHECK_SPACING)));
@@ -171,20 +171,37 @@ impl Unconfirmed {
         (self.watches.entry(agent_id.clone()).or_default(), first_check)
     }
 
-    pub(crate) fn get(&self, agent_id: &AgentId) -> Option<&Watch> {
+    /// Whether the report that the agent owes was requested at that moment or later.
+    pub(crate) fn was_asked_since(&self, agent_id: &AgentId, moment: Instant) -> bool {
+        let watch = self.get(agent_id).filter(|watch| watch.asked_at.is_some());
+        watch.is_some_and(|watch| watch.first_asked_at >= Some(moment))
+    }
+
+    /// Whether the end of a request on this agent may be in flight in the log.
+    pub(crate) fn is_abandoning(&self, agent_id: &AgentId) -> bool {
+        let watch = self.get(agent_id);
+        watch.is_some_and(|watch| watch.requests.values().any(|it| it.misses >= super::MISSES_TO_ABANDON))
+    }
+
+    /// Whether the agent was asked to reregister, and has not yet.
+    pub(crate) fn owes_report(&self, agent_id: &AgentId) -> bool {
+        self.get(agent_id).is_some_and(|it| it.asked_at.is_some())
+    }
+
+    pub(super) fn get(&self, agent_id: &AgentId) -> Option<&Watch> {
         self.watches.get(agent_id)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&AgentId, &Watch)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&AgentId, &Watch)> {
         self.watches.iter()
     }
 
     /// Takes a watch out to work on it. Only its timer may fail to put it back.
-    pub(crate) fn take(&mut self, agent_id: &AgentId) -> Option<Watch> {
+    pub(super) fn take(&mut self, agent_id: &AgentId) -> Option<Watch> {
         self.watches.remove(agent_id)
     }
 
-    pub(crate) fn put_back(&mut self, agent_id: &AgentId, watch: Watch) {
+    pub(super) fn put_back(&mut self, agent_id: &AgentId, watch: Watch) {
         self.watches.insert(agent_id.clone(), watch);
     }
 }

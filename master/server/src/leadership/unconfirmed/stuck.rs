@@ -7,10 +7,10 @@ use master_core::ids::AgentId;
 use metrics::Sample;
 use tokio::time::Instant;
 
-pub(crate) use super::state::unconfirmed::Subject;
-use super::state::unconfirmed::{CONFIRMATION_TIMEOUT, Overdue, Watch};
-use super::unconfirmed::grace_period;
-use super::{Leadership, micros};
+pub(crate) use super::state::Subject;
+use super::state::{CONFIRMATION_TIMEOUT, Overdue, Watch};
+use super::{grace_period, is_held, launch_failure};
+use crate::leadership::{Leadership, micros};
 
 /// The number of stuck requests on all agents. Every master has this gauge.
 pub(crate) const STUCK_REQUESTS: &str = "master/stuck_requests";
@@ -60,8 +60,10 @@ impl Leadership {
         let cause = match (subject, overdue.misses) {
             _ if !self.agents.is_connected(agent_id) => "The agent is disconnected",
             _ if watch.ignored > 0 => "The agent responds to pings, but does not reregister",
-            _ if self.is_held(subject, Instant::now()) => "An operation may still arrive on an earlier connection",
-            (Subject::Launch(task), 1..) => return self.launch_failure(task),
+            _ if is_held(&self.deliveries, subject, Instant::now()) => {
+                "An operation may still arrive on an earlier connection"
+            }
+            (Subject::Launch(task), 1..) => return launch_failure(&self.context, task),
             (Subject::Kill(_), 1..) => "The agent no longer has the task, and has not reported its end",
             (Subject::Operation(_), 1..) => "The agent has not reported the outcome",
             (Subject::Kill(_), 0) => "The task has outlived its grace period",
@@ -71,7 +73,7 @@ impl Leadership {
     }
 
     /// The total, and a gauge for each agent that has any.
-    pub(super) fn stuck_samples(&self, now: Instant) -> Vec<Sample> {
+    pub(crate) fn stuck_samples(&self, now: Instant) -> Vec<Sample> {
         let mut by_agent: BTreeMap<&AgentId, f64> = BTreeMap::new();
         for (agent_id, ..) in self.stuck_requests(now) {
             *by_agent.entry(agent_id).or_default() += 1.0;
