@@ -4,17 +4,16 @@
 
 mod v1;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 pub(crate) use self::v1::prepare as prepare_v1;
-use super::spec::{CPU_PERIOD_MICROS, CgroupSpec};
+use crate::spec::{CPU_PERIOD_MICROS, CgroupSpec};
 
 /// Controllers the agent asks for; each is optional.
 const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
@@ -35,7 +34,7 @@ pub(crate) struct Groups {
     pub(crate) limits: Option<Root>,
     /// Without `limits`, the same for containers that containerd runs: Docker limits them whatever `--isolation` says.
     pub(crate) containers: Option<Root>,
-    /// Where supervisors go; see [`super::shelter`].
+    /// Where supervisors go; see [`crate::supervisor::shelter`].
     pub(crate) supervisors: Vec<PathBuf>,
 }
 

@@ -11,13 +11,10 @@ use authorization::Acls;
 use credentials::{Credential, Credentials};
 
 use crate::reconfiguration::ReconfigurationPolicy;
-use crate::supervisor::SUBCOMMAND;
+use crate::spec::SUBCOMMAND;
 
 /// The Mesos version this agent behaves like; masters and frameworks expect a purely numeric one.
 pub(crate) const MESOS_VERSION: &str = "1.12.0";
-
-/// `PATH` of tasks; nothing of the agent's own environment reaches them.
-pub(crate) const PROCESS_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Settings of one agent. Flag names are those of Mesos agents where they have one.
 #[derive(Clone, Debug)]

@@ -103,3 +103,25 @@ pub(crate) async fn usage(directories: &[PathBuf]) -> io::Result<u64> {
         .sum::<u64>()
         << 10)
 }
+
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A size such as `512m` or `1.5GB`, in powers of 1024.
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    let lower = text.to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+    let power = ["", "k", "m", "g", "t"]
+        .iter()
+        .position(|it| *it == unit.trim_end_matches(['i', 'b']));
+    let size = power
+        .zip(number.trim().parse::<f64>().ok())
+        .map(|(power, number)| number * (1_u64 << (10 * power)) as f64);
+    size.filter(|size| (1.0..1e18).contains(size))
+        .map(|size| size as u64)
+        .ok_or_else(|| format!("invalid value '{text}'"))
+}

@@ -13,6 +13,7 @@
 //! | `host/` | all that the loop does to its machine, on Linux or simulated |
 //! | `store/` | records below `work_dir/meta` |
 //! | `supervisor/` | the process that owns one task process and outlives the agent |
+//! | `spec/` | the files through which the agent, its supervisors and their containers communicate |
 //! | `containers/` | containers through containerd, and CNI networks |
 //! | `output/` | `stdout` and `stderr`: rotation, reading across it, and discarding on a full disk |
 //! | `beneath/` | every use of a path that a task or an image controls |
@@ -36,6 +37,7 @@ mod agent;
 mod authentication;
 mod beneath;
 mod book;
+mod cgroup;
 mod config;
 mod containers;
 mod decoding;
@@ -53,12 +55,15 @@ mod reload;
 mod reserve;
 mod resources;
 mod sessions;
+mod spec;
 mod statistics;
 pub mod storage;
 mod store;
 mod supervisor;
+
 mod task_settings;
 mod terminal;
+mod user;
 
 pub use agent::{Agent, AgentError};
 pub use book::check_container;
@@ -70,8 +75,9 @@ pub use options::{DefaultHostname, Options};
 pub use output::settings::OutputSettings;
 pub use reconfiguration::ReconfigurationPolicy;
 pub use reload::CredentialsHandle;
+pub use spec::SUBCOMMAND;
 pub use store::StoreError;
-pub use supervisor::{LAUNCH, SUBCOMMAND, executor_main};
+pub use supervisor::{LAUNCH, executor_main};
 pub use task_settings::TaskSettings;
 
 /// Id of the agent's libprocess actor, the one unmodified agents have.

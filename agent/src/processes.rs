@@ -16,10 +16,10 @@ use nix::unistd::Pid;
 use tokio::sync::mpsc;
 
 pub(crate) use self::starting::{Held, Supervisors};
-use crate::containers::if_present;
+use crate::disk::if_present;
+use crate::spec::{ProcessStatus, names, start_ticks};
 use crate::storage;
 use crate::store::{StoreError, atomic};
-use crate::supervisor::spec::{ProcessStatus, names, start_ticks};
 
 /// A process may have a new status.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use std::path::Path;
 use proto::v1::ResourceStatistics;
 
 use crate::book::ListedContainer;
-use crate::supervisor::cgroup::linked;
+use crate::cgroup::linked;
 
 /// Fills the statistics of containers in.
 pub(crate) fn fill(containers: &mut [ListedContainer], timestamp: f64) {

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use crate::containers::if_present;
-use crate::disk::{self, Space};
+use sha2::{Digest, Sha256};
+
+use crate::disk::{self, Space, if_present};
+use crate::spec::{ProcessSpec, VolumeSource, is_supervised, names};
 use crate::store::layout::SET_ASIDE;
 use crate::store::{Files, Layout, LocalFiles};
-use crate::supervisor::images::{ARCHIVES, NAMES, ROOTS};
-use crate::supervisor::spec::{ProcessSpec, VolumeSource, is_supervised, names};
 
 /// Begins the name of a volume that is being filled, which ends with the name of its process.
 pub(crate) const UNFINISHED: &str = ".new-";
@@ -148,7 +148,7 @@ fn forget_removed_images(layout: &Layout) -> io::Result<()> {
         }
     }
     for record in LocalFiles.list(&store.join(ARCHIVES))? {
-        if !crate::supervisor::images::root_of(&store, &fs::read(&record)?).exists() {
+        if !root_of(&store, &fs::read(&record)?).exists() {
             fs::remove_file(record)?;
         }
     }
@@ -245,4 +245,19 @@ impl Usage {
         }
         Ok(usage)
     }
+}
+
+/// The store's directory of unpacked images. Those of 0.2.0 are beside it, and are not reused: they were never synced.
+pub(crate) const ROOTS: &str = "roots";
+
+/// The store's directory with a file for each of these, which has its name and is modified at each use.
+pub(crate) const NAMES: &str = "names";
+
+/// The store's directory with the configuration of each archive that has been unpacked.
+pub(crate) const ARCHIVES: &str = "archives";
+
+pub(crate) fn root_of(store: &Path, configuration: &[u8]) -> PathBuf {
+    let digest = Sha256::digest(configuration);
+    let name = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+    store.join(ROOTS).join(name)
 }

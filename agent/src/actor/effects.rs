@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{Actor, Answer, ExecutorStream, OpenStream};
 use crate::AgentError;
 use crate::book::Effect;
+use crate::spec::ProcessStatus;
 use crate::store::Changes;
-use crate::supervisor::spec::ProcessStatus;
 
 /// Events that may wait for a subscribed executor; one that is further behind is cut off and subscribes again.
 const STREAM_EVENTS_MAX: usize = 1_024;

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::Actor;
 use crate::AgentError;
 use crate::processes::Change;
+use crate::spec::{Phase, StatusError};
 use crate::supervisor::counter::Counter;
-use crate::supervisor::spec::{Phase, StatusError};
 
 /// How long a supervisor that was just started may take to take its lock.
 const START_GRACE: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
 
 use super::{Found, Links, entry, kind, names_in, open_directory, path_of, remove_in, resolve};
-use crate::supervisor::user::Identity;
+use crate::user::Identity;
 
 /// Mode of what is made for one user.
 const OWN_MODE: Mode = Mode::from_bits_truncate(0o755);

@@ -6,14 +6,16 @@
 
 use proto::v1::health_check::Type as HealthCheckType;
 use proto::v1::task_status::Reason;
-use proto::v1::{CheckInfo, CheckStatusInfo, CommandInfo, HealthCheck, TaskInfo, TaskState, TaskStatus};
-use proto::v1::{check_info, check_status_info, network_info};
+use proto::v1::{
+    CheckInfo, CheckStatusInfo, CommandInfo, HealthCheck, TaskInfo, TaskState, TaskStatus, check_info,
+    check_status_info, network_info,
+};
 
 use super::model::{KillCause, Verdict};
 use super::process_spec::environment_of;
 use super::updates::status_of;
 use super::{Book, TaskEntry};
-use crate::supervisor::spec::{Check, CheckResult, HealthRule, Probe, ProcessStatus, Thresholds};
+use crate::spec::{Check, CheckResult, HealthRule, Probe, ProcessStatus, Thresholds};
 
 /// Seconds where a check does not say, as the protocol has them: delay, interval, timeout, grace period.
 const DEFAULT_SECONDS: [f64; 4] = [15.0, 10.0, 20.0, 10.0];

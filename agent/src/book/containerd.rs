@@ -8,8 +8,8 @@ use proto::v1::{ContainerInfo, DurationInfo, NetworkInfo, TaskInfo};
 use super::volumes::{self, Sandboxes, Volumes};
 use super::{Book, Executor, ExecutorKind};
 use crate::containers::request::{self, Request, is_docker, mesos_image};
-use crate::containers::spec::Attached;
-use crate::supervisor::spec::ProcessSpec;
+use crate::spec::ProcessSpec;
+use crate::spec::container::Attached;
 
 /// Checks what of a container does not depend on an agent's flags or host. Returns a sentence for each setting that has no
 /// effect.
@@ -76,7 +76,8 @@ impl Book {
             ..Default::default()
         };
         let request = Request {
-            options: &self.options,
+            settings: &self.options.containers,
+            tasks: &self.options.tasks,
             layout: &self.layout,
             info: info.as_ref().unwrap_or(&none),
             command: &command.clone().unwrap_or_default(),

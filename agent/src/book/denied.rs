@@ -3,7 +3,7 @@
 //! A kill or a question can overtake the launch it is about: the launch was lost and is sent again, or comes late on another
 //! connection. Once the agent has denied the task its framework is told that it ended, and must not be surprised by it: such a
 //! launch is refused. On disk before it is said, since the launch may be held up for longer than the agent takes to restart.
-//! `docs/internals/model.md` has the story.
+//! `docs/internals/model.md` has the reasons.
 
 use super::recent::Recent;
 use crate::store::record::{DeniedRecord, DeniedTask};

@@ -12,7 +12,7 @@ use proto::v1::{DiskStatistics, Resource, TaskState};
 use super::model::Verdict;
 use super::{Book, Effect, Executor, ExecutorState};
 use crate::resources::scalar_total;
-use crate::supervisor::spec::names;
+use crate::spec::names;
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 

@@ -4,7 +4,7 @@ use proto::v1::{Resource, TaskInfo};
 
 use super::{Book, Effect, Executor, ExecutorKind};
 use crate::resources::{memory_megabytes, scalar_total};
-use crate::supervisor::spec::{CPU_PERIOD_MICROS, CPU_WEIGHT_PER_CPU, CgroupSpec};
+use crate::spec::{CPU_PERIOD_MICROS, CPU_WEIGHT_PER_CPU, CgroupSpec};
 
 /// Range of `cpu.weight`.
 const CPU_WEIGHT_MIN_MAX: (f64, f64) = (1.0, 10_000.0);

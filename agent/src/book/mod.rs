@@ -45,28 +45,27 @@ use std::sync::Arc;
 use ::authorization::Acls;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use denied::Denied;
+use model::LooseStream;
 use proto::internal::ExitedExecutorMessage;
 use proto::v1::{AgentInfo, DrainConfig, Resource};
 use seams::Seams;
 use tokio::time::Instant;
 
+use crate::cgroup::Groups;
+use crate::config::Config;
+use crate::options::Options;
+use crate::store::{Changes, Layout, record};
 pub(crate) use authorization::Ownership;
 pub use containerd::check_container;
 pub(crate) use containers::{ListedContainer, TaskContainer};
-use denied::Denied;
 pub(crate) use disk::DiskQuota;
 pub(crate) use executor_calls::Refusal;
-use model::LooseStream;
 pub(crate) use model::{
     Effect, Executor, ExecutorKind, ExecutorState, Framework, StartProcess, TaskEntry, Timer, is_terminal,
 };
 pub(crate) use process_spec::environment_of;
 pub(crate) use task_volumes::VolumeLinks;
-
-use crate::config::Config;
-use crate::options::Options;
-use crate::store::{Changes, Layout, record};
-use crate::supervisor::cgroup::Groups;
 
 /// Which task a process runs, or which executor it is.
 #[derive(Clone, Debug)]

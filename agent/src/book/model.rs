@@ -13,7 +13,7 @@ use secrecy::SecretSlice;
 use tokio::time::Instant;
 
 use super::stream::UpdateStream;
-use crate::supervisor::spec::{CgroupSpec, ProcessSpec};
+use crate::spec::{CgroupSpec, ProcessSpec};
 
 /// Who runs the tasks of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

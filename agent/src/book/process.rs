@@ -7,7 +7,7 @@ use proto::v1::task_status::Reason;
 
 use super::model::{KillCause, Verdict};
 use super::{Book, ExecutorKind, ExecutorState, ProcessOwner};
-use crate::supervisor::spec::{Exit, Phase, ProcessStatus};
+use crate::spec::{Exit, Phase, ProcessStatus};
 
 impl Book {
     /// A supervisor has written a new status of its process.

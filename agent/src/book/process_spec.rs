@@ -8,10 +8,8 @@ use proto::v1::{CommandInfo, ContainerInfo, environment};
 
 use super::volumes::{self, Sandboxes};
 use super::{Book, Effect, Executor, Framework, ProcessOwner, StartProcess, checks};
-use crate::config::PROCESS_PATH;
+use crate::spec::{FILE_VERSION, Fetch, FetcherSpec, ImageSpec, PROCESS_PATH, ProcessSpec};
 use crate::store::layout::file_name;
-use crate::supervisor::fetch::FetcherSpec;
-use crate::supervisor::spec::{FILE_VERSION, Fetch, ImageSpec, ProcessSpec};
 
 /// Terminal of a task that does not say.
 const TERMINAL_SIZE: WindowSize = WindowSize { rows: 24, columns: 80 };

@@ -11,7 +11,7 @@ use proto::v1::{CapabilityInfo, ContainerInfo, LinuxInfo, TaskInfo};
 
 use super::{Book, Executor};
 use crate::TaskSettings;
-use crate::supervisor::setup::{Capabilities, Rlimit, Setup};
+use crate::spec::{Capabilities, Rlimit, Setup};
 
 /// The protocol adds this to the kernel's number of a capability.
 const CAPABILITY_BASE: i32 = Capability::Chown as i32;

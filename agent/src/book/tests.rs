@@ -19,8 +19,8 @@ use super::garbage::tests::book;
 use super::{Book, Effect};
 use crate::messages;
 use crate::simulated::Machine;
+use crate::spec::{Exit, Phase, ProcessStatus};
 use crate::store::recover;
-use crate::supervisor::spec::{Exit, Phase, ProcessStatus};
 
 const AGENT: &str = "m-S0";
 const FRAMEWORK: &str = "f";

@@ -8,7 +8,7 @@ use proto::v1::volume::source::{Type, sandbox_path};
 use proto::v1::{ContainerInfo, Resource, mount_propagation, secret, volume};
 use secrecy::SecretSlice;
 
-use crate::supervisor::spec::{Volume, VolumeSource, secret_mode};
+use crate::spec::{Volume, VolumeSource, secret_mode};
 
 /// Where volumes that show a directory of a sandbox find it.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::{CgroupSpec, Root, create_root, write_where_known};
-use crate::supervisor::spec::CPU_WEIGHT_PER_CPU;
+use crate::spec::CPU_WEIGHT_PER_CPU;
 
 pub(super) const MEMORY_LIMIT: &str = "memory.limit_in_bytes";
 

@@ -13,10 +13,10 @@ use super::lifecycle::{LEASES, PROCESS};
 use super::oci::command;
 use super::process::Process;
 use super::read_record;
-use super::spec::ContainerSpec;
 use super::streams::Streams;
 use super::users::Accounts;
-use crate::supervisor::spec::{CheckResult, Exit, ProcessSpec, start_ticks};
+use crate::spec::container::ContainerSpec;
+use crate::spec::{CheckResult, Exit, ProcessSpec, start_ticks};
 
 const OUTAGE_POLL: Duration = Duration::from_millis(500);
 

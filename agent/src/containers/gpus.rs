@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::containerd::RETRY_INTERVAL;
 use super::lease::{self, Lease};
-use super::spec::{Device, GpuSpec};
 use super::{cannot, entries, lifecycle, read_or_empty, read_record, write_record};
+use crate::spec::container::{Device, GpuSpec};
 
 /// The file in a container's lease that names its GPUs.
 pub(super) const CLAIM: &str = "gpus.json";

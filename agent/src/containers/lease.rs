@@ -8,7 +8,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::{cannot, entries, if_present};
+use super::{cannot, entries};
+use crate::disk::if_present;
 
 const LEASE: &str = "lease";
 

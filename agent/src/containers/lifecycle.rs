@@ -17,14 +17,15 @@ use super::lease::Lease;
 use super::network::resolver;
 use super::oci::{self, Configuration, Mount};
 use super::process::{Process, log_failure, parse_signal};
-use super::spec::{Attached, ContainerSpec, Ipc};
 use super::streams::Streams;
 use super::users::{Accounts, User};
 use super::volumes::Volumes;
-use super::{cannot, entries, gpus, if_present, ipc, namespace, read_or_empty, read_record, write_record};
-use crate::supervisor::cgroup::Cgroup;
-use crate::supervisor::spec::{CgroupSpec, ProcessSpec};
-use crate::supervisor::user::Identity;
+use super::{cannot, entries, gpus, ipc, namespace, read_or_empty, read_record, write_record};
+use crate::cgroup::Cgroup;
+use crate::disk::if_present;
+use crate::spec::container::{Attached, ContainerSpec, Ipc};
+use crate::spec::{CgroupSpec, ProcessSpec};
+use crate::user::Identity;
 
 /// The directory of the leases of containers, each named by its id.
 pub(super) const LEASES: &str = "containers";

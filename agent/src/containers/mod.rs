@@ -25,7 +25,6 @@ pub(crate) mod process;
 pub(crate) mod request;
 pub(crate) mod settings;
 mod snapshot;
-pub(crate) mod spec;
 pub(crate) mod streams;
 pub(crate) mod sweeper;
 mod users;
@@ -39,6 +38,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::disk::if_present;
 use crate::store::atomic;
 
 /// Limit for configuration files, some of which come from tasks and images.
@@ -55,13 +55,6 @@ fn read_text(file: File) -> io::Result<String> {
         return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// The text of a file; empty if it is missing.

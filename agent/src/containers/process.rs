@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use super::containerd::messages::{Kill, ProcessId};
 use super::containerd::shim::Shim;
 use super::containerd::{Client, RETRY_INTERVAL, TASKS, unless_not_found};
-use crate::supervisor::spec::{Exit, start_ticks};
+use crate::spec::{Exit, start_ticks};
 
 /// The grace period must not wait for a containerd that hangs.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::images::credentials::DockerConfig;
-use super::images::reference::Reference;
-use super::spec::Dns;
 use crate::ConfigError;
+use crate::spec::container::Dns;
+use crate::spec::reference::Reference;
 
 /// Settings for containers that containerd runs, and for container networks.
 #[derive(Clone, Debug)]

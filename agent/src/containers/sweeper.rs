@@ -12,7 +12,7 @@ use super::containerd::{CONTAINERS, Client};
 use super::lease::Lease;
 use super::{entries, images, ipc, lifecycle, network};
 use crate::store::Layout;
-use crate::{Options, storage};
+use crate::{TaskSettings, storage};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A failed step is retried after a quarter of the time for which it has been failing, up to this.
@@ -25,8 +25,13 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
-    pub(crate) fn start(layout: Layout, options: Options, gc_delay: Duration) -> Sweeper {
-        let (state, settings) = (layout.containers(), options.containers);
+    pub(crate) fn start(
+        layout: Layout,
+        settings: super::settings::ContainerSettings,
+        tasks: TaskSettings,
+        gc_delay: Duration,
+    ) -> Sweeper {
+        let state = layout.containers();
         let (_stop, stopped) = mpsc::sync_channel(0);
         std::thread::spawn(move || {
             let client = settings.containerd.as_deref().map(Client::new);
@@ -49,10 +54,10 @@ impl Sweeper {
                         Ok(())
                     });
                 }
-                if tidied.is_none_or(|at| at.elapsed() >= options.tasks.disk_watch_interval) {
+                if tidied.is_none_or(|at| at.elapsed() >= tasks.disk_watch_interval) {
                     tidied = Some(Instant::now());
                     retries.attempt(layout.work_dir(), || {
-                        let collected = storage::collect(&layout, gc_delay, options.tasks.gc_disk_headroom);
+                        let collected = storage::collect(&layout, gc_delay, tasks.gc_disk_headroom);
                         collected.map_err(|error| error.to_string())
                     });
                 }

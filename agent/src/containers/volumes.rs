@@ -14,12 +14,12 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use super::containerd::messages;
 use super::images::ImageConfig;
 use super::oci::Mount;
-use super::spec::ContainerSpec;
 use super::{cannot, namespace, snapshot};
 use crate::beneath::{self, Leaf, Links, path_of};
+use crate::spec::container::ContainerSpec;
+use crate::spec::{ProcessSpec, Volume, VolumeSource};
 use crate::storage;
-use crate::supervisor::spec::{ProcessSpec, Volume, VolumeSource};
-use crate::supervisor::user::Identity;
+use crate::user::Identity;
 
 pub(super) struct Volumes<'a> {
     pub(super) spec: &'a ProcessSpec,

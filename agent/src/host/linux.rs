@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{Host, Removed};
 use crate::beneath;
 use crate::book::{StartProcess, VolumeLinks};
+use crate::cgroup::{self, Cgroup, Groups};
 use crate::config::Config;
 use crate::containers::monitor::Monitor;
 use crate::containers::sweeper::Sweeper;
@@ -26,12 +27,10 @@ use crate::output::discard::discard;
 use crate::processes::{self, Change, Held, Listener, Supervisors};
 use crate::reserve::Reserve;
 use crate::sessions::Sessions;
+use crate::spec::{Cache, CgroupSpec, ProcessStatus, StatusError, is_supervised};
 use crate::store::layout::{SANDBOX_LEVELS, file_name};
 use crate::store::{Files, Layout, LocalFiles, StoreError, create_directories, remove_with_empty_parents};
-use crate::supervisor::cgroup::{self, Cgroup, Groups};
-use crate::supervisor::fetch::cache::Cache;
 use crate::supervisor::shelter;
-use crate::supervisor::spec::{CgroupSpec, ProcessStatus, StatusError, is_supervised};
 
 /// How long another agent may keep the work directory before the start fails, and how often it is tried.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
@@ -106,7 +105,12 @@ impl Host for Linux {
 
     fn attach(&mut self, port: u16) -> Result<Groups, StoreError> {
         let groups = cgroups(&self.config, &self.options, port);
-        let sweeper = Sweeper::start(self.layout.clone(), self.options.clone(), self.config.gc_delay);
+        let sweeper = Sweeper::start(
+            self.layout.clone(),
+            self.options.containers.clone(),
+            self.options.tasks.clone(),
+            self.config.gc_delay,
+        );
         self.threads = Some((Listener::start(self.layout.notify(), self.changed.clone())?, sweeper));
         Ok(groups)
     }

@@ -13,13 +13,12 @@ use std::path::{Path, PathBuf};
 
 use tokio::time::Instant;
 
-pub(crate) use linux::Linux;
-
 use crate::book::{StartProcess, VolumeLinks};
+use crate::cgroup::Groups;
 use crate::disk::Space;
+use crate::spec::{CgroupSpec, ProcessStatus, StatusError};
 use crate::store::{Files, StoreError};
-use crate::supervisor::cgroup::Groups;
-use crate::supervisor::spec::{CgroupSpec, ProcessStatus, StatusError};
+pub(crate) use linux::Linux;
 
 /// Told whether a removal in the background succeeded.
 pub(crate) type Removed = Box<dyn FnOnce(bool) + Send>;

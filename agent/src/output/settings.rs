@@ -3,11 +3,11 @@
 //! Source: the logrotate container logger of Mesos (`lib_logrotate.hpp`), and Docker's logging drivers.
 
 use proto::v1::Parameter;
-use serde::{Deserialize, Serialize};
 
 use super::{FILES_MAX, STREAMS};
 use crate::ConfigError;
-use crate::containers::request::parameters::bytes;
+use crate::disk::parse_size;
+use crate::spec::Rotation;
 
 const FILE_BYTES_MIN: u64 = 1 << 10;
 /// The default of Mesos's module.
@@ -19,14 +19,6 @@ const LOCAL_DRIVER: Limits = Limits {
 };
 /// One more than Docker's default, so that a reader can finish the file that has just been rotated.
 const DOCKER_FILES: u32 = 2;
-
-/// The limits of a rotated stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rotation {
-    pub(crate) file_bytes: u64,
-    /// Including the current one.
-    pub(crate) files: u32,
-}
 
 #[derive(Clone, Copy, Debug)]
 struct Limits {
@@ -179,7 +171,7 @@ impl Limits {
 }
 
 fn file_bytes(text: &str) -> Result<u64, String> {
-    let size = bytes(text.trim()).ok().filter(|size| *size >= FILE_BYTES_MIN);
+    let size = parse_size(text.trim()).ok().filter(|size| *size >= FILE_BYTES_MIN);
     size.ok_or_else(|| format!("expected a size of at least 1KB, such as 10MB, not '{text:.40}'"))
 }
 

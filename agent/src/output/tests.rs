@@ -7,9 +7,10 @@ use proto::v1::Parameter;
 
 use super::discard::discard;
 use super::reader::{self, Part};
-use super::settings::{OutputSettings, Rotation};
+use super::settings::OutputSettings;
 use super::writer::Writer;
 use super::*;
+use crate::spec::Rotation;
 
 const MIB: u64 = 1 << 20;
 

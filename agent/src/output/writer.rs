@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::file_name;
-use super::settings::Rotation;
 use crate::beneath;
-use crate::containers::if_present;
-use crate::supervisor::user::Identity;
+use crate::disk::if_present;
+use crate::spec::Rotation;
+use crate::user::Identity;
 
 /// The longest line that is never cut by a rotation, if it is also within a quarter of a file.
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use super::{Change, make_pipe};
 use crate::beneath::{self, Links};
 use crate::book::StartProcess;
+use crate::spec::{RELEASE, names};
 use crate::store::layout::split_sandbox;
 use crate::store::{StoreError, atomic, create_directories, create_volatile};
 use crate::supervisor::UNASSIGNED;
-use crate::supervisor::spec::{RELEASE, names};
 
 /// After a start, until the next supervisor is loaded: it would take the processor from the task that has just come.
 const SPARE_PAUSE: Duration = Duration::from_millis(200);

@@ -19,8 +19,8 @@ use super::input::Input;
 use super::{End, Request, text_of};
 use crate::book::environment_of;
 use crate::processes::make_pipe;
+use crate::spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, SessionSpec, names, start_ticks};
 use crate::store::{atomic, create_directories};
-use crate::supervisor::spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, SessionSpec, names, start_ticks};
 use crate::terminal;
 
 /// Name of the pipe on which a supervisor says that it has a new status.
@@ -251,7 +251,7 @@ fn work_order(request: &Request, directory: &Path, has_terminal: bool) -> Result
         fetch: Vec::new(),
         fetcher: Default::default(),
         // The task must not choose which program an operator's command name refers to.
-        setup: crate::supervisor::setup::Setup {
+        setup: crate::spec::Setup {
             searches_working_directory: false,
             ..task.setup
         },

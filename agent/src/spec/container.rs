@@ -1,6 +1,7 @@
 //! The parts of a process spec that describe a container and its networks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,8 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::images::credentials::Auth;
-use super::images::reference::Reference;
+use crate::spec::reference::Reference;
 
 /// A container that containerd runs. Its command, environment, volumes and limits are in the process spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,4 +190,29 @@ pub(crate) struct Attached {
     pub(crate) attachment: Attachment,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) dns: Dns,
+}
+
+/// An entry of Docker's file, and the CRI's `AuthConfig`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, prost::Message)]
+#[prost(skip_debug)]
+#[serde(default)]
+pub(crate) struct Auth {
+    #[prost(string, tag = "1")]
+    pub(crate) username: String,
+    #[prost(string, tag = "2")]
+    pub(crate) password: String,
+    #[prost(string, tag = "3")]
+    pub(crate) auth: String,
+    #[prost(string, tag = "4")]
+    #[serde(skip)]
+    pub(crate) server_address: String,
+    #[prost(string, tag = "5")]
+    #[serde(rename = "identitytoken")]
+    pub(crate) identity_token: String,
+}
+
+impl fmt::Debug for Auth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Auth").finish_non_exhaustive()
+    }
 }

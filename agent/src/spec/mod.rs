@@ -3,12 +3,16 @@
 //! Both are JSON with a `version`, written to a temporary name, synced and renamed. Must never refer to the agent's
 //! memory: a supervisor outlives the agent that started it.
 
+pub(crate) mod container;
+mod launch;
+pub(crate) mod reference;
+
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::containers::spec::{Attached, ContainerSpec, NetworkSpec};
-use crate::output::settings::Rotation;
+use self::container::{Attached, ContainerSpec, NetworkSpec};
+pub(crate) use self::launch::{Cache, Capabilities, FetcherSpec, Rlimit, Rotation, Setup};
 
 /// Version of [`ProcessSpec`] and [`ProcessStatus`]; a file of another version is refused.
 pub(crate) const FILE_VERSION: u32 = 1;
@@ -301,10 +305,10 @@ pub(crate) struct ProcessSpec {
     pub(crate) fetch: Vec<Fetch>,
     /// How they are fetched.
     #[serde(default)]
-    pub(crate) fetcher: super::fetch::FetcherSpec,
+    pub(crate) fetcher: FetcherSpec,
     /// What the launcher applies before it starts the program.
     #[serde(default)]
-    pub(crate) setup: super::setup::Setup,
+    pub(crate) setup: Setup,
     /// Symbolic links to make in the sandbox: (name relative to it, absolute target).
     pub(crate) links: Vec<(String, PathBuf)>,
     /// Present if containerd runs the process.
@@ -334,7 +338,7 @@ pub(crate) struct ProcessSpec {
     pub(crate) kill_grace_ms: u64,
     /// Limits, when the host has them.
     pub(crate) cgroup: Option<CgroupSpec>,
-    /// Control groups that the supervisor moves to first; see [`super::shelter`].
+    /// Control groups that the supervisor moves to first; see [`crate::supervisor::shelter`].
     #[serde(default)]
     pub(crate) supervisors: Vec<PathBuf>,
     /// The supervisor waits for [`RELEASE`].
@@ -518,3 +522,9 @@ impl From<StatusError> for String {
         error.to_string()
     }
 }
+
+/// `PATH` of tasks; nothing of the agent's own environment reaches them.
+pub(crate) const PROCESS_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Name of the hidden subcommand that runs [`crate::executor_main`].
+pub const SUBCOMMAND: &str = "agent-executor";

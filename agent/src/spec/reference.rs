@@ -59,7 +59,7 @@ impl Reference {
     }
 
     /// The host that serves the registry's API.
-    pub(super) fn api_host(&self) -> &str {
+    pub(crate) fn api_host(&self) -> &str {
         if self.registry == DOCKER_HUB {
             "registry-1.docker.io"
         } else {
@@ -68,7 +68,7 @@ impl Reference {
     }
 }
 
-pub(super) fn canonical_registry(host: &str) -> &str {
+pub(crate) fn canonical_registry(host: &str) -> &str {
     match host {
         "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
         host => host,

@@ -8,7 +8,6 @@ use proto::v1::tty_info::WindowSize;
 use super::counter::Counter;
 use super::logs::Logs;
 use super::run::{Event, Order, begin_checks, killed_before_start, watch};
-use super::spec::{Phase, ProcessSpec, ProcessStatus, SessionSpec, names};
 use super::terminal::{self, Terminal};
 use super::{Reporter, launcher};
 use crate::containers::exec;
@@ -16,8 +15,9 @@ use crate::containers::images::{self, Image};
 use crate::containers::lifecycle::{Container, Inputs};
 use crate::containers::network::Network;
 use crate::containers::process::Process;
-use crate::containers::spec::ContainerSpec;
 use crate::containers::streams::Streams;
+use crate::spec::container::ContainerSpec;
+use crate::spec::{Phase, ProcessSpec, ProcessStatus, SessionSpec, names};
 
 pub(super) struct Supervisor<'a> {
     pub(super) spec: &'a ProcessSpec,

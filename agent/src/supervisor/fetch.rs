@@ -9,31 +9,18 @@ mod tools;
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 use std::process::Stdio;
 
-use serde::{Deserialize, Serialize};
-
-use self::cache::Cache;
 use self::source::Source;
 use self::tools::Tools;
-use super::spec::{Fetch, ProcessSpec};
 use crate::TaskSettings;
+use crate::spec::{Cache, Fetch, FetcherSpec, ProcessSpec};
 
 /// The error of a fetch whose task was killed.
 pub(super) const CANCELLED: &str = "killed while fetching";
 
 const TAR_SUFFIXES: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
-
-/// The agent's fetcher flags.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FetcherSpec {
-    cache: Cache,
-    /// 0 for no limit.
-    stall_seconds: u64,
-    frameworks_home: Option<PathBuf>,
-    hadoop_home: Option<PathBuf>,
-}
 
 impl FetcherSpec {
     pub(crate) fn new(settings: &TaskSettings, work_dir: &Path) -> Self {
@@ -51,7 +38,7 @@ impl FetcherSpec {
 /// Errors: [`CANCELLED`], or a message for the task's status.
 pub(super) fn fetch_all(
     spec: &ProcessSpec,
-    identity: Option<&super::user::Identity>,
+    identity: Option<&crate::user::Identity>,
     directory: &Path,
 ) -> Result<(), String> {
     let tools = Tools::new(spec, identity, directory);

@@ -10,7 +10,8 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
-use super::{LAUNCH, SUBCOMMAND, mounts};
+use super::{LAUNCH, mounts};
+use crate::spec::SUBCOMMAND;
 
 /// The argument after [`LAUNCH`] that selects [`main`].
 pub(super) const INIT: &str = "init";

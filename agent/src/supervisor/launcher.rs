@@ -21,11 +21,10 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-use super::SUBCOMMAND;
 use super::init::Init;
 use super::mounts::{self, Plan};
-use super::spec::{ProcessSpec, VolumeSource};
-use super::user::{self, Identity};
+use crate::spec::{ProcessSpec, SUBCOMMAND, VolumeSource};
+use crate::user::{self, Identity};
 
 /// First argument of the subcommand for a process that becomes a program.
 pub const LAUNCH: &str = "launch";
@@ -307,7 +306,7 @@ fn input_of_parent(input: Input, identity: Option<&Identity>) -> Result<Stdio, S
 
 /// Reads the content of each volume from `input`; it is empty for those that are no secrets.
 pub(super) fn read_secrets(spec: &ProcessSpec, input: &mut impl Read) -> Result<Vec<Vec<u8>>, String> {
-    let content = |volume: &super::spec::Volume| {
+    let content = |volume: &crate::spec::Volume| {
         let VolumeSource::Secret { bytes, .. } = volume.source else {
             return Ok(Vec::new());
         };

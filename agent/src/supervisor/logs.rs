@@ -5,11 +5,11 @@ use std::process::Stdio;
 
 use super::counter::Counter;
 use super::launcher::Outputs;
-use super::spec::ProcessSpec;
-use super::user::Identity;
 use crate::output::STREAMS;
 use crate::output::copier::Copier;
 use crate::output::writer::Writer;
+use crate::spec::ProcessSpec;
+use crate::user::Identity;
 
 /// `stdout` and `stderr`.
 pub(super) struct Logs(pub(super) [Writer; 2]);

@@ -6,7 +6,6 @@
 //! the agent as well. Must never speak to the network, and never decide what a state means for a task: that is the
 //! agent's business. Start reading at [`executor_main`].
 
-pub(crate) mod cgroup;
 mod checks;
 mod container;
 pub(crate) mod counter;
@@ -21,9 +20,7 @@ mod run;
 mod session;
 pub(crate) mod setup;
 pub(crate) mod shelter;
-pub(crate) mod spec;
 pub(crate) mod terminal;
-pub(crate) mod user;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead, Write};
@@ -31,16 +28,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-pub use launcher::LAUNCH;
+use counter::Counter;
 
 use crate::disk;
 use crate::reserve::Reserve;
+use crate::spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, SUBCOMMAND, names};
 use crate::store::atomic;
-use counter::Counter;
-use spec::{FILE_VERSION, Phase, ProcessSpec, ProcessStatus, names};
-
-/// Name of the hidden subcommand that runs [`executor_main`].
-pub const SUBCOMMAND: &str = "agent-executor";
+pub use launcher::LAUNCH;
 
 /// Follows the agent's work directory, in place of a process directory: that comes through the standard input, ended by a zero byte.
 pub(crate) const UNASSIGNED: &str = "for-task";

@@ -13,7 +13,7 @@ use nix::errno::Errno;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::Pid;
 
-use super::spec::Exit;
+use crate::spec::Exit;
 
 /// Ends of processes beside the task, for those who started them.
 #[derive(Debug, Default)]

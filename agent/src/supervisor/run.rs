@@ -15,23 +15,21 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use proto::v1::tty_info::WindowSize;
 
-use super::Reporter;
-use super::cgroup::Cgroup;
 use super::checks::{self, Finding, Subject};
 use super::container::Supervisor;
 use super::counter::Counter;
-use super::images;
 use super::launcher::{self, Input, Surroundings};
 use super::logs::Logs;
 use super::reaper::Reaper;
-use super::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use super::terminal::{self, Terminal};
-use super::user::Identity;
-use crate::beneath;
+use super::{Reporter, images};
+use crate::cgroup::Cgroup;
 use crate::containers::network::Network;
 use crate::output::copier::{self, Copier};
-use crate::storage;
+use crate::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
 use crate::store::atomic;
+use crate::user::Identity;
+use crate::{beneath, storage};
 
 /// Rounds of killing what a task left behind; each round kills what the one before brought to light.
 const SWEEP_ROUNDS: u32 = 1_000;

@@ -14,11 +14,11 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::unistd::Pid;
 
 use super::Reporter;
-use super::cgroup::Cgroup;
 use super::container::Supervisor;
 use super::launcher::{self, Input, Outputs, Surroundings};
 use super::run::{EVENTS_MAX, Event, clean_up, kill_hard, pass_orders_on, supervise};
-use super::spec::{ProcessSpec, ProcessStatus, SessionSpec, names};
+use crate::cgroup::Cgroup;
+use crate::spec::{ProcessSpec, ProcessStatus, SessionSpec, names};
 
 /// Runs the process to its end.
 ///

@@ -11,8 +11,8 @@ use seams::{Clock, Seams};
 use super::super::{Book, Effect};
 use crate::config::Config;
 use crate::messages;
+use crate::spec::{Exit, Phase, ProcessStatus};
 use crate::store::Layout;
-use crate::supervisor::spec::{Exit, Phase, ProcessStatus};
 
 const AGENT: &str = "m-S0";
 const DELAY: Duration = Duration::from_secs(60);

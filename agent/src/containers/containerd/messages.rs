@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::containers::images::credentials::Auth;
+use crate::spec::container::Auth;
 
 #[derive(Clone, Message)]
 pub(crate) struct Any {

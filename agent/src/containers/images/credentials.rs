@@ -1,40 +1,16 @@
 //! Registry credentials from Docker's `config.json` and the older `.dockercfg`. No error quotes them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::reference::{Reference, canonical_registry};
 use crate::beneath::{self, Found, Links};
-use crate::containers::{if_present, read_text};
-
-/// An entry of Docker's file, and the CRI's `AuthConfig`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, prost::Message)]
-#[prost(skip_debug)]
-#[serde(default)]
-pub(crate) struct Auth {
-    #[prost(string, tag = "1")]
-    pub(crate) username: String,
-    #[prost(string, tag = "2")]
-    pub(crate) password: String,
-    #[prost(string, tag = "3")]
-    pub(crate) auth: String,
-    #[prost(string, tag = "4")]
-    #[serde(skip)]
-    pub(crate) server_address: String,
-    #[prost(string, tag = "5")]
-    #[serde(rename = "identitytoken")]
-    pub(crate) identity_token: String,
-}
-
-impl fmt::Debug for Auth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Auth").finish_non_exhaustive()
-    }
-}
+use crate::containers::read_text;
+use crate::disk::if_present;
+use crate::spec::container::Auth;
+use crate::spec::reference::{Reference, canonical_registry};
 
 /// Credentials by registry host or URL.
 #[derive(Clone, Debug, Default)]

@@ -5,12 +5,12 @@ use std::fs::{self, TryLockError};
 use std::path::Path;
 use std::time::Duration;
 
-use super::reference::Reference;
 use super::{GC_LOCK, PULLS, RECORDS, note_use, record, snapshotter_directory, status};
 use crate::containers::containerd::messages::{Containers, ImageName, ImageRequest};
 use crate::containers::containerd::{CONTAINERS, Client, IMAGES};
 use crate::containers::settings::ContainerSettings;
 use crate::containers::{cannot, entries, lease, read_or_empty};
+use crate::spec::reference::Reference;
 
 /// Removes those that have been unused for `delay`, and more, least recently used first, while the disk is short of its
 /// headroom. Returns false if it has to be retried, because a container is being created.

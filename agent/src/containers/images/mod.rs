@@ -2,7 +2,6 @@
 
 pub(crate) mod credentials;
 pub(super) mod gc;
-pub(crate) mod reference;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,11 +11,12 @@ use std::time::{Instant, SystemTime};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use self::credentials::{Auth, DockerConfig};
+use self::credentials::DockerConfig;
 use super::containerd::messages::{FileSystems, ImageName, ImageRequest, ImageStatus, PullImage};
 use super::containerd::{Client, IMAGES};
-use super::spec::ContainerSpec;
-use super::{cannot, if_present, lease};
+use super::{cannot, lease};
+use crate::disk::if_present;
+use crate::spec::container::{Auth, ContainerSpec};
 use crate::store::layout::file_name;
 
 /// Has a file for each image that this agent has pulled, named by its id and modified at its last use.

@@ -11,10 +11,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::{NAMESPACE, masquerade};
-use crate::config::PROCESS_PATH;
 use crate::containers::lease::Lease;
-use crate::containers::spec::{Attached, Attachment, Dns, NetworkSpec};
 use crate::containers::{namespace, read_record, write_record};
+use crate::spec::PROCESS_PATH;
+use crate::spec::container::{Attached, Attachment, Dns, NetworkSpec};
 
 /// Plugins queue for the lock of iptables when many containers start.
 const PLUGIN_TIMEOUT: Duration = Duration::from_mins(2);

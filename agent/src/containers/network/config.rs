@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::BRIDGE;
-use crate::containers::spec::{Attachment, NetworkSpec};
 use crate::containers::{cannot, entries, read_or_empty};
+use crate::spec::container::{Attachment, NetworkSpec};
 
 /// The network of Marathon's mode `container/bridge`.
 const MESOS_BRIDGE: &str = "mesos-bridge";

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha512};
 use tokio::process::Command;
 
 use super::cni::run;
-use crate::config::PROCESS_PATH;
+use crate::spec::PROCESS_PATH;
 
 /// The exit codes of iptables for a missing chain and a missing table.
 const ABSENT: [i32; 2] = [1, 3];

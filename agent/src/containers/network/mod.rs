@@ -13,10 +13,11 @@ use nix::sched::{CloneFlags, setns};
 
 use self::cni::Chain;
 use super::lease::{self, Lease};
-use super::spec::{Attached, NetworkSpec};
-use super::{cannot, if_present, namespace, read_record, write_record};
+use super::{cannot, namespace, read_record, write_record};
+use crate::disk::if_present;
+use crate::spec::ProcessSpec;
+use crate::spec::container::{Attached, NetworkSpec};
 use crate::store::atomic;
-use crate::supervisor::spec::ProcessSpec;
 
 /// The network of Docker's mode BRIDGE.
 pub(super) const BRIDGE: &str = "bridge";

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use crate::containers::read_or_empty;
-use crate::containers::spec::{Attached, ContainerSpec, Dns, NetworkSpec};
+use crate::spec::container::{Attached, ContainerSpec, Dns, NetworkSpec};
 
 /// The servers behind the stub resolver of systemd.
 const SYSTEMD_UPLINKS: &str = "/run/systemd/resolve/resolv.conf";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::containers::spec::Confinement;
+use crate::spec::container::Confinement;
 
 /// Docker's word for every capability.
 pub(crate) const ALL: &str = "ALL";

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::containers::images::ImageConfig;
-use crate::containers::spec::ContainerSpec;
-use crate::supervisor::spec::ProcessSpec;
+use crate::spec::ProcessSpec;
+use crate::spec::container::ContainerSpec;
 
 /// The variables of `spec` over `defaults`, of which later ones take precedence.
 pub(crate) fn environment<'a>(defaults: impl Iterator<Item = &'a str>, spec: &'a ProcessSpec) -> Vec<String> {

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{major, minor};
 use serde_json::{Value, json};
 
-use crate::containers::spec::Device;
 use crate::containers::{cannot, entries};
+use crate::spec::container::Device;
 
 /// Each container has its own.
 const PRIVATE: [&str; 5] = ["/dev/pts", "/dev/ptmx", "/dev/shm", "/dev/mqueue", "/dev/console"];

@@ -16,11 +16,10 @@ use self::devices::Devices;
 use super::gpus::Edits;
 use super::images::ImageConfig;
 use super::lease::Lease;
-use super::spec::{ContainerSpec, Ipc};
 use super::users::User;
 use super::{cannot, ipc, network};
-use crate::config::PROCESS_PATH;
-use crate::supervisor::spec::{CPU_PERIOD_MICROS, CgroupSpec, ProcessSpec};
+use crate::spec::container::{ContainerSpec, Ipc};
+use crate::spec::{CPU_PERIOD_MICROS, CgroupSpec, PROCESS_PATH, ProcessSpec};
 
 const MASKED_PATHS: &str = "/proc/acpi /proc/asound /proc/interrupts /proc/kcore /proc/keys /proc/latency_stats \
     /proc/sched_debug /proc/scsi /proc/timer_list /proc/timer_stats /sys/devices/virtual/powercap /sys/firmware";

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::kernel_is_at_least;
-use crate::containers::spec::{Confinement, Seccomp};
 use crate::containers::{cannot, read_text};
+use crate::spec::container::{Confinement, Seccomp};
 
 /// Allowed without conditions. runc skips names that the architecture or its libseccomp does not have.
 const ALWAYS: &str = include_str!("syscalls.txt");

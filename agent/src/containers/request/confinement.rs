@@ -9,7 +9,7 @@ use proto::v1::{CapabilityInfo, LinuxInfo};
 use super::Request;
 use super::parameters::Parameters;
 use crate::containers::oci::capabilities;
-use crate::containers::spec::{Confinement, ContainerSpec, Ipc, Seccomp};
+use crate::spec::container::{Confinement, ContainerSpec, Ipc, Seccomp};
 
 impl Request<'_> {
     fn linux(&self) -> LinuxInfo {
@@ -52,10 +52,10 @@ impl Request<'_> {
     }
 
     pub(super) fn confine(&self, confinement: &mut Confinement, parameters: &Parameters) -> Result<(), String> {
-        confinement.no_new_privileges |= self.options.tasks.no_new_privileges;
+        confinement.no_new_privileges |= self.tasks.no_new_privileges;
         confinement.seccomp = self.seccomp(parameters)?;
         self.set_capabilities(confinement, parameters)?;
-        if confinement.is_privileged && self.options.tasks.bounding_capabilities.is_some() {
+        if confinement.is_privileged && self.tasks.bounding_capabilities.is_some() {
             return Err("'privileged' exceeds this agent's --bounding_capabilities".into());
         }
         let loosened = [
@@ -67,7 +67,7 @@ impl Request<'_> {
             (!confinement.devices.is_empty(), "the parameter 'device'"),
         ];
         match loosened.iter().find(|(is_requested, _)| *is_requested) {
-            Some((_, what)) if !self.options.containers.allow_privileged_containers => Err(format!(
+            Some((_, what)) if !self.settings.allow_privileged_containers => Err(format!(
                 "{what} is not allowed: this agent has --allow_privileged_containers=false"
             )),
             _ => Ok(()),
@@ -75,7 +75,7 @@ impl Request<'_> {
     }
 
     fn seccomp(&self, parameters: &Parameters) -> Result<Seccomp, String> {
-        let (settings, info) = (&self.options.containers, self.linux().seccomp.unwrap_or_default());
+        let (settings, info) = (self.settings, self.linux().seccomp.unwrap_or_default());
         let name = match (info.unconfined() || parameters.is_unconfined, &info.profile_name) {
             (true, Some(_)) => {
                 return Err("'linux_info.seccomp': expected 'profile_name' or 'unconfined', not both".into());
@@ -95,10 +95,10 @@ impl Request<'_> {
     }
 
     fn set_capabilities(&self, confinement: &mut Confinement, parameters: &Parameters) -> Result<(), String> {
-        let (linux, operator) = (self.linux(), &self.options.tasks);
+        let (linux, operator) = (self.linux(), &self.tasks);
         let allowed = match &operator.bounding_capabilities {
             Some(allowed) => names(allowed),
-            None if self.options.containers.allow_privileged_containers => capabilities::all(),
+            None if self.settings.allow_privileged_containers => capabilities::all(),
             None => &capabilities::default() | &operator.effective_capabilities.as_ref().map(names).unwrap_or_default(),
         };
         #[allow(deprecated)]

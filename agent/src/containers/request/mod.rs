@@ -15,12 +15,13 @@ use proto::v1::{CommandInfo, ContainerInfo, Image, Resource};
 use self::parameters::Parameters;
 pub(crate) use self::volumes::with_host_paths;
 use super::images::credentials::DockerConfig;
-use super::images::reference::Reference;
-use super::spec::{ContainerSpec, GpuSpec, PullSpec};
-use crate::Options;
+use super::settings::ContainerSettings;
+use crate::TaskSettings;
 use crate::resources::scalar_total;
+use crate::spec::ProcessSpec;
+use crate::spec::container::{ContainerSpec, GpuSpec, PullSpec};
+use crate::spec::reference::Reference;
 use crate::store::Layout;
-use crate::supervisor::spec::ProcessSpec;
 
 /// Docker's default.
 const SHM_BYTES: u64 = 64 << 20;
@@ -29,7 +30,8 @@ const ONLY_DOCKER_IMAGES: &str = "this agent supports only images of type DOCKER
 
 /// The definition of a task or a custom executor.
 pub(crate) struct Request<'a> {
-    pub(crate) options: &'a Options,
+    pub(crate) settings: &'a ContainerSettings,
+    pub(crate) tasks: &'a TaskSettings,
     pub(crate) layout: &'a Layout,
     pub(crate) info: &'a ContainerInfo,
     pub(crate) command: &'a CommandInfo,
@@ -89,7 +91,7 @@ impl Request<'_> {
 
     /// Makes `spec` that of a container under containerd.
     pub(crate) fn add_container(&self, spec: &mut ProcessSpec) -> Result<(), String> {
-        let settings = &self.options.containers;
+        let settings = self.settings;
         let socket = settings.containerd.clone().ok_or(
             "Docker containers need containerd: start the agent with --containerizers=docker,mesos or --containerd",
         )?;
@@ -110,7 +112,7 @@ impl Request<'_> {
             hostname: [Some(self.info), self.parent]
                 .into_iter()
                 .find_map(|info| info?.hostname.clone().filter(|name| !name.is_empty())),
-            shm_bytes: self.options.tasks.default_container_shm_size.unwrap_or(SHM_BYTES),
+            shm_bytes: self.tasks.default_container_shm_size.unwrap_or(SHM_BYTES),
             gpus: self.gpus()?,
             ..ContainerSpec::default()
         };
@@ -126,7 +128,7 @@ impl Request<'_> {
         }
         self.set_network(spec, &parameters)?;
         self.remove_defaults(spec, &["PATH"]);
-        let defaults = self.options.tasks.default_variables(self.command);
+        let defaults = self.tasks.default_variables(self.command);
         let moved = spec.environment.extract_if(.., |(name, _)| defaults.contains_key(name));
         container.default_environment = moved.map(|(name, value)| format!("{name}={value}")).collect();
         spec.setup.warnings.extend(parameters.warnings);
@@ -147,7 +149,7 @@ impl Request<'_> {
     }
 
     fn pull(&self) -> Result<PullSpec, String> {
-        let settings = &self.options.containers;
+        let settings = self.settings;
         let (image, is_forced, secret) = match (self.docker(), mesos_image(self.info)) {
             (Some(docker), _) => (Reference::parse(&docker.image, None)?, docker.force_pull_image(), None),
             (None, Some(image)) => {
@@ -182,10 +184,7 @@ impl Request<'_> {
     }
 
     fn gpus(&self) -> Result<Option<GpuSpec>, String> {
-        let (settings, count) = (
-            &self.options.containers,
-            scalar_total(&self.resources, "gpus").unwrap_or(0.0),
-        );
+        let (settings, count) = (self.settings, scalar_total(&self.resources, "gpus").unwrap_or(0.0));
         if count.fract() != 0.0 {
             return Err(format!("the resource 'gpus' must be a whole number, not {count}"));
         }

@@ -7,7 +7,7 @@ use proto::v1::container_info::docker_info::Network;
 use super::Request;
 use super::parameters::Parameters;
 use crate::containers::network::BRIDGE;
-use crate::containers::spec::{Attachment, NetworkSpec, PortMapping};
+use crate::spec::container::{Attachment, NetworkSpec, PortMapping};
 
 const NETWORKS_MAX: usize = 16;
 
@@ -36,14 +36,14 @@ impl Request<'_> {
             if !is_allocated && !is_published {
                 return Err(format!("Port [{port}] not included in resources"));
             }
-            if !is_allocated && !self.options.containers.allows_unallocated_ports() {
+            if !is_allocated && !self.settings.allows_unallocated_ports() {
                 return Err(format!(
                     "Docker parameter 'publish': port {port} is not among the task's resources, which is not allowed \
                      on this agent; see --allow_unallocated_ports"
                 ));
             }
         }
-        let settings = &self.options.containers;
+        let settings = self.settings;
         let default_dns = attachments
             .first()
             .map(|first| settings.default_dns.of(&first.name, self.docker().is_some()));

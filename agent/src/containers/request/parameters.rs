@@ -11,8 +11,9 @@ use super::confinement::set_rlimit;
 use super::networks::port_mapping;
 use crate::containers::oci::capabilities;
 use crate::containers::process::parse_signal;
-use crate::containers::spec::{Confinement, ContainerSpec, Device, Ipc, PortMapping, Tuning};
-use crate::supervisor::spec::CPU_PERIOD_MICROS;
+use crate::disk::parse_size;
+use crate::spec::CPU_PERIOD_MICROS;
+use crate::spec::container::{Confinement, ContainerSpec, Device, Ipc, PortMapping, Tuning};
 
 /// The parameters that are no field of a [`ContainerSpec`].
 #[derive(Debug, Default)]
@@ -84,7 +85,7 @@ impl Parameters {
                         .collect::<Result<_, _>>()?,
                 );
             }
-            "shm-size" => container.shm_bytes = bytes(value)?,
+            "shm-size" => container.shm_bytes = parse_size(value)?,
             // runc rejects those that would affect the host.
             "sysctl" => container.sysctls.extend([(word(name)?, assigned.into())]),
             "ulimit" => {
@@ -179,7 +180,7 @@ fn tune(key: &str, value: &str, tuning: &mut Tuning) -> Result<(), String> {
         "pids-limit" => tuning.pids_max = limit(parse(value)?),
         "memory-swappiness" => tuning.swappiness = Some(parse(value)?),
         _ if matches!(value, "-1" | "0") => tuning.memory_swap_bytes = None,
-        _ => tuning.memory_swap_bytes = Some(bytes(value)?),
+        _ => tuning.memory_swap_bytes = Some(parse_size(value)?),
     }
     Ok(())
 }
@@ -214,21 +215,6 @@ fn switch(text: &str) -> Result<bool, String> {
         "false" | "f" | "0" => Ok(false),
         _ => Err(invalid(text)),
     }
-}
-
-/// A size such as `512m` or `1.5GB`, in powers of 1024.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let lower = text.to_ascii_lowercase();
-    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
-    let power = ["", "k", "m", "g", "t"]
-        .iter()
-        .position(|it| *it == unit.trim_end_matches(['i', 'b']));
-    let size = power
-        .zip(number.trim().parse::<f64>().ok())
-        .map(|(power, number)| number * (1_u64 << (10 * power)) as f64);
-    size.filter(|size| (1.0..1e18).contains(size))
-        .map(|size| size as u64)
-        .ok_or_else(|| invalid(text))
 }
 
 /// runc would also take options such as `bind`.

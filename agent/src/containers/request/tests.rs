@@ -1,13 +1,15 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::Options;
 
 fn translate(container: &Value, options: &Options) -> Result<ContainerSpec, String> {
     let mut options = options.clone();
     options.containers.containerd = Some("/socket".into());
     let info: ContainerInfo = proto::json::from_slice(container.to_string().as_bytes(), "ContainerInfo").unwrap();
     let request = Request {
-        options: &options,
+        settings: &options.containers,
+        tasks: &options.tasks,
         layout: &Layout::new("/w".into()),
         info: &with_host_paths(&info, "/named".as_ref())?,
         command: &CommandInfo::default(),

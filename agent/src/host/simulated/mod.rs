@@ -13,25 +13,24 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use disk::Disk;
 use futures_util::future::BoxFuture;
+use process::Supervisor;
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use disk::Disk;
-use process::Supervisor;
-pub use process::{Command, Process, Sandbox};
-
 use super::{Host, Removed};
 use crate::agent::CHANGES_MAX;
 use crate::book::{StartProcess, VolumeLinks};
+use crate::cgroup::Groups;
 use crate::disk::Space;
 use crate::processes::Change;
+use crate::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
 use crate::store::record::{self, ExecutorRecord, FrameworkRecord};
 use crate::store::{Files, Layout, StoreError};
-use crate::supervisor::cgroup::Groups;
-use crate::supervisor::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
 use crate::{Agent, AgentError, Config, Options};
+pub use process::{Command, Process, Sandbox};
 
 /// Processes that are started and not yet supervised.
 const STARTS_MAX: usize = 1_024;

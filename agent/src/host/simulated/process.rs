@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Machine;
 use crate::processes::Change;
-use crate::supervisor::spec::{Exit, Phase, ProcessStatus};
+use crate::spec::{Exit, Phase, ProcessStatus};
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;

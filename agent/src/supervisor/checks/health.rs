@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::Finding;
-use crate::supervisor::spec::{CheckResult, HealthRule};
+use crate::spec::{CheckResult, HealthRule};
 
 /// The history of one health check, as far as it matters.
 #[derive(Debug)]

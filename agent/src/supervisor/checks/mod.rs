@@ -16,10 +16,10 @@ use nix::sys::signal::{Signal, killpg};
 
 use self::health::HealthRecord;
 use self::results::Results;
-use super::cgroup::Cgroup;
 use super::launcher::{self, Outputs, Surroundings};
 use super::reaper::Reaper;
-use super::spec::{Check, CheckResult, Exit, Probe, ProcessSpec};
+use crate::cgroup::Cgroup;
+use crate::spec::{Check, CheckResult, Exit, Probe, ProcessSpec};
 
 /// Longest time for a check whose task sets no limit.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -53,7 +53,7 @@ pub(super) struct Subject {
 /// Refuses checks that this host cannot do.
 pub(super) fn examine(checks: &[Check]) -> Result<(), String> {
     let is_there = |program: &str| {
-        let mut places = crate::config::PROCESS_PATH.split(':');
+        let mut places = crate::spec::PROCESS_PATH.split(':');
         places.any(|place| std::path::Path::new(place).join(program).exists())
     };
     let needs_curl = checks.iter().any(|check| matches!(check.probe, Probe::Https { .. }));
@@ -149,7 +149,7 @@ impl Subject {
                 ];
                 // The host's, whatever the task sees. Variables of the task or its image would choose the program and its libraries.
                 let spec = ProcessSpec {
-                    environment: vec![("PATH".into(), crate::config::PROCESS_PATH.into())],
+                    environment: vec![("PATH".into(), crate::spec::PROCESS_PATH.into())],
                     root: None,
                     container: None,
                     setup: Default::default(),

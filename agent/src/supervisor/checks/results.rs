@@ -1,6 +1,6 @@
 //! Which results of a check are told: those that are new, and a turn for the better or worse only once it has lasted.
 
-use crate::supervisor::spec::{CheckResult, Thresholds};
+use crate::spec::{CheckResult, Thresholds};
 
 #[derive(Debug, Default)]
 pub(super) struct Results {

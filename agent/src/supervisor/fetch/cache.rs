@@ -11,22 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use nix::libc::{O_DIRECTORY, O_NOFOLLOW};
-use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::TaskSettings;
 use crate::beneath::path_of;
-use crate::containers::if_present;
-use crate::disk::Space;
+use crate::disk::{Space, if_present};
+use crate::spec::Cache;
 
 const PARTIAL: &str = "part";
 const LOCK_POLL: Duration = Duration::from_millis(20);
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cache {
-    directory: PathBuf,
-    bytes_max: u64,
-}
 
 #[derive(Debug, thiserror::Error)]
 enum Error {

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::FetcherSpec;
+use crate::spec::FetcherSpec;
 
 /// `-q` comes first, or the user's own settings are read.
 const CURL: &str = "curl -q --fail --silent --show-error --location --globoff --proto-redir =http,https,ftp,ftps \

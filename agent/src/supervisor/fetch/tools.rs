@@ -10,10 +10,10 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::CANCELLED;
+use crate::spec::{ProcessSpec, names};
 use crate::supervisor::launcher::{self, Outputs, Surroundings};
 use crate::supervisor::run::kill_hard;
-use crate::supervisor::spec::{ProcessSpec, names};
-use crate::supervisor::user::Identity;
+use crate::user::Identity;
 
 const CANCEL_POLL: Duration = Duration::from_millis(100);
 

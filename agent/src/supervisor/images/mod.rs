@@ -20,18 +20,10 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use self::manifest::Parts;
-use super::spec::{ImageSpec, ProcessSpec, RootSpec};
 use crate::beneath::remove;
+use crate::spec::{ImageSpec, ProcessSpec, RootSpec};
+use crate::storage::{ARCHIVES, NAMES, ROOTS, root_of};
 use crate::store::atomic;
-
-/// The store's directory of unpacked images. Those of 0.2.0 are beside it, and are not reused: they were never synced.
-pub(crate) const ROOTS: &str = "roots";
-
-/// The store's directory with a file for each of these, which has its name and is modified at each use.
-pub(crate) const NAMES: &str = "names";
-
-/// The store's directory with the configuration of each archive that has been unpacked.
-pub(crate) const ARCHIVES: &str = "archives";
 
 /// Where the sandbox is in a container with an image, as in Mesos.
 pub(super) const SANDBOX: &str = "/mnt/mesos/sandbox";
@@ -175,10 +167,6 @@ fn cached(source: &Path, record: Option<&Path>, store: &Path) -> Option<(PathBuf
     file.read_to_end(&mut text).ok()?;
     let root = Some(root_of(store, &text)).filter(|root| root.is_dir())?;
     Some((root, decode(&text).ok()?.config.unwrap_or_default()))
-}
-
-pub(crate) fn root_of(store: &Path, configuration: &[u8]) -> PathBuf {
-    store.join(ROOTS).join(hex(&Sha256::digest(configuration)))
 }
 
 fn decode(text: &[u8]) -> Result<Configuration, String> {

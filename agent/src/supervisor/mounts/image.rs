@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount};
 use nix::unistd::{geteuid, pivot_root};
 
-use crate::supervisor::spec::RootSpec;
+use crate::spec::RootSpec;
 
 /// Where the host's files are until the namespace is complete.
 const FORMER: &str = ".former-root";

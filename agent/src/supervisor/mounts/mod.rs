@@ -25,9 +25,9 @@ use nix::unistd::{getegid, geteuid};
 
 use self::places::{Missing, Mounted};
 use super::images;
-use super::spec::{RootSpec, Volume, VolumeSource};
-use super::user::Identity;
 use crate::beneath::{self, Leaf, Links, path_of};
+use crate::spec::{RootSpec, Volume, VolumeSource};
+use crate::user::Identity;
 
 /// No source, type or data of a mount.
 pub(super) const NONE: Option<&str> = None;

@@ -11,46 +11,13 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::resource::{Resource, setrlimit};
 use proto::v1::r_limit_info::r_limit::Type as RlimitType;
-use serde::{Deserialize, Serialize};
 
-pub(crate) use self::privileges::Capabilities;
-use super::spec::{Volume, VolumeSource};
-use super::user::Identity;
-
-/// Checks and sessions get the same settings as their task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Setup {
-    pub(crate) rlimits: Vec<Rlimit>,
-    pub(crate) capabilities: Option<Capabilities>,
-    pub(crate) no_new_privileges: bool,
-    pub(crate) hostname: Option<String>,
-    /// A PID namespace of its own, which a container with an image has anyway.
-    pub(crate) has_private_pids: bool,
-    /// An IPC namespace and a `/dev/shm` of its own.
-    pub(crate) has_private_ipc: bool,
-    pub(crate) shm_bytes: Option<u64>,
-    /// Look for the program in the working directory before the `PATH`.
-    pub(crate) searches_working_directory: bool,
-    /// Requested settings that have no effect, for the task's `stderr`.
-    pub(crate) warnings: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rlimit {
-    /// The number of its type in the protocol.
-    pub(crate) kind: i32,
-    pub(crate) soft: u64,
-    pub(crate) hard: u64,
-}
+use crate::spec::{Rlimit, Setup, Volume, VolumeSource};
+use crate::user::Identity;
 
 impl Setup {
     pub(super) fn needs_launcher(&self) -> bool {
         !self.rlimits.is_empty() || self.capabilities.is_some() || self.no_new_privileges
-    }
-
-    pub(super) fn needs_mount_namespace(&self) -> bool {
-        self.hostname.is_some() || self.has_private_ipc || self.has_private_pids
     }
 
     /// Creates the namespaces, or enters those of the process `join`.

@@ -3,17 +3,9 @@
 use caps::errors::CapsError;
 use caps::{CapSet, CapsHashSet};
 use nix::unistd::{Gid, setgid, setgroups, setuid};
-use serde::{Deserialize, Serialize};
 
-use crate::supervisor::user::Identity;
-
-/// Capability sets as bit masks, in the kernel's numbering.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Capabilities {
-    /// Granted to any user. Root gains the whole bounding set at `exec`.
-    pub(crate) effective: u64,
-    pub(crate) bounding: u64,
-}
+use crate::spec::Capabilities;
+use crate::user::Identity;
 
 pub(super) fn assume(
     identity: Option<&Identity>,

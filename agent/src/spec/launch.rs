@@ -1,0 +1,70 @@
+//! What a supervisor prepares before a process starts: its limits and privileges, its downloads, and its output.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// Checks and sessions get the same settings as their task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Setup {
+    pub(crate) rlimits: Vec<Rlimit>,
+    pub(crate) capabilities: Option<Capabilities>,
+    pub(crate) no_new_privileges: bool,
+    pub(crate) hostname: Option<String>,
+    /// A PID namespace of its own, which a container with an image has anyway.
+    pub(crate) has_private_pids: bool,
+    /// An IPC namespace and a `/dev/shm` of its own.
+    pub(crate) has_private_ipc: bool,
+    pub(crate) shm_bytes: Option<u64>,
+    /// Look for the program in the working directory before the `PATH`.
+    pub(crate) searches_working_directory: bool,
+    /// Requested settings that have no effect, for the task's `stderr`.
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rlimit {
+    /// The number of its type in the protocol.
+    pub(crate) kind: i32,
+    pub(crate) soft: u64,
+    pub(crate) hard: u64,
+}
+
+/// Capability sets as bit masks, in the kernel's numbering.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Capabilities {
+    /// Granted to any user. Root gains the whole bounding set at `exec`.
+    pub(crate) effective: u64,
+    pub(crate) bounding: u64,
+}
+
+/// The agent's fetcher flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FetcherSpec {
+    pub(crate) cache: Cache,
+    /// 0 for no limit.
+    pub(crate) stall_seconds: u64,
+    pub(crate) frameworks_home: Option<PathBuf>,
+    pub(crate) hadoop_home: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cache {
+    pub(crate) directory: PathBuf,
+    pub(crate) bytes_max: u64,
+}
+
+/// The limits of a rotated stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rotation {
+    pub(crate) file_bytes: u64,
+    /// Including the current one.
+    pub(crate) files: u32,
+}
+
+impl Setup {
+    pub(crate) fn needs_mount_namespace(&self) -> bool {
+        self.hostname.is_some() || self.has_private_ipc || self.has_private_pids
+    }
+}
