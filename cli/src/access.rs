@@ -8,16 +8,18 @@ use audit::AuditLog;
 use authorization::Acls;
 use user_file::Kind;
 
+use crate::flags::Declaration;
+
 /// What callers may do, and where that is recorded.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Authorization")]
 pub(crate) struct AccessFlags {
     /// Access control lists in the Mesos JSON format, as inline JSON or a file, which SIGHUP reloads [default: all actions are allowed]
-    #[arg(long = "acls", env = "MESOS_ACLS", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     acls: Option<String>,
 
     /// Append a JSON line to this file for every change and every denied request. Rotating the file needs no signal
-    #[arg(long = "audit_log", env = "MESOS_AUDIT_LOG", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     audit_log: Option<PathBuf>,
 }
 

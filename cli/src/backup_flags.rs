@@ -5,30 +5,21 @@ use std::path::PathBuf;
 use master_server::BackupSettings;
 
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Backups")]
 pub(crate) struct BackupFlags {
     /// Directory for verified backups, preferably on another disk; Kubernetes managers should share it [default: disabled]
-    #[arg(long = "backup_dir", env = "MESOS_BACKUP_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     backup_dir: Option<PathBuf>,
 
     /// Time between two backups
-    #[arg(
-        long = "backup_interval",
-        env = "MESOS_BACKUP_INTERVAL",
-        value_name = "DURATION",
-        default_value = "1hrs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1hrs")]
     backup_interval: MesosDuration,
 
     /// Number of backups that are kept of this master, or of each Kubernetes cluster
-    #[arg(
-        long = "backups_kept",
-        env = "MESOS_BACKUPS_KEPT",
-        value_name = "N",
-        default_value_t = 24
-    )]
+    #[arg(long, setting = "N", default_value_t = 24)]
     backups_kept: usize,
 }
 

@@ -7,13 +7,14 @@ use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
 use seams::Seams;
 
+use crate::flags::Declaration;
 use crate::tls_flags::{self, ClientTlsFlags, TlsDir};
 
 /// The same for every command that speaks to masters. The secret is in a file: command lines are seen by all.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CredentialFlag {
     /// File with the credential to authenticate with: {"principal":"ops","secret":"…"} or one line "principal secret"
-    #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE", global = true)]
+    #[arg(long, setting = "FILE", global = true)]
     credential: Option<PathBuf>,
 
     #[command(flatten)]
@@ -45,13 +46,7 @@ impl CredentialFlag {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct MasterFlags {
     /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
-    #[arg(
-        long = "master",
-        env = "MESOS_MASTER",
-        value_name = "MASTERS",
-        default_value = "127.0.0.1:5050",
-        global = true
-    )]
+    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050", global = true)]
     master: MasterList,
 
     #[command(flatten)]

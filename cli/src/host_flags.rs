@@ -6,16 +6,17 @@ use clap::ArgAction;
 use libprocess::Firewall;
 use proto::v1::DomainInfo;
 
+use crate::flags::Declaration;
+
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Host")]
 pub(crate) struct HostFlags {
     /// Region and zone of this host: {"fault_domain":{"region":{"name":"east"},"zone":{"name":"a"}}} or file:///path
-    #[arg(long = "domain", env = "MESOS_DOMAIN", value_name = "JSON", value_parser = domain)]
+    #[arg(long, setting = "JSON", value_parser = domain)]
     pub(crate) domain: Option<DomainInfo>,
 
     /// Without --hostname, use the name that reverse DNS gives for the advertised address
-    #[arg(long = "hostname_lookup", env = "MESOS_HOSTNAME_LOOKUP", value_name = "BOOL", default_value_t = false,
-          action = ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = false, action = ArgAction::Set)]
     pub(crate) hostname_lookup: bool,
 
     /// Endpoints that answer 403 to everybody: {"disabled_endpoints":{"paths":["/files/browse"]}} or file:///path

@@ -16,6 +16,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use self::recent::Recent;
+use crate::flags::Declaration;
 
 /// Environment variable with a finer filter than `--logging_level`, in the syntax of `tracing`.
 const FILTER_VARIABLE: &str = "RUST_LOG";
@@ -25,22 +26,11 @@ const FILTER_VARIABLE: &str = "RUST_LOG";
 #[command(next_help_heading = "Logging")]
 pub(crate) struct LogFlags {
     /// Minimum severity to log. RUST_LOG, a tracing filter, takes precedence
-    #[arg(
-        long = "logging_level",
-        env = "MESOS_LOGGING_LEVEL",
-        value_name = "LEVEL",
-        default_value = "INFO",
-        ignore_case = true
-    )]
+    #[arg(long, setting = "LEVEL", default_value = "INFO", ignore_case = true)]
     pub(crate) logging_level: Level,
 
     /// Format of the log on standard error
-    #[arg(
-        long = "log_format",
-        env = "MESOS_LOG_FORMAT",
-        value_name = "FORMAT",
-        default_value = "text"
-    )]
+    #[arg(long, setting = "FORMAT", default_value = "text")]
     pub(crate) log_format: Format,
 }
 

@@ -9,6 +9,8 @@ use seams::Seams;
 use tls::pki::Authority;
 use tls::{Identity, Settings, Side, TlsNetwork, Variables};
 
+use crate::flags::Declaration;
+
 /// Of these flags in the help.
 pub(crate) const HEADING: &str = "TLS";
 
@@ -32,7 +34,7 @@ pub(crate) fn network(seams: &Seams, settings: Option<Settings>) -> anyhow::Resu
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsDir {
     /// Certificate directory from `mesoraft certs issue`; enables TLS and server verification
-    #[arg(long = "tls_dir", env = "MESOS_TLS_DIR", value_name = "DIR", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "DIR", global = true, help_heading = HEADING)]
     tls_dir: Option<PathBuf>,
 }
 
@@ -44,30 +46,27 @@ pub(crate) struct ClientTlsFlags {
 
     /// Enable TLS [default: true if --tls_dir or an API certificate, key or CA file is set, or a master address begins
     /// with https://]
-    #[arg(long = "ssl_enabled", env = "MESOS_SSL_ENABLED", value_name = "BOOL", global = true,
-          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    #[arg(long, setting = "BOOL", global = true, value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     ssl_enabled: Option<bool>,
 
     /// Trusted CA certificates (PEM) [default: ca.pem in --tls_dir, otherwise the system's]
-    #[arg(long = "ssl_ca_file", env = "MESOS_SSL_CA_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     ssl_ca_file: Option<PathBuf>,
 
     /// Certificate to present (PEM), followed by its chain
-    #[arg(long = "ssl_cert_file", env = "MESOS_SSL_CERT_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     ssl_cert_file: Option<PathBuf>,
 
     /// Private key for --ssl_cert_file (PEM, without a passphrase)
-    #[arg(long = "ssl_key_file", env = "MESOS_SSL_KEY_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     ssl_key_file: Option<PathBuf>,
 
     /// Verify server certificates [default: true; for masters and agents, only with --tls_dir or --ssl_ca_file]
-    #[arg(long = "ssl_verify_server_cert", env = "MESOS_SSL_VERIFY_SERVER_CERT", value_name = "BOOL", global = true,
-          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    #[arg(long, setting = "BOOL", global = true, value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     ssl_verify_server_cert: Option<bool>,
 
     /// Fall back to plain text for peers without TLS. Use only while migrating to TLS
-    #[arg(long = "ssl_support_downgrade", env = "MESOS_SSL_SUPPORT_DOWNGRADE", value_name = "BOOL", global = true,
-          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    #[arg(long, setting = "BOOL", global = true, value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     ssl_support_downgrade: Option<bool>,
 }
 
@@ -118,19 +117,17 @@ pub(crate) struct ServerTlsFlags {
     client: ClientTlsFlags,
 
     /// Require a trusted certificate from clients, including browsers
-    #[arg(long = "ssl_require_client_cert", env = "MESOS_SSL_REQUIRE_CLIENT_CERT", value_name = "BOOL",
-          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    #[arg(long, setting = "BOOL", value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     ssl_require_client_cert: Option<bool>,
 
     /// Match certificates against the name or address connected to (openssl), or against the peer's reverse DNS name
     /// (legacy) [default: openssl with --tls_dir, otherwise legacy]
-    #[arg(long = "ssl_hostname_validation_scheme", env = "MESOS_SSL_HOSTNAME_VALIDATION_SCHEME", value_name = "SCHEME",
-          help_heading = HEADING)]
+    #[arg(long, setting = "SCHEME", help_heading = HEADING)]
     ssl_hostname_validation_scheme: Option<String>,
 
     /// TLS 1.2 cipher suites in OpenSSL syntax [default: ECDHE with GCM or ChaCha20, then the two that Apache Mesos
     /// needs]
-    #[arg(long = "ssl_ciphers", env = "MESOS_SSL_CIPHERS", value_name = "LIST", help_heading = HEADING)]
+    #[arg(long, setting = "LIST", help_heading = HEADING)]
     ssl_ciphers: Option<String>,
 }
 
@@ -161,20 +158,19 @@ impl ServerTlsFlags {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RaftTlsFlags {
     /// Trusted CA certificates for the Raft port (PEM) [default: raft-ca.pem in --tls_dir]
-    #[arg(long = "raft_ca_file", env = "MESOS_RAFT_CA_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     raft_ca_file: Option<PathBuf>,
 
     /// Certificate for the Raft port (PEM) [default: raft-cert.pem in --tls_dir]
-    #[arg(long = "raft_cert_file", env = "MESOS_RAFT_CERT_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     raft_cert_file: Option<PathBuf>,
 
     /// Private key for --raft_cert_file (PEM) [default: raft-key.pem in --tls_dir]
-    #[arg(long = "raft_key_file", env = "MESOS_RAFT_KEY_FILE", value_name = "FILE", global = true, help_heading = HEADING)]
+    #[arg(long, setting = "FILE", global = true, help_heading = HEADING)]
     raft_key_file: Option<PathBuf>,
 
     /// Also allow plain text, and thus unauthenticated peers, on the Raft port. Use only while migrating to TLS
-    #[arg(long = "raft_support_downgrade", env = "MESOS_RAFT_SUPPORT_DOWNGRADE", value_name = "BOOL", global = true,
-          value_parser = BoolishValueParser::new(), help_heading = HEADING)]
+    #[arg(long, setting = "BOOL", global = true, value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     raft_support_downgrade: Option<bool>,
 }
 

@@ -11,7 +11,6 @@ use std::process::ExitCode;
 
 use agent::{Agent, Config, CredentialsHandle, DefaultHostname, Options, ReconfigurationPolicy};
 use anyhow::Context;
-use clap::builder::BoolishValueParser;
 use client::MasterList;
 use credentials::{Credential, Credentials};
 use proto::v1::ContainerInfo;
@@ -21,6 +20,7 @@ use tracing::info;
 
 use crate::access::{AccessFlags, with_last_lines};
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
 use crate::logging::LogFlags;
@@ -34,108 +34,78 @@ use crate::tls_flags::{self, ServerTlsFlags};
 pub(crate) struct Args {
     /// Masters to register with, preferably all: host:port[,host:port…],
     /// zk://[user:password@]host:port[,host:port…]/path or file:///path
-    #[arg(long = "master", env = "MESOS_MASTER", value_name = "MASTERS")]
+    #[arg(long, setting = "MASTERS")]
     master: MasterList,
 
     /// IPv4 address to listen on
-    #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
+    #[arg(long, setting = "IP", default_value = "127.0.0.1")]
     ip: Ipv4Addr,
 
     /// Port to listen on; 0 picks a free port
-    #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5051)]
+    #[arg(long, setting = "PORT", default_value_t = 5051)]
     port: u16,
 
     /// IPv4 address advertised to masters and executors [default: --ip]
-    #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
+    #[arg(long, setting = "IP")]
     advertise_ip: Option<Ipv4Addr>,
 
     /// Port advertised to masters and executors, for example behind a port mapping [default: --port]
-    #[arg(long = "advertise_port", env = "MESOS_ADVERTISE_PORT", value_name = "PORT")]
+    #[arg(long, setting = "PORT")]
     advertise_port: Option<u16>,
 
     /// Host name reported in offers [default: the advertised address]
-    #[arg(long = "hostname", env = "MESOS_HOSTNAME", value_name = "NAME")]
+    #[arg(long, setting = "NAME")]
     hostname: Option<String>,
 
     /// Directory for sandboxes and checkpoints; each agent needs its own
-    #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     work_dir: PathBuf,
 
     /// Resources to offer, as JSON or as cpus:4;mem:4096;disk:10000;ports:[31000-32000]. Memory and disk are in MB;
     /// cpus(web):2 reserves for a role. Any of these four that is omitted gets the default for this host
-    #[arg(
-        long = "resources",
-        env = "MESOS_RESOURCES",
-        value_name = "RESOURCES",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, setting = "RESOURCES", default_value = "", hide_default_value = true)]
     resources: String,
 
     /// Reserve resources that name no role for this role; * leaves them unreserved
-    #[arg(
-        long = "default_role",
-        env = "MESOS_DEFAULT_ROLE",
-        value_name = "ROLE",
-        default_value = "*"
-    )]
+    #[arg(long, setting = "ROLE", default_value = "*")]
     default_role: String,
 
     /// Attributes included in offers, such as rack:r1;zone:z1
-    #[arg(
-        long = "attributes",
-        env = "MESOS_ATTRIBUTES",
-        value_name = "ATTRIBUTES",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, setting = "ATTRIBUTES", default_value = "", hide_default_value = true)]
     attributes: String,
 
     /// File with the credential that authenticates this agent to the masters: {"principal":"agent1","secret":"…"} or
     /// one line "principal secret"
-    #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     credential: Option<PathBuf>,
 
     /// File with the credentials accepted for HTTP authentication: {"credentials":[{"principal":"ops","secret":"…"}]}
     /// or lines of "principal secret"
-    #[arg(long = "http_credentials", env = "MESOS_HTTP_CREDENTIALS", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     http_credentials: Option<PathBuf>,
 
     /// Require authentication to read state, metrics and sandbox files
-    #[arg(long = "authenticate_http_readonly", env = "MESOS_AUTHENTICATE_HTTP_READONLY",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     authenticate_http_readonly: bool,
 
     /// Require authentication for the operator API, which can run commands in task containers
-    #[arg(long = "authenticate_http_readwrite", env = "MESOS_AUTHENTICATE_HTTP_READWRITE",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     authenticate_http_readwrite: bool,
 
     /// Require custom executors to authenticate with the token in MESOS_EXECUTOR_AUTHENTICATION_TOKEN
-    #[arg(long = "authenticate_http_executors", env = "MESOS_AUTHENTICATE_HTTP_EXECUTORS",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     authenticate_http_executors: bool,
 
     /// Configuration changes allowed across a restart: none (equal), or added resources, attributes and a domain (additive)
-    #[arg(
-        long = "reconfiguration_policy",
-        env = "MESOS_RECONFIGURATION_POLICY",
-        value_name = "POLICY",
-        default_value = "equal"
-    )]
+    #[arg(long, setting = "POLICY", default_value = "equal")]
     reconfiguration_policy: ReconfigurationPolicy,
 
     /// What to do with the tasks of the previous agent: reconnect to them, or kill them, forget the agent's id and exit
-    #[arg(long = "recover", env = "MESOS_RECOVER", value_name = "MODE", default_value = "reconnect",
-          value_parser = ["reconnect", "cleanup"])]
+    #[arg(long, setting = "MODE", default_value = "reconnect", value_parser = ["reconnect", "cleanup"])]
     recover: String,
 
     /// Container of executors and command tasks that specify none: a ContainerInfo as JSON or file:///path
-    #[arg(long = "default_container_info", env = "MESOS_DEFAULT_CONTAINER_INFO", value_name = "JSON",
-          value_parser = container_info, hide_env_values = true)]
+    #[arg(long, setting = "JSON", value_parser = container_info, hide_env_values = true)]
     default_container_info: Option<ContainerInfo>,
 
     #[command(flatten)]
@@ -154,26 +124,20 @@ pub(crate) struct Args {
     tasks: tasks::TaskFlags,
 
     /// Run tasks as the user that their framework specifies; applies only if the agent runs as root
-    #[arg(long = "switch_user", env = "MESOS_SWITCH_USER", value_name = "BOOL", default_value_t = true,
-          action = clap::ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     switch_user: bool,
 
     /// Mount point of the cgroup file system; without usable cgroups, resource limits are not enforced
-    #[arg(
-        long = "cgroups_hierarchy",
-        env = "MESOS_CGROUPS_HIERARCHY",
-        value_name = "DIR",
-        default_value = "/sys/fs/cgroup"
-    )]
+    #[arg(long, setting = "DIR", default_value = "/sys/fs/cgroup")]
     cgroups_hierarchy: PathBuf,
     /// Comma-separated Apache Mesos isolators. cgroups/mem or cgroups/all enables resource limits on hosts with cgroups
     /// v1, disk/du measures disk usage, and linux/nnp sets no_new_privs. Unsupported ones are logged or rejected
-    #[arg(long = "isolation", env = "MESOS_ISOLATION", value_name = "LIST", value_parser = isolation::parse)]
+    #[arg(long, setting = "LIST", value_parser = isolation::parse)]
     isolation: Option<isolation::Isolation>,
 
     /// Directory of container images: NAME:TAG.tar (from `docker save`) or NAME:TAG/ (an OCI image layout). Containers
     /// of type MESOS then take their images from it, and do not use containerd
-    #[arg(long = "image_dir", env = "MESOS_IMAGE_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     image_dir: Option<PathBuf>,
 
     #[command(flatten)]
@@ -194,93 +158,43 @@ pub(crate) struct Args {
 #[command(next_help_heading = "Timeouts")]
 struct TimerFlags {
     /// Maximum random delay before the first registration attempt; doubles with each retry, up to one minute
-    #[arg(
-        long = "registration_backoff_factor",
-        env = "MESOS_REGISTRATION_BACKOFF_FACTOR",
-        value_name = "DURATION",
-        default_value = "1secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1secs")]
     registration_backoff_factor: MesosDuration,
 
     /// Maximum delay before the agent reregisters with a new leader; capped by --registration_backoff_factor
-    #[arg(
-        long = "failover_jitter",
-        env = "MESOS_FAILOVER_JITTER",
-        value_name = "DURATION",
-        default_value = "100ms"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "100ms")]
     failover_jitter: MesosDuration,
 
     /// Maximum random time added to --authentication_timeout_min; doubles with each retry
-    #[arg(
-        long = "authentication_backoff_factor",
-        env = "MESOS_AUTHENTICATION_BACKOFF_FACTOR",
-        value_name = "DURATION",
-        default_value = "1secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1secs")]
     authentication_backoff_factor: MesosDuration,
 
     /// Minimum timeout of an authentication attempt
-    #[arg(
-        long = "authentication_timeout_min",
-        env = "MESOS_AUTHENTICATION_TIMEOUT_MIN",
-        value_name = "DURATION",
-        default_value = "5secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "5secs")]
     authentication_timeout_min: MesosDuration,
 
     /// Maximum timeout of an authentication attempt
-    #[arg(
-        long = "authentication_timeout_max",
-        env = "MESOS_AUTHENTICATION_TIMEOUT_MAX",
-        value_name = "DURATION",
-        default_value = "1mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1mins")]
     authentication_timeout_max: MesosDuration,
 
     /// Timeout for a custom executor to subscribe after it starts
-    #[arg(
-        long = "executor_registration_timeout",
-        env = "MESOS_EXECUTOR_REGISTRATION_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "1mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1mins")]
     executor_registration_timeout: MesosDuration,
 
     /// Timeout for a custom executor to resubscribe after an agent restart
-    #[arg(
-        long = "executor_reregistration_timeout",
-        env = "MESOS_EXECUTOR_REREGISTRATION_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15secs")]
     executor_reregistration_timeout: MesosDuration,
 
     /// Time that a custom executor gets to shut down before it is killed
-    #[arg(
-        long = "executor_shutdown_grace_period",
-        env = "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
-        value_name = "DURATION",
-        default_value = "5secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "5secs")]
     executor_shutdown_grace_period: MesosDuration,
 
     /// How long custom executors wait for the agent to restart before they exit
-    #[arg(
-        long = "recovery_timeout",
-        env = "MESOS_RECOVERY_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "15mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15mins")]
     recovery_timeout: MesosDuration,
 
     /// Time after which the sandbox of a completed executor is removed
-    #[arg(
-        long = "gc_delay",
-        env = "MESOS_GC_DELAY",
-        value_name = "DURATION",
-        default_value = "1weeks"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1weeks")]
     gc_delay: MesosDuration,
 }
 
@@ -289,30 +203,15 @@ struct TimerFlags {
 #[command(next_help_heading = "History")]
 struct HistoryFlags {
     /// Maximum number of completed frameworks to keep; older ones are removed with their sandboxes
-    #[arg(
-        long = "max_completed_frameworks",
-        env = "MESOS_MAX_COMPLETED_FRAMEWORKS",
-        value_name = "N",
-        default_value_t = 50
-    )]
+    #[arg(long, setting = "N", default_value_t = 50)]
     max_completed_frameworks: usize,
 
     /// Maximum number of completed executors to keep per framework; older ones are removed with their sandboxes
-    #[arg(
-        long = "max_completed_executors_per_framework",
-        env = "MESOS_MAX_COMPLETED_EXECUTORS_PER_FRAMEWORK",
-        value_name = "N",
-        default_value_t = 1000
-    )]
+    #[arg(long, setting = "N", default_value_t = 1000)]
     max_completed_executors_per_framework: usize,
 
     /// Maximum number of completed tasks to keep per running executor
-    #[arg(
-        long = "max_completed_tasks_per_executor",
-        env = "MESOS_MAX_COMPLETED_TASKS_PER_EXECUTOR",
-        value_name = "N",
-        default_value_t = 200
-    )]
+    #[arg(long, setting = "N", default_value_t = 200)]
     max_completed_tasks_per_executor: usize,
 }
 

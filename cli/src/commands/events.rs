@@ -11,18 +11,14 @@ use proto::v1::master::{Event, event};
 use proto::v1::{AgentInfo, FrameworkInfo, TaskState};
 
 use crate::credential::CredentialFlag;
+use crate::flags::Declaration;
 use crate::output::{Form, complain, write_lines};
 
 /// Flags of `events`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
-    #[arg(
-        long = "master",
-        env = "MESOS_MASTER",
-        value_name = "MASTERS",
-        default_value = "127.0.0.1:5050"
-    )]
+    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050")]
     master: MasterList,
 
     #[command(flatten)]

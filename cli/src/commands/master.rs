@@ -32,15 +32,12 @@ use self::store::StoreFlags;
 use crate::access::{AccessFlags, with_last_lines};
 use crate::backup_flags::BackupFlags;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
 use crate::logging::LogFlags;
-use crate::output;
-use crate::patient_network;
-use crate::process;
-use crate::removal;
 use crate::shutdown::StopSignals;
-use crate::size;
+use crate::{output, patient_network, process, removal, size};
 
 /// Raft, its network and apply share one thread, because a switch between threads costs more than most steps of a write.
 const LOG_THREADS: usize = 1;
@@ -61,84 +58,66 @@ pub(super) const LOG_DIRECTORY: &str = "replicated_log";
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Raft node id of this replica, at least 1 and unique in the cluster
-    #[arg(long = "node_id", env = "MESOS_NODE_ID", value_name = "N", default_value_t = 1)]
+    #[arg(long, setting = "N", default_value_t = 1)]
     node_id: u64,
 
     /// IPv4 address to listen on
-    #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
+    #[arg(long, setting = "IP", default_value = "127.0.0.1")]
     ip: Ipv4Addr,
 
     /// Port for the HTTP APIs, the web UI and libprocess messages
-    #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5050)]
+    #[arg(long, setting = "PORT", default_value_t = 5050)]
     port: u16,
 
     /// IPv4 address advertised to agents and frameworks [default: --ip]
-    #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
+    #[arg(long, setting = "IP")]
     advertise_ip: Option<Ipv4Addr>,
 
     /// Port advertised to agents and frameworks [default: --port]
-    #[arg(long = "advertise_port", env = "MESOS_ADVERTISE_PORT", value_name = "PORT")]
+    #[arg(long, setting = "PORT")]
     advertise_port: Option<u16>,
 
     /// Host name used in redirects and the web UI [default: the advertised address]
-    #[arg(long = "hostname", env = "MESOS_HOSTNAME", value_name = "NAME")]
+    #[arg(long, setting = "NAME")]
     hostname: Option<String>,
 
     /// Port for Raft traffic between masters and for `mesoraft members`
-    #[arg(
-        long = "raft_port",
-        env = "MESOS_RAFT_PORT",
-        value_name = "PORT",
-        default_value_t = 5150
-    )]
+    #[arg(long, setting = "PORT", default_value_t = 5150)]
     raft_port: u16,
 
     /// Raft address advertised to the other members [default: this master's entry in --initial_cluster, otherwise the
     /// advertised address and --raft_port]
-    #[arg(long = "raft_advertise", env = "MESOS_RAFT_ADVERTISE", value_name = "HOST:PORT", value_parser = super::raft_address)]
+    #[arg(long, setting = "HOST:PORT", value_parser = super::raft_address)]
     raft_advertise: Option<String>,
 
     /// Directory of the replicated log
-    #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     work_dir: PathBuf,
 
     /// Cluster name; must be the same on all masters
-    #[arg(
-        long = "cluster",
-        env = "MESOS_CLUSTER",
-        value_name = "NAME",
-        default_value = "mesoraft"
-    )]
+    #[arg(long, setting = "NAME", default_value = "mesoraft")]
     cluster: String,
 
     /// Node ids and Raft addresses of all masters that bootstrap the cluster: 1=host1:5150,2=host2:5150,3=host3:5150
-    #[arg(
-        long = "initial_cluster",
-        env = "MESOS_INITIAL_CLUSTER",
-        value_name = "MEMBERS",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, setting = "MEMBERS", default_value = "", hide_default_value = true)]
     initial_cluster: String,
 
     /// Bootstrap the cluster from a file written by `mesoraft snapshot save` or `mesoraft import`. Use the same file on
     /// all masters. Not applied once the cluster has had a leader
-    #[arg(long = "initial_state", env = "MESOS_INITIAL_STATE", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     initial_state: Option<PathBuf>,
 
     /// Join a running cluster through these Raft addresses, instead of --initial_cluster; one reachable member is
     /// enough
-    #[arg(long = "join", env = "MESOS_JOIN", value_name = "HOST:PORT,…", value_delimiter = ',')]
+    #[arg(long, setting = "HOST:PORT,…", value_delimiter = ',')]
     join: Vec<String>,
 
     /// With --join: stay a learner, which never votes or leads, for example as the relay on a framework's host
-    #[arg(long = "learner", env = "MESOS_LEARNER",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     learner: bool,
 
     /// Externally managed log file of this process, to be served over HTTP (/files/*)
-    #[arg(long = "external_log_file", env = "MESOS_EXTERNAL_LOG_FILE", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     external_log_file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -186,114 +165,70 @@ pub(crate) struct Args {
 #[command(next_help_heading = "Agents and frameworks")]
 struct FleetFlags {
     /// Interval between pings of an agent, and the timeout of each
-    #[arg(
-        long = "agent_ping_timeout",
-        alias = "slave_ping_timeout",
-        env = "MESOS_AGENT_PING_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", alias = "slave_ping_timeout", default_value = "15secs")]
     agent_ping_timeout: MesosDuration,
 
     /// Number of consecutive missed pings after which an agent is marked unreachable
-    #[arg(
-        long = "max_agent_ping_timeouts",
-        alias = "max_slave_ping_timeouts",
-        env = "MESOS_MAX_AGENT_PING_TIMEOUTS",
-        value_name = "N",
-        default_value_t = 5
-    )]
+    #[arg(long, setting = "N", alias = "max_slave_ping_timeouts", default_value_t = 5)]
     max_agent_ping_timeouts: u32,
 
     /// Time that an agent has to reregister after a disconnection or a master failover before it is marked unreachable
     #[arg(
-        long = "agent_reregister_timeout",
+        long,
+        setting = "DURATION",
         alias = "slave_reregister_timeout",
-        env = "MESOS_AGENT_REREGISTER_TIMEOUT",
-        value_name = "DURATION",
         default_value = "10mins"
     )]
     agent_reregister_timeout: MesosDuration,
 
     /// Maximum rate at which agents are marked unreachable, such as 1/10mins [default: no limit]
-    #[arg(
-        long = "agent_removal_rate_limit",
-        alias = "slave_removal_rate_limit",
-        env = "MESOS_AGENT_REMOVAL_RATE_LIMIT",
-        value_name = "N/DURATION",
-        value_parser = removal::rate
-    )]
+    #[arg(long, setting = "N/DURATION", alias = "slave_removal_rate_limit", value_parser = removal::rate)]
     agent_removal_rate_limit: Option<RemovalRate>,
 
     /// Per-principal limits on messages per second from v0 scheduler drivers: JSON or file:///path [default: no limit]
-    #[arg(long = "rate_limits", env = "MESOS_RATE_LIMITS", value_name = "JSON")]
+    #[arg(long, setting = "JSON")]
     rate_limits: Option<master_server::RateLimits>,
 
     /// File with the keys that encrypt task secrets in the replicated log and in snapshots: one base64-encoded 32-byte
     /// key per line
-    #[arg(long = "secrets_key", env = "MESOS_SECRETS_KEY", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     secrets_key: Option<PathBuf>,
 
     /// If more than this percentage of agents fails to reregister after a failover, none of them is marked unreachable
-    #[arg(
-        long = "recovery_agent_removal_limit",
-        alias = "recovery_slave_removal_limit",
-        env = "MESOS_RECOVERY_AGENT_REMOVAL_LIMIT",
-        value_name = "PERCENT",
-        default_value = "100%",
-        value_parser = removal::percent
-    )]
+    #[arg(long, setting = "PERCENT", alias = "recovery_slave_removal_limit", default_value = "100%", value_parser = removal::percent)]
     recovery_agent_removal_limit: f64,
 
     /// Interval between allocation runs over all agents
-    #[arg(
-        long = "allocation_interval",
-        env = "MESOS_ALLOCATION_INTERVAL",
-        value_name = "DURATION",
-        default_value = "1secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1secs")]
     allocation_interval: MesosDuration,
 
     /// Time after which an outstanding offer is rescinded [default: never]
-    #[arg(long = "offer_timeout", env = "MESOS_OFFER_TIMEOUT", value_name = "DURATION")]
+    #[arg(long, setting = "DURATION")]
     offer_timeout: Option<MesosDuration>,
 
     /// Interval between heartbeats on event streams
-    #[arg(
-        long = "heartbeat_interval",
-        env = "MESOS_HEARTBEAT_INTERVAL",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15secs")]
     heartbeat_interval: MesosDuration,
 
     /// Allow root as the user of frameworks, executors and tasks
-    #[arg(long = "root_submissions", env = "MESOS_ROOT_SUBMISSIONS", value_name = "BOOL", default_value_t = true,
-          action = clap::ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     root_submissions: bool,
 
     /// Comma-separated roles that frameworks may use [default: any]
-    #[arg(long = "roles", env = "MESOS_ROLES", value_name = "ROLES", value_delimiter = ',')]
+    #[arg(long, setting = "ROLES", value_delimiter = ',')]
     roles: Option<Vec<String>>,
 
     /// Maximum number of operator event streams; at the limit, a new stream closes the oldest
-    #[arg(
-        long = "max_operator_event_stream_subscribers",
-        env = "MESOS_MAX_OPERATOR_EVENT_STREAM_SUBSCRIBERS",
-        value_name = "N",
-        default_value_t = 1_000
-    )]
+    #[arg(long, setting = "N", default_value_t = 1_000)]
     max_operator_event_stream_subscribers: usize,
 
     /// Maximum size of a request body
-    #[arg(long = "max_body_bytes", env = "MESOS_MAX_BODY_BYTES", value_name = "BYTES", default_value = "256MB",
-          value_parser = size::bytes)]
+    #[arg(long, setting = "BYTES", default_value = "256MB", value_parser = size::bytes)]
     max_body_bytes: usize,
 
     /// Maximum total size of large request bodies in memory, and separately of their decoded forms; requests over the
     /// limit get a 503
-    #[arg(long = "max_bodies_bytes", env = "MESOS_MAX_BODIES_BYTES", value_name = "BYTES", default_value = "2GB",
-          value_parser = size::bytes)]
+    #[arg(long, setting = "BYTES", default_value = "2GB", value_parser = size::bytes)]
     max_bodies_bytes: usize,
 
     /// Reject messages from agents and v0 drivers whose source IP address differs from the one they claim. Do not use

@@ -9,6 +9,7 @@ use clap::Subcommand;
 use pages::text::{bytes, count};
 use serde::Serialize;
 
+use crate::flags::Declaration;
 use crate::output::{Form, columns, say, say_json};
 use crate::question::is_agreed;
 
@@ -16,13 +17,7 @@ use crate::question::is_agreed;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Work directory of the agent, which may be running
-    #[arg(
-        long = "work_dir",
-        env = "MESOS_WORK_DIR",
-        value_name = "DIR",
-        global = true,
-        default_value = "/var/lib/mesoraft-agent"
-    )]
+    #[arg(long, setting = "DIR", global = true, default_value = "/var/lib/mesoraft-agent")]
     work_dir: PathBuf,
 
     #[command(subcommand)]

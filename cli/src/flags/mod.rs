@@ -5,6 +5,7 @@
 
 mod config_file;
 mod daemon;
+mod declaration;
 mod formerly_ignored;
 mod mesos;
 mod mistakes;
@@ -22,6 +23,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory, FromArgMatches};
 
 use self::daemon::Settings;
+pub(crate) use self::declaration::Declaration;
 pub(crate) use self::mesos::Daemon;
 pub(crate) use self::reported::{Translator, Treatment};
 

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::BoolishValueParser;
 
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 const USUAL_SOCKET: &str = "/run/containerd/containerd.sock";
 
@@ -15,148 +16,87 @@ const USUAL_SOCKET: &str = "/run/containerd/containerd.sock";
 pub(super) struct ContainerFlags {
     /// Socket of containerd, which then runs containers of type DOCKER and, without --image_dir, those of type MESOS
     /// with an image
-    #[arg(long = "containerd", env = "MESOS_CONTAINERD", value_name = "SOCKET")]
+    #[arg(long, setting = "SOCKET")]
     containerd: Option<PathBuf>,
 
     /// If this list has `docker`, --containerd defaults to /run/containerd/containerd.sock
-    #[arg(
-        long = "containerizers",
-        env = "MESOS_CONTAINERIZERS",
-        value_name = "LIST",
-        value_delimiter = ','
-    )]
+    #[arg(long, setting = "LIST", value_delimiter = ',')]
     containerizers: Vec<String>,
 
     /// Default registry credentials, in the format of Docker's config.json or .dockercfg
-    #[arg(
-        long = "docker_config",
-        env = "MESOS_DOCKER_CONFIG",
-        value_name = "JSON|FILE",
-        hide_env_values = true
-    )]
+    #[arg(long, setting = "JSON|FILE", hide_env_values = true)]
     docker_config: Option<String>,
 
     /// Registry for containers of type MESOS whose image names none [default: Docker Hub]
-    #[arg(long = "docker_registry", env = "MESOS_DOCKER_REGISTRY", value_name = "URL")]
+    #[arg(long, setting = "URL")]
     docker_registry: Option<String>,
 
     /// Grace period of DOCKER tasks without a kill policy [default: 3secs, as for other tasks]
-    #[arg(
-        long = "docker_stop_timeout",
-        env = "MESOS_DOCKER_STOP_TIMEOUT",
-        value_name = "DURATION"
-    )]
+    #[arg(long, setting = "DURATION")]
     docker_stop_timeout: Option<MesosDuration>,
 
     /// Time after which an unfinished pull fails its task
-    #[arg(
-        long = "image_pull_timeout",
-        env = "MESOS_IMAGE_PULL_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "10mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "10mins")]
     image_pull_timeout: MesosDuration,
 
     /// When unused images are removed before --gc_delay: image_disk_headroom (default 0.1), image_disk_watch_interval
     /// and excluded_images
-    #[arg(long = "image_gc_config", env = "MESOS_IMAGE_GC_CONFIG", value_name = "JSON|FILE")]
+    #[arg(long, setting = "JSON|FILE")]
     image_gc_config: Option<String>,
 
     /// Mount point of the sandbox in containers that containerd runs
-    #[arg(
-        long = "sandbox_directory",
-        env = "MESOS_SANDBOX_DIRECTORY",
-        value_name = "DIR",
-        default_value = "/mnt/mesos/sandbox"
-    )]
+    #[arg(long, setting = "DIR", default_value = "/mnt/mesos/sandbox")]
     sandbox_directory: PathBuf,
 
     /// Directory of CNI configurations, one for each named network
-    #[arg(
-        long = "network_cni_config_dir",
-        env = "MESOS_NETWORK_CNI_CONFIG_DIR",
-        value_name = "DIR"
-    )]
+    #[arg(long, setting = "DIR")]
     network_cni_config_dir: Option<PathBuf>,
 
     /// Colon-separated directories of CNI plugins
-    #[arg(
-        long = "network_cni_plugins_dir",
-        env = "MESOS_NETWORK_CNI_PLUGINS_DIR",
-        value_name = "DIRS",
-        default_value = "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
-    )]
+    #[arg(long, setting = "DIRS", default_value = "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni")]
     network_cni_plugins_dir: String,
 
     /// Addresses of the built-in bridge network; must not overlap a network that this host uses
-    #[arg(
-        long = "bridge_subnet",
-        env = "MESOS_BRIDGE_SUBNET",
-        value_name = "CIDR",
-        default_value = "172.29.0.0/16"
-    )]
+    #[arg(long, setting = "CIDR", default_value = "172.29.0.0/16")]
     bridge_subnet: String,
 
     /// DNS settings for containers outside the host network, as in Apache Mesos
-    #[arg(
-        long = "default_container_dns",
-        env = "MESOS_DEFAULT_CONTAINER_DNS",
-        value_name = "JSON|FILE"
-    )]
+    #[arg(long, setting = "JSON|FILE")]
     default_container_dns: Option<String>,
 
     /// Allow containers to ask for `privileged`, added capabilities, devices, the host's PID, IPC or UTS namespace, or
     /// no seccomp
-    #[arg(long = "allow_privileged_containers", env = "MESOS_ALLOW_PRIVILEGED_CONTAINERS", value_name = "BOOL",
-          num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true",
-          value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = true)]
     allow_privileged_containers: bool,
 
     /// Allow the Docker parameter `publish` to take a host port that is not among the task's resources [default:
     /// --allow_privileged_containers]
-    #[arg(long = "allow_unallocated_ports", env = "MESOS_ALLOW_UNALLOCATED_PORTS", value_name = "BOOL",
-          num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, setting = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
     allow_unallocated_ports: Option<bool>,
 
     /// Directory of seccomp profiles in Docker's format, which containers may select by name
-    #[arg(long = "seccomp_config_dir", env = "MESOS_SECCOMP_CONFIG_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     seccomp_config_dir: Option<PathBuf>,
 
     /// Profile in --seccomp_config_dir that replaces Docker's default for containers that containerd runs
-    #[arg(
-        long = "seccomp_profile_name",
-        env = "MESOS_SECCOMP_PROFILE_NAME",
-        value_name = "NAME"
-    )]
+    #[arg(long, setting = "NAME")]
     seccomp_profile_name: Option<String>,
 
     /// Comma-separated directories of Container Device Interface (CDI) specifications
     #[arg(
-        long = "cdi_spec_dirs",
-        env = "MESOS_CDI_SPEC_DIRS",
-        value_name = "DIRS",
+        long,
+        setting = "DIRS",
         default_value = "/etc/cdi,/var/run/cdi",
         value_delimiter = ','
     )]
     cdi_spec_dirs: Vec<PathBuf>,
 
     /// Kind of the CDI devices behind the resource `gpus`
-    #[arg(
-        long = "gpu_cdi_kind",
-        env = "MESOS_GPU_CDI_KIND",
-        value_name = "KIND",
-        default_value = "nvidia.com/gpu"
-    )]
+    #[arg(long, setting = "KIND", default_value = "nvidia.com/gpu")]
     gpu_cdi_kind: String,
 
     /// Comma-separated names of the CDI devices to assign [default: all whose name is a number]
-    #[arg(
-        long = "nvidia_gpu_devices",
-        env = "MESOS_NVIDIA_GPU_DEVICES",
-        value_name = "LIST",
-        value_delimiter = ','
-    )]
+    #[arg(long, setting = "LIST", value_delimiter = ',')]
     nvidia_gpu_devices: Vec<String>,
 }
 

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use super::containers::json;
+use crate::flags::Declaration;
 
 const LOGROTATE: &str = "org_apache_mesos_LogrotateContainerLogger";
 
@@ -14,32 +15,27 @@ const LOGROTATE: &str = "org_apache_mesos_LogrotateContainerLogger";
 #[command(next_help_heading = "Task output")]
 pub(super) struct OutputFlags {
     /// Size at which a task's stdout is rotated, such as 10MB [default: not rotated]
-    #[arg(long = "max_stdout_size", env = "MESOS_MAX_STDOUT_SIZE", value_name = "SIZE")]
+    #[arg(long, setting = "SIZE")]
     max_stdout_size: Option<String>,
 
     /// The same for stderr
-    #[arg(long = "max_stderr_size", env = "MESOS_MAX_STDERR_SIZE", value_name = "SIZE")]
+    #[arg(long, setting = "SIZE")]
     max_stderr_size: Option<String>,
 
     /// Number of files that are kept of a rotated stream, including the current one [default: 5]
-    #[arg(long = "max_output_files", env = "MESOS_MAX_OUTPUT_FILES", value_name = "N")]
+    #[arg(long, setting = "N")]
     max_output_files: Option<String>,
 
     /// org_apache_mesos_LogrotateContainerLogger: rotate at 10MB, or as that module's parameters say
-    #[arg(long = "container_logger", env = "MESOS_CONTAINER_LOGGER", value_name = "NAME")]
+    #[arg(long, setting = "NAME")]
     container_logger: Option<String>,
 
     /// Module manifest of Apache Mesos. Only the logrotate logger is accepted, and no library is loaded
-    #[arg(
-        long = "modules",
-        env = "MESOS_MODULES",
-        value_name = "JSON|FILE",
-        hide_env_values = true
-    )]
+    #[arg(long, setting = "JSON|FILE", hide_env_values = true)]
     modules: Option<String>,
 
     /// Directory of such manifests
-    #[arg(long = "modules_dir", env = "MESOS_MODULES_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     modules_dir: Option<PathBuf>,
 }
 

@@ -4,109 +4,75 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use agent::TaskSettings;
-use clap::builder::BoolishValueParser;
 use proto::v1::CapabilityInfo;
 use proto::v1::capability_info::Capability;
 
 use super::isolation::Isolation;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 /// Limits, privileges, the fetcher and disk usage.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Tasks")]
 pub(super) struct TaskFlags {
     /// Cap the CPU time of a task without a CPU limit at its allocation
-    #[arg(long = "cgroups_enable_cfs", env = "MESOS_CGROUPS_ENABLE_CFS",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     cgroups_enable_cfs: bool,
 
     /// Keep tasks from exceeding their memory limit by swapping
-    #[arg(long = "cgroups_limit_swap", env = "MESOS_CGROUPS_LIMIT_SWAP",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     cgroups_limit_swap: bool,
 
     /// Capabilities of containers that specify none, such as {"capabilities":["NET_RAW"]}
-    #[arg(long = "effective_capabilities", env = "MESOS_EFFECTIVE_CAPABILITIES",
-          alias = "allowed_capabilities", value_name = "JSON", value_parser = capabilities)]
+    #[arg(long, setting = "JSON", alias = "allowed_capabilities", value_parser = capabilities)]
     effective_capabilities: Option<CapabilityInfo>,
 
     /// The most capabilities that a container may have, in the same format
-    #[arg(long = "bounding_capabilities", env = "MESOS_BOUNDING_CAPABILITIES",
-          value_name = "JSON", value_parser = capabilities)]
+    #[arg(long, setting = "JSON", value_parser = capabilities)]
     bounding_capabilities: Option<CapabilityInfo>,
 
     /// Default size of a private /dev/shm, such as 64MB
-    #[arg(long = "default_container_shm_size", env = "MESOS_DEFAULT_CONTAINER_SHM_SIZE",
-          value_name = "SIZE", value_parser = bytes)]
+    #[arg(long, setting = "SIZE", value_parser = bytes)]
     default_container_shm_size: Option<u64>,
 
     /// Default environment of executors and tasks, such as {"LANG":"C.UTF-8"}
-    #[arg(long = "executor_environment_variables", env = "MESOS_EXECUTOR_ENVIRONMENT_VARIABLES",
-          value_name = "JSON", value_parser = variables, hide_env_values = true)]
+    #[arg(long, setting = "JSON", value_parser = variables, hide_env_values = true)]
     executor_environment_variables: Option<BTreeMap<String, String>>,
 
     /// Parent directory of the fetcher cache [default: --work_dir]
-    #[arg(long = "fetcher_cache_dir", env = "MESOS_FETCHER_CACHE_DIR",
-          value_name = "DIR", value_parser = absolute)]
+    #[arg(long, setting = "DIR", value_parser = absolute)]
     fetcher_cache_dir: Option<PathBuf>,
 
     /// Size of the fetcher cache; 0B disables it
-    #[arg(long = "fetcher_cache_size", env = "MESOS_FETCHER_CACHE_SIZE",
-          value_name = "SIZE", default_value = "2GB", value_parser = bytes)]
+    #[arg(long, setting = "SIZE", default_value = "2GB", value_parser = bytes)]
     fetcher_cache_size: u64,
 
     /// Time without progress after which a download fails
-    #[arg(
-        long = "fetcher_stall_timeout",
-        env = "MESOS_FETCHER_STALL_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "1mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1mins")]
     fetcher_stall_timeout: MesosDuration,
 
     /// Base directory of URIs that are relative paths
-    #[arg(long = "frameworks_home", env = "MESOS_FRAMEWORKS_HOME",
-          value_name = "DIR", value_parser = absolute)]
+    #[arg(long, setting = "DIR", value_parser = absolute)]
     frameworks_home: Option<PathBuf>,
 
     /// Hadoop installation that fetches hdfs and other URIs [default: HADOOP_HOME, or hadoop on the PATH]
-    #[arg(long = "hadoop_home", env = "MESOS_HADOOP_HOME",
-          value_name = "DIR", value_parser = absolute)]
+    #[arg(long, setting = "DIR", value_parser = absolute)]
     hadoop_home: Option<PathBuf>,
 
     /// Fraction of the disk to keep free. Old sandboxes are kept for gc_delay * (1 - headroom - disk usage)
-    #[arg(
-        long = "gc_disk_headroom",
-        env = "MESOS_GC_DISK_HEADROOM",
-        value_name = "FRACTION",
-        default_value_t = 0.1
-    )]
+    #[arg(long, setting = "FRACTION", default_value_t = 0.1)]
     gc_disk_headroom: f64,
 
     /// How often old sandboxes are removed according to disk usage
-    #[arg(
-        long = "disk_watch_interval",
-        env = "MESOS_DISK_WATCH_INTERVAL",
-        value_name = "DURATION",
-        default_value = "1mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "1mins")]
     disk_watch_interval: MesosDuration,
 
     /// Kill containers that use more disk space than they were allocated
-    #[arg(long = "enforce_container_disk_quota", env = "MESOS_ENFORCE_CONTAINER_DISK_QUOTA",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     enforce_container_disk_quota: bool,
 
     /// Pause between measurements of the containers' disk usage
-    #[arg(
-        long = "container_disk_watch_interval",
-        env = "MESOS_CONTAINER_DISK_WATCH_INTERVAL",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15secs")]
     container_disk_watch_interval: MesosDuration,
 }
 

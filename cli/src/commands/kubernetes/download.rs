@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use kubernetes_api::Version;
 use kubernetes_manager::fill_mirror;
 
+use crate::flags::Declaration;
 use crate::output::{complain, say};
 use crate::shutdown::StopSignals;
 
@@ -25,12 +26,7 @@ pub(super) struct Args {
     architecture: Option<String>,
 
     /// URL or directory that replaces the official downloads
-    #[arg(
-        long = "mirror",
-        env = "MESOS_MIRROR",
-        hide_env_values = true,
-        value_name = "URL|DIR"
-    )]
+    #[arg(long, setting = "URL|DIR", hide_env_values = true)]
     mirror: Option<String>,
 }
 

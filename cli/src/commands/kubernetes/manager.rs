@@ -20,6 +20,7 @@ use user_file::Kind;
 
 use crate::backup_flags::BackupFlags;
 use crate::commands::{has_port, run_member};
+use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::logging::LogFlags;
 use crate::shutdown::StopSignals;
@@ -28,73 +29,56 @@ use crate::tls_flags::{self, HEADING, ServerTlsFlags};
 #[derive(Debug, clap::Args)]
 pub(super) struct ManagerFlags {
     /// All masters, as the agents reach them: host:port[,host:port…], zk://host:port/path or file:///path
-    #[arg(
-        long = "master",
-        env = "MESOS_MASTER",
-        value_name = "MASTERS",
-        default_value = "127.0.0.1:5050"
-    )]
+    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050")]
     master: MasterList,
 
     /// File with the credential of the manager and its frameworks
-    #[arg(long = "credential", env = "MESOS_CREDENTIAL", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     credential: Option<PathBuf>,
 
     /// The masters' ZooKeeper ports: host:port[,host:port…] [default: their hosts, with port 2181, or 2281 with --zk_tls]
-    #[arg(long = "zk", env = "MESOS_ZK", value_name = "HOSTS", value_delimiter = ',', value_parser = address)]
+    #[arg(long, setting = "HOSTS", value_delimiter = ',', value_parser = address)]
     zk: Vec<String>,
 
     /// File with the key that encrypts the clusters' private keys and backups, from `openssl rand -base64 32`; the same on
     /// all managers
-    #[arg(long = "secrets_key", env = "MESOS_SECRETS_KEY", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     secrets_key: PathBuf,
 
     /// Directory for downloaded programs and temporary files
-    #[arg(long = "work_dir", env = "MESOS_WORK_DIR", value_name = "DIR")]
+    #[arg(long, setting = "DIR")]
     work_dir: PathBuf,
 
     /// IPv4 address to listen on
-    #[arg(long = "ip", env = "MESOS_IP", value_name = "IP", default_value = "127.0.0.1")]
+    #[arg(long, setting = "IP", default_value = "127.0.0.1")]
     ip: Ipv4Addr,
 
     /// IPv4 address at which commands, agents and kubectl reach this manager [default: --ip]
-    #[arg(long = "advertise_ip", env = "MESOS_ADVERTISE_IP", value_name = "IP")]
+    #[arg(long, setting = "IP")]
     advertise_ip: Option<Ipv4Addr>,
 
     /// Port for commands, /health and /metrics
-    #[arg(long = "port", env = "MESOS_PORT", value_name = "PORT", default_value_t = 5060, value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, setting = "PORT", default_value_t = 5060, value_parser = value_parser!(u16).range(1..))]
     port: u16,
 
     /// Port from which agents fetch the Kubernetes programs
-    #[arg(long = "programs_port", env = "MESOS_PROGRAMS_PORT", value_name = "PORT", default_value_t = 5061,
-          value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, setting = "PORT", default_value_t = 5061, value_parser = value_parser!(u16).range(1..))]
     programs_port: u16,
 
     /// First of the ports that forward to the API servers, one for each cluster
-    #[arg(long = "first_api_port", env = "MESOS_FIRST_API_PORT", value_name = "PORT", default_value_t = 16443,
-          value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, setting = "PORT", default_value_t = 16443, value_parser = value_parser!(u16).range(1..))]
     first_api_port: u16,
 
     /// DNS name or virtual address that covers all managers, for kubeconfigs [default: one context for each manager]
-    #[arg(long = "api_host", env = "MESOS_API_HOST", value_name = "HOST", value_parser = host)]
+    #[arg(long, setting = "HOST", value_parser = host)]
     api_host: Option<String>,
 
     /// URL or directory that replaces the official downloads
-    #[arg(
-        long = "mirror",
-        env = "MESOS_MIRROR",
-        hide_env_values = true,
-        value_name = "URL|DIR"
-    )]
+    #[arg(long, setting = "URL|DIR", hide_env_values = true)]
     mirror: Option<String>,
 
     /// Name or path of the mesoraft binary on the agent hosts
-    #[arg(
-        long = "executor",
-        env = "MESOS_EXECUTOR",
-        value_name = "PROGRAM",
-        default_value = "mesoraft"
-    )]
+    #[arg(long, setting = "PROGRAM", default_value = "mesoraft")]
     executor: String,
 
     #[command(flatten)]
@@ -106,7 +90,7 @@ pub(super) struct ManagerFlags {
 
     /// Directory from `mesoraft certs issue client`, if the masters require client certificates. It is copied to the
     /// control planes' agents, and must be the same on all managers
-    #[arg(long = "framework_tls_dir", env = "MESOS_FRAMEWORK_TLS_DIR", value_name = "DIR", help_heading = HEADING)]
+    #[arg(long, setting = "DIR", help_heading = HEADING)]
     framework_tls_dir: Option<PathBuf>,
 
     #[command(flatten)]

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::bail;
-use clap::builder::BoolishValueParser;
 use master_server::MasterConfig;
 
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 /// Who may speak to the master.
 #[derive(Debug, clap::Args)]
@@ -14,73 +14,43 @@ use crate::duration::MesosDuration;
 pub(super) struct AuthenticationFlags {
     /// File with principals and secrets: {"credentials":[{"principal":"ops","secret":"…"}]} or lines of "principal
     /// secret"; reloaded within seconds of a change
-    #[arg(long = "credentials", env = "MESOS_CREDENTIALS", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     credentials: Option<PathBuf>,
 
     /// Require agents to authenticate before they register
-    #[arg(long = "authenticate_agents", alias = "authenticate_slaves", env = "MESOS_AUTHENTICATE_AGENTS",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false, alias = "authenticate_slaves")]
     authenticate_agents: bool,
 
     /// Require frameworks that use a v0 driver to authenticate before they register
-    #[arg(long = "authenticate_frameworks", alias = "authenticate", env = "MESOS_AUTHENTICATE_FRAMEWORKS",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false, alias = "authenticate")]
     authenticate_frameworks: bool,
 
     /// Require authentication for the v1 scheduler API
-    #[arg(long = "authenticate_http_frameworks", env = "MESOS_AUTHENTICATE_HTTP_FRAMEWORKS",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     authenticate_http_frameworks: bool,
 
     /// Require authentication for read-only endpoints
-    #[arg(long = "authenticate_http_readonly", env = "MESOS_AUTHENTICATE_HTTP_READONLY",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     authenticate_http_readonly: bool,
 
     /// Require authentication for the operator API and for endpoints that change state
-    #[arg(long = "authenticate_http_readwrite", alias = "authenticate_http", env = "MESOS_AUTHENTICATE_HTTP_READWRITE",
-          value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          default_value = "false", value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false, alias = "authenticate_http")]
     authenticate_http_readwrite: bool,
 
     /// Timeout for authenticating an agent or a v0 driver
-    #[arg(
-        long = "authentication_v0_timeout",
-        env = "MESOS_AUTHENTICATION_V0_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15secs")]
     authentication_v0_timeout: MesosDuration,
 
     /// Authenticator for agents and v0 drivers; only crammd5 is supported
-    #[arg(
-        long = "authenticators",
-        env = "MESOS_AUTHENTICATORS",
-        value_name = "NAME",
-        default_value = "crammd5"
-    )]
+    #[arg(long, setting = "NAME", default_value = "crammd5")]
     authenticators: String,
 
     /// Authenticator for the operator API and the other HTTP endpoints; only basic is supported
-    #[arg(
-        long = "http_authenticators",
-        env = "MESOS_HTTP_AUTHENTICATORS",
-        value_name = "NAME",
-        default_value = "basic"
-    )]
+    #[arg(long, setting = "NAME", default_value = "basic")]
     http_authenticators: String,
 
     /// Authenticator for the v1 scheduler API; only basic is supported
-    #[arg(
-        long = "http_framework_authenticators",
-        env = "MESOS_HTTP_FRAMEWORK_AUTHENTICATORS",
-        value_name = "NAME",
-        default_value = "basic"
-    )]
+    #[arg(long, setting = "NAME", default_value = "basic")]
     http_framework_authenticators: String,
 }
 

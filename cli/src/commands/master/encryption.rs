@@ -8,6 +8,7 @@ use master_server::{Encryption, MasterConfig, Protection};
 use seams::{Network, Seams};
 use tls::{Purpose, Settings, TlsNetwork};
 
+use crate::flags::Declaration;
 use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
 
 /// All flags of TLS that a master has.
@@ -21,8 +22,7 @@ pub(super) struct EncryptionFlags {
 
     /// Accept only certificates with one of these names or addresses on the Raft port. Set this if the Raft CA issues
     /// certificates to anyone besides masters and operators
-    #[arg(long = "raft_allowed_names", env = "MESOS_RAFT_ALLOWED_NAMES", value_name = "NAMES", value_delimiter = ',',
-          help_heading = HEADING)]
+    #[arg(long, setting = "NAMES", value_delimiter = ',', help_heading = HEADING)]
     raft_allowed_names: Vec<String>,
 }
 

@@ -3,40 +3,28 @@
 use detection::ZnodePath;
 use master_server::DetectionConfig;
 
+use crate::flags::Declaration;
+
 /// Flags about clients that look for the leading master in ZooKeeper.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Leader detection (zk://)")]
 pub(super) struct DetectionFlags {
     /// Port for ZooKeeper-compatible leader detection by zk:// clients, usually 2181 [default: disabled]
-    #[arg(long = "zk_port", env = "MESOS_ZK_PORT", value_name = "PORT")]
+    #[arg(long, setting = "PORT")]
     pub(super) zk_port: Option<u16>,
 
     /// Znode path under which the leader is published, as in zk://host:2181/mesos
-    #[arg(
-        long = "zk_path",
-        env = "MESOS_ZK_PATH",
-        value_name = "PATH",
-        default_value = "/mesos"
-    )]
+    #[arg(long, setting = "PATH", default_value = "/mesos")]
     pub(super) zk_path: ZnodePath,
 
     /// Maximum number of zk:// clients, capped at half the open file limit; further connections are closed, so that
     /// clients try another master
-    #[arg(
-        long = "zk_max_sessions",
-        env = "MESOS_ZK_MAX_SESSIONS",
-        value_name = "N",
-        default_value_t = 65_536
-    )]
+    #[arg(long, setting = "N", default_value_t = 65_536)]
     pub(super) zk_max_sessions: usize,
 
     /// Maximum number of watches per client; a client that sets more is disconnected [default: 64, or 100000 with
     /// --zk_store]
-    #[arg(
-        long = "zk_max_watches_per_session",
-        env = "MESOS_ZK_MAX_WATCHES_PER_SESSION",
-        value_name = "N"
-    )]
+    #[arg(long, setting = "N")]
     pub(super) zk_max_watches_per_session: Option<usize>,
 }
 

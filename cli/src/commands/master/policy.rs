@@ -9,6 +9,7 @@ use master_server::MasterConfig;
 use proto::v1::WeightInfo;
 
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 use crate::host_flags::HostFlags;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -16,39 +17,31 @@ use crate::host_flags::HostFlags;
 pub(super) struct OfferFlags {
     /// Region whose agents are offered to every framework; takes effect once all voters have it [default: follows from
     /// the masters' --domain]
-    #[arg(long = "local_region", env = "MESOS_LOCAL_REGION", value_name = "REGION")]
+    #[arg(long, setting = "REGION")]
     local_region: Option<String>,
 
     /// Ignore the registration of agents without --domain; their tasks keep running
-    #[arg(long = "require_agent_domain", env = "MESOS_REQUIRE_AGENT_DOMAIN", value_name = "BOOL",
-          default_value_t = false, action = ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = false, action = ArgAction::Set)]
     require_agent_domain: bool,
 
     /// File with the host names of the agents that may be offered, one per line; read every 5 seconds [default: all]
-    #[arg(long = "whitelist", env = "MESOS_WHITELIST", value_name = "FILE")]
+    #[arg(long, setting = "FILE")]
     whitelist: Option<String>,
 
     /// Weights of roles, such as web=3,batch=1; ignored once the cluster has stored weights
-    #[arg(long = "weights", env = "MESOS_WEIGHTS", value_name = "ROLE=WEIGHT,…", value_parser = weights)]
+    #[arg(long, setting = "ROLE=WEIGHT,…", value_parser = weights)]
     weights: Option<Weights>,
 
     /// The least that an offer holds. | separates alternatives, and ; the amounts that one requires; empty for no minimum
-    #[arg(long = "min_allocatable_resources", env = "MESOS_MIN_ALLOCATABLE_RESOURCES", value_name = "AMOUNTS",
-          default_value_t = MinAllocatable::mesos_default())]
+    #[arg(long, setting = "AMOUNTS", default_value_t = MinAllocatable::mesos_default())]
     min_allocatable_resources: MinAllocatable,
 
     /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES
-    #[arg(long = "filter_gpu_resources", env = "MESOS_FILTER_GPU_RESOURCES", value_name = "BOOL",
-          default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = true, action = ArgAction::Set)]
     filter_gpu_resources: bool,
 
     /// Comma-separated resources that do not count for fair sharing, such as gpus
-    #[arg(
-        long = "fair_sharing_excluded_resource_names",
-        env = "MESOS_FAIR_SHARING_EXCLUDED_RESOURCE_NAMES",
-        value_name = "NAMES",
-        value_delimiter = ','
-    )]
+    #[arg(long, setting = "NAMES", value_delimiter = ',')]
     fair_sharing_excluded_resource_names: Vec<String>,
 }
 
@@ -56,45 +49,31 @@ pub(super) struct OfferFlags {
 #[command(next_help_heading = "History (a size takes effect once all voters have it)")]
 pub(super) struct HistoryFlags {
     /// Maximum number of completed frameworks to keep
-    #[arg(long = "max_completed_frameworks", env = "MESOS_MAX_COMPLETED_FRAMEWORKS", value_name = "N",
-          default_value_t = HistoryLimits::default().completed_frameworks)]
+    #[arg(long, setting = "N", default_value_t = HistoryLimits::default().completed_frameworks)]
     max_completed_frameworks: usize,
 
     /// Maximum number of completed tasks to keep per framework
-    #[arg(long = "max_completed_tasks_per_framework", env = "MESOS_MAX_COMPLETED_TASKS_PER_FRAMEWORK",
-          value_name = "N", default_value_t = HistoryLimits::default().completed_tasks)]
+    #[arg(long, setting = "N", default_value_t = HistoryLimits::default().completed_tasks)]
     max_completed_tasks_per_framework: usize,
 
     /// Maximum number of unreachable tasks to keep per framework
-    #[arg(long = "max_unreachable_tasks_per_framework", env = "MESOS_MAX_UNREACHABLE_TASKS_PER_FRAMEWORK",
-          value_name = "N", default_value_t = HistoryLimits::default().unreachable_tasks)]
+    #[arg(long, setting = "N", default_value_t = HistoryLimits::default().unreachable_tasks)]
     max_unreachable_tasks_per_framework: usize,
 
     /// Maximum number of unreachable agents to keep, and of gone ones
-    #[arg(long = "registry_max_agent_count", env = "MESOS_REGISTRY_MAX_AGENT_COUNT", value_name = "N",
-          default_value_t = HistoryLimits::default().agents)]
+    #[arg(long, setting = "N", default_value_t = HistoryLimits::default().agents)]
     registry_max_agent_count: usize,
 
     /// Time after which an unreachable or gone agent is forgotten [default: never]
-    #[arg(
-        long = "registry_max_agent_age",
-        env = "MESOS_REGISTRY_MAX_AGENT_AGE",
-        value_name = "DURATION"
-    )]
+    #[arg(long, setting = "DURATION")]
     registry_max_agent_age: Option<MesosDuration>,
 
     /// How often --registry_max_agent_age is applied
-    #[arg(
-        long = "registry_gc_interval",
-        env = "MESOS_REGISTRY_GC_INTERVAL",
-        value_name = "DURATION",
-        default_value = "15mins"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15mins")]
     registry_gc_interval: MesosDuration,
 
     /// Publish the metrics under master/frameworks/
-    #[arg(long = "publish_per_framework_metrics", env = "MESOS_PUBLISH_PER_FRAMEWORK_METRICS", value_name = "BOOL",
-          default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, setting = "BOOL", default_value_t = true, action = ArgAction::Set)]
     publish_per_framework_metrics: bool,
 }
 

@@ -5,6 +5,7 @@ use master_server::{FollowerMode, RelaySettings};
 
 use super::leader_detection::DetectionFlags;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Mode {
@@ -18,26 +19,15 @@ enum Mode {
 pub(super) struct RelayFlags {
     /// How requests for the leader are handled. A relay redirects them too, except those of frameworks: to these it
     /// poses as a leader that never changes
-    #[arg(
-        long = "follower_mode",
-        env = "MESOS_FOLLOWER_MODE",
-        value_name = "MODE",
-        value_enum,
-        default_value_t = Mode::Redirect
-    )]
+    #[arg(long, setting = "MODE", value_enum, default_value_t = Mode::Redirect)]
     follower_mode: Mode,
 
     /// Port at which zk:// frameworks, such as Marathon, find this relay as their master [default: disabled]
-    #[arg(long = "relay_zk_port", env = "MESOS_RELAY_ZK_PORT", value_name = "PORT")]
+    #[arg(long, setting = "PORT")]
     relay_zk_port: Option<u16>,
 
     /// How long a relay keeps its frameworks connected without a leader or a quorum
-    #[arg(
-        long = "relay_timeout",
-        env = "MESOS_RELAY_TIMEOUT",
-        value_name = "DURATION",
-        default_value = "15secs"
-    )]
+    #[arg(long, setting = "DURATION", default_value = "15secs")]
     relay_timeout: MesosDuration,
 }
 

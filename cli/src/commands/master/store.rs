@@ -1,11 +1,11 @@
 //! The flags of the ZooKeeper store.
 
-use clap::builder::BoolishValueParser;
 use master_server::StoreSettings;
 
 use super::encryption::EncryptionFlags;
 use super::leader_detection::DetectionFlags;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 
 static DEFAULT: StoreSettings = StoreSettings::DEFAULT;
 
@@ -14,89 +14,63 @@ static DEFAULT: StoreSettings = StoreSettings::DEFAULT;
 #[command(next_help_heading = "ZooKeeper store")]
 pub(super) struct StoreFlags {
     /// Serve a complete, writable ZooKeeper on --zk_port, for the frameworks' own state and elections
-    #[arg(long = "zk_store", env = "MESOS_ZK_STORE", value_name = "BOOL", num_args = 0..=1, require_equals = true,
-          default_missing_value = "true", default_value = "false", value_parser = BoolishValueParser::new(),
-          action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     zk_store: bool,
 
     /// Additional port for ZooKeeper clients with TLS, usually 2281; uses the certificates of the HTTP port
-    #[arg(
-        long = "zk_tls_port",
-        env = "MESOS_ZK_TLS_PORT",
-        value_name = "PORT",
-        requires = "zk_store"
-    )]
+    #[arg(long, setting = "PORT", requires = "zk_store")]
     zk_tls_port: Option<u16>,
 
     /// Serve the store only on --zk_tls_port; --zk_port then serves only leader detection
-    #[arg(long = "zk_tls_only", env = "MESOS_ZK_TLS_ONLY", value_name = "BOOL", num_args = 0..=1, require_equals = true,
-          default_missing_value = "true", default_value = "false", value_parser = BoolishValueParser::new(),
-          action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     zk_tls_only: bool,
 
     /// Require a trusted certificate from the store's clients, even if the HTTP port does not; needs --zk_tls_only
-    #[arg(long = "zk_require_client_cert", env = "MESOS_ZK_REQUIRE_CLIENT_CERT", value_name = "BOOL", num_args = 0..=1,
-          require_equals = true, default_missing_value = "true", default_value = "false",
-          value_parser = BoolishValueParser::new(), action = clap::ArgAction::Set)]
+    #[arg(long, switch = false)]
     zk_require_client_cert: bool,
 
     /// Digest identity that bypasses all znode ACLs; HASH is the Base64 of the SHA-1 of USER:PASSWORD
-    #[arg(
-        long = "zk_super_digest",
-        env = "MESOS_ZK_SUPER_DIGEST",
-        value_name = "USER:HASH",
-        hide_env_values = true
-    )]
+    #[arg(long, setting = "USER:HASH", hide_env_values = true)]
     zk_super_digest: Option<String>,
 
     /// Shortest session timeout granted
-    #[arg(long = "zk_min_session_timeout", env = "MESOS_ZK_MIN_SESSION_TIMEOUT", value_name = "DURATION",
-          default_value_t = MesosDuration(DEFAULT.session_timeout_min))]
+    #[arg(long, setting = "DURATION", default_value_t = MesosDuration(DEFAULT.session_timeout_min))]
     zk_min_session_timeout: MesosDuration,
 
     /// Longest session timeout granted
-    #[arg(long = "zk_max_session_timeout", env = "MESOS_ZK_MAX_SESSION_TIMEOUT", value_name = "DURATION",
-          default_value_t = MesosDuration(DEFAULT.session_timeout_max))]
+    #[arg(long, setting = "DURATION", default_value_t = MesosDuration(DEFAULT.session_timeout_max))]
     zk_max_session_timeout: MesosDuration,
 
     /// Interval at which empty container nodes and expired TTL nodes are deleted
-    #[arg(long = "zk_sweep_interval", env = "MESOS_ZK_SWEEP_INTERVAL", value_name = "DURATION",
-          default_value_t = MesosDuration(DEFAULT.sweep_interval))]
+    #[arg(long, setting = "DURATION", default_value_t = MesosDuration(DEFAULT.sweep_interval))]
     zk_sweep_interval: MesosDuration,
 
     /// Maximum size of a znode's data
-    #[arg(long = "zk_max_node_bytes", env = "MESOS_ZK_MAX_NODE_BYTES", value_name = "BYTES",
-          default_value_t = DEFAULT.node_bytes_max)]
+    #[arg(long, setting = "BYTES", default_value_t = DEFAULT.node_bytes_max)]
     zk_max_node_bytes: u64,
 
     /// Maximum size of the paths, data and ACLs of all znodes
-    #[arg(long = "zk_max_total_bytes", env = "MESOS_ZK_MAX_TOTAL_BYTES", value_name = "BYTES",
-          default_value_t = DEFAULT.total_bytes_max)]
+    #[arg(long, setting = "BYTES", default_value_t = DEFAULT.total_bytes_max)]
     zk_max_total_bytes: u64,
 
     /// Maximum number of znodes
-    #[arg(long = "zk_max_nodes", env = "MESOS_ZK_MAX_NODES", value_name = "N",
-          default_value_t = DEFAULT.nodes_max)]
+    #[arg(long, setting = "N", default_value_t = DEFAULT.nodes_max)]
     zk_max_nodes: u64,
 
     /// Maximum number of sessions from one IP address
-    #[arg(long = "zk_max_sessions_per_address", env = "MESOS_ZK_MAX_SESSIONS_PER_ADDRESS", value_name = "N",
-          default_value_t = DEFAULT.sessions_per_address_max)]
+    #[arg(long, setting = "N", default_value_t = DEFAULT.sessions_per_address_max)]
     zk_max_sessions_per_address: u64,
 
     /// Maximum number of watches on this master; a client that sets more is disconnected
-    #[arg(long = "zk_max_watches", env = "MESOS_ZK_MAX_WATCHES", value_name = "N",
-          default_value_t = DEFAULT.watches_max)]
+    #[arg(long, setting = "N", default_value_t = DEFAULT.watches_max)]
     zk_max_watches: u64,
 
     /// Maximum writes per second through this master; each KiB counts as another write. Faster clients are delayed
-    #[arg(long = "zk_max_write_rate", env = "MESOS_ZK_MAX_WRITE_RATE", value_name = "N",
-          default_value_t = DEFAULT.write_rate_max)]
+    #[arg(long, setting = "N", default_value_t = DEFAULT.write_rate_max)]
     zk_max_write_rate: u64,
 
     /// The same while Mesos commits more than 500 changes per second; ten reads then count as one write
-    #[arg(long = "zk_busy_write_rate", env = "MESOS_ZK_BUSY_WRITE_RATE", value_name = "N",
-          default_value_t = DEFAULT.busy_write_rate)]
+    #[arg(long, setting = "N", default_value_t = DEFAULT.busy_write_rate)]
     zk_busy_write_rate: u64,
 }
 

@@ -9,6 +9,7 @@ use clap::Subcommand;
 use replicated_log::{Admin, AdminError, Members};
 use seams::Seams;
 
+use crate::flags::Declaration;
 use crate::output::{Form, say, say_json};
 use crate::ports::{self, Found, Port};
 use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
@@ -18,15 +19,7 @@ use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 pub(crate) struct Args {
     /// Raft addresses of members, preferably all: host:raft_port[,host:raft_port…]. One reachable member is enough to
     /// find the leader
-    #[arg(
-        long = "raft",
-        env = "MESOS_RAFT",
-        value_name = "MEMBERS",
-        default_value = "127.0.0.1:5150",
-        value_delimiter = ',',
-        value_parser = super::raft_address,
-        global = true
-    )]
+    #[arg(long, setting = "MEMBERS", default_value = "127.0.0.1:5150", value_delimiter = ',', value_parser = super::raft_address, global = true)]
     raft: Vec<String>,
 
     #[command(flatten)]

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use self::task_flags::TaskFlags;
 use crate::credential::CredentialFlag;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 use crate::output::{complain, complain_of_gap};
 use crate::shutdown::StopSignals;
 
@@ -35,12 +36,7 @@ const EXIT_INTERRUPTED: u8 = 130;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path
-    #[arg(
-        long = "master",
-        env = "MESOS_MASTER",
-        value_name = "MASTERS",
-        default_value = "127.0.0.1:5050"
-    )]
+    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050")]
     master: MasterList,
 
     #[command(flatten)]

@@ -20,6 +20,7 @@ use self::quorum::{Quorum, leader};
 use self::replica::Replica;
 use self::report::{Fleet, Report, Unseen};
 use crate::credential::CredentialFlag;
+use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
 
 /// Limit of one question to one replica; one that needs longer counts as absent. TCP, TLS and the request take four round
@@ -35,12 +36,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Args {
     /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path. Unlisted members
     /// are queried through another master
-    #[arg(
-        long = "master",
-        env = "MESOS_MASTER",
-        value_name = "MASTERS",
-        default_value = "127.0.0.1:5050"
-    )]
+    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050")]
     master: MasterList,
 
     #[command(flatten)]
