@@ -2,9 +2,10 @@
 
 use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
+use pages::page::TaskPage;
 use pages::path;
 use pages::text::printable;
-use pages::view::{AgentRow, FrameworkRow, FrameworkState, List, Pod, Task, TaskRow};
+use pages::view::{AgentRow, FrameworkRow, FrameworkState, List, Pod, TaskRow};
 use serde::de::DeserializeOwned;
 
 /// The most rows that a master gives at once.
@@ -154,7 +155,7 @@ async fn tasks_with_id(operator: &Operator, id: &str, framework: &str) -> anyhow
         .iter()
         .filter(|row| framework.is_empty() || row.id == framework)
     {
-        match read::<Task>(operator, path::TASK, &[("framework", &row.id), ("id", id)]).await {
+        match read::<TaskPage>(operator, path::TASK, &[("framework", &row.id), ("id", id)]).await {
             Err(error) if matches!(error.downcast_ref(), Some(OperatorError::Refused { status: 404, .. })) => {}
             task => rows.push(task?.task),
         }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use client::Operator;
+use pages::page::OverviewPage;
 use pages::path;
-use pages::view::{AgentState, FrameworkState, Masters, Overview};
+use pages::view::{AgentState, FrameworkState, Masters};
 use replicated_log::Admin;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -189,7 +190,7 @@ struct Census {
 
 impl Census {
     async fn take(operator: &Operator) -> anyhow::Result<Self> {
-        let view: Overview = views::read(operator, path::OVERVIEW, &[]).await?;
+        let view: OverviewPage = views::read(operator, path::OVERVIEW, &[]).await?;
         let connected = [
             AgentState::Active,
             AgentState::Deactivated,

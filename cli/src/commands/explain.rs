@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
+use pages::page::ExplanationPage;
 use pages::path;
 use pages::text::{count, date};
-use pages::view::{ExplanationPage, OfferRecord, StuckRequests, Verdict};
+use pages::view::{OfferRecord, StuckRequests, Verdict};
 
 use crate::credential::MasterFlags;
 use crate::output::{columns, listing, shown};
@@ -59,7 +60,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn lines(page: &ExplanationPage) -> Vec<String> {
-    let view = &page.base;
+    let view = &page.explanation;
     let counts = view
         .reasons
         .iter()
@@ -71,7 +72,7 @@ fn lines(page: &ExplanationPage) -> Vec<String> {
         agents,
     ];
     parts.extend(view.offers.iter().flat_map(offers));
-    parts.extend(stuck(&page.extra));
+    parts.extend(stuck(&page.requests));
     parts.join(&String::new())
 }
 

@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::Subcommand;
 use client::Operator;
+use pages::page::FrameworkPage;
 use pages::path;
 use pages::text::{amounts, date, duration};
-use pages::view::{Framework, FrameworkPage, FrameworkRow, FrameworkState, List, Preview};
+use pages::view::{FrameworkRow, FrameworkState, List, Preview};
 
 use super::tasks;
 use crate::credential::MasterFlags;
@@ -87,7 +88,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
             let id = views::framework_id(operator, Some(&framework)).await?;
             view.show_with_usage(
                 async |details| views::read(operator, path::FRAMEWORK, &[("id", &id), details]).await,
-                |page: &FrameworkPage| tasks::table::usages(&page.extra),
+                |page: &FrameworkPage| tasks::table::usages(&page.workload),
                 details,
             )
             .await
@@ -98,7 +99,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
 
 async fn teardown(operator: &Operator, typed: &str, yes: bool) -> anyhow::Result<()> {
     let id = &views::framework_id(operator, Some(typed)).await?;
-    let Framework { framework, .. } = views::read(operator, path::FRAMEWORK, &[("id", id)]).await?;
+    let FrameworkPage { framework, .. } = views::read(operator, path::FRAMEWORK, &[("id", id)]).await?;
     require_whole_name(typed, id, &framework.name, yes)?;
     let name = format!("framework {} ({})", shown(&framework.name), shown(id));
     if framework.state != FrameworkState::Removed {
@@ -137,7 +138,7 @@ fn list(frameworks: &List<FrameworkRow>) -> Vec<String> {
     )
 }
 
-fn details(FrameworkPage { base: view, extra }: &FrameworkPage) -> Vec<String> {
+fn details(view @ FrameworkPage { workload, .. }: &FrameworkPage) -> Vec<String> {
     let row = &view.framework;
     let timeout = view
         .failover_timeout_seconds
@@ -172,5 +173,5 @@ fn details(FrameworkPage { base: view, extra }: &FrameworkPage) -> Vec<String> {
             ]
         },
     );
-    [head, offers, tasks::table::list(&extra.tasks(&view.tasks))].join(&String::new())
+    [head, offers, tasks::table::list(&workload.task_items(&view.tasks))].join(&String::new())
 }

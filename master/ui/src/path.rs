@@ -3,7 +3,7 @@
 /// What the paths of all pages but the overview begin with.
 pub const PREFIX: &str = "/ui";
 
-/// [`Overview`](crate::view::Overview).
+/// [`Overview`](crate::page::OverviewPage).
 pub const OVERVIEW: &str = "/";
 /// [`Masters`](crate::view::Masters); answered by the asked master, with or without a leader.
 pub const MASTERS: &str = "/ui/masters";
@@ -11,17 +11,17 @@ pub const MASTERS: &str = "/ui/masters";
 pub const FAILOVERS: &str = "/ui/failovers";
 /// A [`List`](crate::view::List) of [`AgentRow`](crate::view::AgentRow); takes `q`, `state`, `offset`, `limit`.
 pub const AGENTS: &str = "/ui/agents";
-/// [`Agent`](crate::view::Agent); takes `id`.
+/// [`Agent`](crate::page::AgentPage); takes `id`.
 pub const AGENT: &str = "/ui/agent";
 /// A [`List`](crate::view::List) of [`FrameworkRow`](crate::view::FrameworkRow); takes `q`, `state`, `offset`, `limit`.
 pub const FRAMEWORKS: &str = "/ui/frameworks";
-/// [`Framework`](crate::view::Framework); takes `id`.
+/// [`Framework`](crate::page::FrameworkPage); takes `id`.
 pub const FRAMEWORK: &str = "/ui/framework";
 /// A [`List`](crate::view::List) of [`TaskRow`](crate::view::TaskRow); takes `q`, `framework`, `agent`, `state`, `sort`, `offset`, `limit`.
 pub const TASKS: &str = "/ui/tasks";
 /// A [`List`](crate::view::List) of [`TasksByName`](crate::view::TasksByName); takes the filters of [`TASKS`].
 pub const TASKS_BY_NAME: &str = "/ui/tasks-by-name";
-/// [`Task`](crate::view::Task); takes `framework`, `id`, `launched_at`, `log`.
+/// [`Task`](crate::page::TaskPage); takes `framework`, `id`, `launched_at`, `log`.
 pub const TASK: &str = "/ui/task";
 /// [`Directory`](crate::view::Directory); takes `framework`, `id`, `path`, `offset`, `limit`.
 pub const FILES: &str = "/ui/files";
@@ -31,7 +31,7 @@ pub const FILE: &str = "/ui/file";
 pub const DOWNLOAD: &str = "/ui/download";
 /// [`Roles`](crate::view::Roles).
 pub const ROLES: &str = "/ui/roles";
-/// [`ExplanationPage`](crate::view::ExplanationPage); takes `role`, `resources`, `attributes`, `framework`, `reason`, `offset`, `limit`.
+/// [`ExplanationPage`](crate::page::ExplanationPage); takes `role`, `resources`, `attributes`, `framework`, `reason`, `offset`, `limit`.
 pub const WHY_NOT: &str = "/ui/why-not";
 /// [`Events`](crate::view::Events); takes `q`, `kind`, `limit`.
 pub const EVENTS: &str = "/ui/events";

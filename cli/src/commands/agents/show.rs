@@ -1,9 +1,10 @@
 //! Agents with their actual usage: one in detail, or a list for `top`.
 
 use client::Operator;
+use pages::page::{AgentItem, AgentPage};
 use pages::path;
 use pages::text::{amount, amounts, date, usage_notes};
-use pages::view::{AgentItem, AgentPage, List, Measurement};
+use pages::view::{List, Measurement};
 
 use crate::commands::tasks::table::{self, used};
 use crate::output::{columns, fields, listing};
@@ -13,11 +14,11 @@ use crate::watch::ViewFlags;
 pub(super) async fn print(operator: &Operator, name: &str, view: ViewFlags) -> anyhow::Result<()> {
     let id = views::agent_id(operator, Some(name)).await?;
     let read = async |details| views::read(operator, path::AGENT, &[("id", &id), details]).await;
-    view.show_with_usage(read, |page: &AgentPage| table::usages(&page.extra), details)
+    view.show_with_usage(read, |page: &AgentPage| table::usages(&page.workload), details)
         .await
 }
 
-fn details(AgentPage { base: view, extra }: &AgentPage) -> Vec<String> {
+fn details(view @ AgentPage { workload, .. }: &AgentPage) -> Vec<String> {
     let agent = &view.agent;
     let attributes: Vec<_> = view
         .attributes
@@ -36,7 +37,7 @@ fn details(AgentPage { base: view, extra }: &AgentPage) -> Vec<String> {
         ("address", agent.address.clone().unwrap_or_default()),
         (
             "region/zone",
-            extra.location.as_ref().map(ToString::to_string).unwrap_or_default(),
+            workload.location.as_ref().map(ToString::to_string).unwrap_or_default(),
         ),
         ("mesos version", agent.version.clone().unwrap_or_default()),
         ("attributes", attributes.join("; ")),
@@ -48,7 +49,7 @@ fn details(AgentPage { base: view, extra }: &AgentPage) -> Vec<String> {
             .map(|value| amount(&resource.name, value));
         [
             resource.name.clone(),
-            used(&resource.name, extra.usage.as_ref()),
+            used(&resource.name, workload.usage.as_ref()),
             allocated,
             offered,
             free,
@@ -75,7 +76,7 @@ fn details(AgentPage { base: view, extra }: &AgentPage) -> Vec<String> {
             ]
         },
     ));
-    parts.push(table::list(&extra.tasks(&view.tasks)));
+    parts.push(table::list(&workload.task_items(&view.tasks)));
     parts.join(&String::new())
 }
 
@@ -87,12 +88,12 @@ pub(crate) fn usage_table(agents: &List<AgentItem>) -> Vec<String> {
         "cpus used/alloc/total",
         "mem used/alloc/total",
     ];
-    let rows = listing("agent", agents, head, |AgentItem { base: agent, extra }| {
+    let rows = listing("agent", agents, head, |AgentItem { agent, workload, .. }| {
         let [cpus, mem] = Measurement::RESOURCES.map(|name| {
             let resource = agent.resources.iter().find(|resource| resource.name == name);
             resource.map_or_else(String::new, |resource| {
                 [
-                    used(name, extra.usage.as_ref()),
+                    used(name, workload.usage.as_ref()),
                     amount(name, resource.used),
                     amount(name, resource.total),
                 ]
@@ -109,7 +110,7 @@ pub(crate) fn usage_table(agents: &List<AgentItem>) -> Vec<String> {
     });
     [
         rows,
-        usage_notes(agents.items.iter().flat_map(|agent| &agent.extra.usage)),
+        usage_notes(agents.items.iter().flat_map(|agent| &agent.workload.usage)),
     ]
     .concat()
 }

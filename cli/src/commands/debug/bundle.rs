@@ -5,7 +5,7 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use pages::view::Overview;
+use pages::page::OverviewPage;
 use serde::de::DeserializeOwned;
 
 use super::redact;
@@ -51,7 +51,9 @@ impl Bundle {
     }
 
     pub(super) fn summary(&self) -> String {
-        let problems = self.views::<Overview>("overview.json").flat_map(|view| view.problems);
+        let problems = self
+            .views::<OverviewPage>("overview.json")
+            .flat_map(|view| view.problems);
         let mut sections = vec![
             ("Status".to_owned(), self.status.clone()),
             (

@@ -70,7 +70,7 @@ pub(crate) fn lines(groups: &List<TasksByName>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use pages::view::TaskItem;
+    use pages::page::TaskItem;
     use serde_json::json;
 
     use super::*;
@@ -82,7 +82,7 @@ mod tests {
                 "id": "t", "name": "web", "framework": {"id": framework, "name": ""}, "agent": {"id": "a", "name": ""},
                 "state": "TASK_RUNNING", "ended": false, "healthy": healthy, "launched_at": 1, "role": "*", "resources": {},
             });
-            serde_json::from_value::<TaskItem>(row).unwrap().base
+            serde_json::from_value::<TaskItem>(row).unwrap().task
         });
         let groups = group(rows.to_vec(), 1).map(|group| table::counts(&group.tasks));
         assert_eq!(

@@ -11,8 +11,9 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::Subcommand;
 use client::{Encoding, MasterList, Operator};
+use pages::page::{TaskItem, TaskPage};
 use pages::path;
-use pages::view::{Directory, List, Pod, Task, TaskItem, TaskPage, TaskRow};
+use pages::view::{Directory, List, Pod, TaskRow};
 
 use crate::credential::MasterFlags;
 use crate::output::{complain, say, shown};
@@ -120,7 +121,7 @@ async fn run(masters: &MasterList, action: Action) -> anyhow::Result<ExitCode> {
         Action::Show { task, view } => {
             let task = task.find(operator).await?;
             let read = async |details| page(operator, &task, &[details]).await;
-            view.show_with_usage(read, |page| page.extra.usage.iter().collect(), table::details)
+            view.show_with_usage(read, |page| page.condition.usage.iter().collect(), table::details)
                 .await?;
         }
         Action::Logs(args) => logs::print(operator, args).await?,
@@ -161,7 +162,7 @@ async fn list(operator: &Operator, args: ListArgs) -> anyhow::Result<()> {
     args.view
         .show_with_usage(
             async |details| views::list(operator, path::TASKS, &[&filter[..], &[details]].concat(), limit).await,
-            |tasks: &List<TaskItem>| tasks.items.iter().flat_map(|task| &task.extra.usage).collect(),
+            |tasks: &List<TaskItem>| tasks.items.iter().flat_map(|task| &task.condition.usage).collect(),
             table::list,
         )
         .await
@@ -178,8 +179,8 @@ pub(super) async fn page(operator: &Operator, task: &TaskRow, more: &[(&str, &st
     .await
 }
 
-async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<Task> {
-    Ok(page(operator, task, &[]).await?.base)
+async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<TaskPage> {
+    Ok(page(operator, task, &[]).await?)
 }
 
 /// The whole directory, however many pages it has.

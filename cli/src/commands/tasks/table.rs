@@ -1,10 +1,9 @@
 //! Tasks and their files for people.
 
 use pages::ansi;
+use pages::page::{TaskItem, TaskPage};
 use pages::text::{self, absence, amount, amounts, bytes, constant, date, number};
-use pages::view::{
-    Directory, List, Measurement, Pod, Task, TaskCondition, TaskCounts, TaskItem, TaskPage, TaskRow, Workload,
-};
+use pages::view::{Directory, List, Measurement, Pod, TaskCondition, TaskCounts, TaskRow, Workload};
 
 use crate::output::{columns, fields, from_now, listing, shown};
 
@@ -24,18 +23,18 @@ pub(crate) fn list(tasks: &List<TaskItem>) -> Vec<String> {
         "mem used",
         "address",
     ];
-    listing("task", tasks, head, |TaskItem { base: task, extra }| {
+    listing("task", tasks, head, |TaskItem { task, condition, .. }| {
         [
             task.id.clone(),
-            state(task, extra),
+            state(task, condition),
             task.name.clone(),
             task.framework.label().to_owned(),
             task.agent.label().to_owned(),
             from_now(task.launched_at),
             amounts(&task.resources),
-            used("cpus", extra.usage.as_ref()),
-            used("mem", extra.usage.as_ref()),
-            extra.endpoints.join(","),
+            used("cpus", condition.usage.as_ref()),
+            used("mem", condition.usage.as_ref()),
+            condition.endpoints.join(","),
         ]
     })
 }
@@ -52,21 +51,21 @@ pub(crate) fn compact<'a>(tasks: impl Iterator<Item = &'a TaskItem>) -> Vec<Stri
         "framework",
         "launched",
     ];
-    let rows = tasks.map(|TaskItem { base: task, extra }| {
+    let rows = tasks.map(|TaskItem { task, condition, .. }| {
         let [cpus, mem] = Measurement::RESOURCES.map(|resource| {
             let allocated = task.resources.get(resource).copied().unwrap_or(0.0);
             format!(
                 "{}/{}",
-                used(resource, extra.usage.as_ref()),
+                used(resource, condition.usage.as_ref()),
                 amount(resource, allocated)
             )
         });
         [
             task.id.clone(),
-            state(task, extra),
+            state(task, condition),
             cpus,
             mem,
-            extra
+            condition
                 .endpoints
                 .first()
                 .map_or(task.agent.label(), String::as_str)
@@ -116,7 +115,7 @@ fn state(task: &TaskRow, condition: &TaskCondition) -> String {
 }
 
 /// The last lines of the log that came with a failed task.
-fn log_tail(view: &Task) -> Vec<String> {
+fn log_tail(view: &TaskPage) -> Vec<String> {
     let Some(log) = &view.log else {
         return Vec::from_iter(view.log_error.as_ref().map(|error| format!("stderr: {}", shown(error))));
     };
@@ -150,8 +149,8 @@ fn pod_details(pod: &Pod) -> Vec<String> {
     ])
 }
 
-pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> {
-    let usage = extra
+pub(crate) fn details(view @ TaskPage { condition, .. }: &TaskPage) -> Vec<String> {
+    let usage = condition
         .usage
         .as_ref()
         .map(|usage| format!("{} cpus, {} mem", text::used("cpus", usage), text::used("mem", usage)));
@@ -169,9 +168,9 @@ pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> 
     let head = fields([
         ("task", task.id.clone()),
         ("name", task.name.clone()),
-        ("state", state(task, extra) + kill),
-        ("cause", extra.cause.clone().unwrap_or_default()),
-        ("command", extra.command.clone().unwrap_or_default()),
+        ("state", state(task, condition) + kill),
+        ("cause", condition.cause.clone().unwrap_or_default()),
+        ("command", condition.command.clone().unwrap_or_default()),
         (
             "framework",
             format!("{} ({})", task.framework.label(), task.framework.id),
@@ -181,7 +180,7 @@ pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> 
         ("role", task.role.clone()),
         ("resources", amounts(&task.resources)),
         ("used", usage.unwrap_or_default()),
-        ("address", extra.endpoints.join(", ")),
+        ("address", condition.endpoints.join(", ")),
         ("ports", view.ports.clone().unwrap_or_default()),
         ("user", view.user.clone()),
         ("image", view.image.clone().unwrap_or_default()),
@@ -199,7 +198,7 @@ pub(crate) fn details(TaskPage { base: view, extra }: &TaskPage) -> Vec<String> 
         .map(Option::unwrap_or_default)
     });
     // Masters up to 0.2.0 know nothing of pods.
-    let pod = extra.pod.clone().or_else(|| Pod::of_task(&task.id, &task.name));
+    let pod = condition.pod.clone().or_else(|| Pod::of_task(&task.id, &task.name));
     let mut parts = vec![
         head,
         columns(["time", "state", "reason", "message"], history),

@@ -105,7 +105,7 @@ async fn read(operator: &Operator, subject: Subject, pause: Duration) -> anyhow:
         )),
         Subject::Details(task) => {
             let page = tasks::page(operator, &task, &[DETAILS]).await?;
-            Content::Text([tasks::table::details(&page), usage_notes(&page.extra.usage)].concat())
+            Content::Text([tasks::table::details(&page), usage_notes(&page.condition.usage)].concat())
         }
         Subject::Log(task, name) => {
             let file: File = views::read(operator, path::FILE, &of_task(&task, &[("path", name)])).await?;

@@ -5,8 +5,9 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use pages::ansi;
+use pages::page::{OverviewPage, TaskItem};
 use pages::text::{amount, count, printable, usage_notes, used};
-use pages::view::{ClusterWorkload, List, Measurement, OverviewPage, TaskItem, TaskRow, Usage};
+use pages::view::{List, Measurement, TaskRow, Usage};
 
 use crate::commands::tasks::table;
 use crate::output::fields;
@@ -75,7 +76,7 @@ impl Screen {
                     tasks
                         .items
                         .iter()
-                        .position(|task| identity(&task.base) == identity(&old.base))
+                        .position(|task| identity(&task.task) == identity(&old.task))
                 });
                 self.selected = same.unwrap_or(self.selected.min(tasks.items.len().saturating_sub(1)));
                 (self.overview, self.tasks_total, self.tasks) = (overview(&view), tasks.total, tasks.items);
@@ -129,7 +130,7 @@ impl Screen {
     }
 
     fn open(&mut self, subject: fn(TaskRow) -> Subject) {
-        self.show(self.tasks.get(self.selected).map(|task| subject(task.base.clone())));
+        self.show(self.tasks.get(self.selected).map(|task| subject(task.task.clone())));
     }
 
     fn show(&mut self, subject: Option<Subject>) {
@@ -164,7 +165,11 @@ impl Screen {
                 if self.is_searching || !self.search.is_empty() {
                     title += &format!("  /{}", self.search);
                 }
-                for note in usage_notes(self.tasks.get(self.selected).and_then(|task| task.extra.usage.as_ref())) {
+                for note in usage_notes(
+                    self.tasks
+                        .get(self.selected)
+                        .and_then(|task| task.condition.usage.as_ref()),
+                ) {
                     title += &format!("  {note}");
                 }
                 ([self.overview.clone(), tasks].join(&String::new()), title)
@@ -213,12 +218,12 @@ fn colored(line: &str, mut width: usize) -> String {
 }
 
 /// `0.3 of 2 cpus, 1 GiB of 4 GiB mem allocated`, and its footnote.
-fn actual_usage(workload: &ClusterWorkload) -> Vec<(&str, String)> {
-    let Some(usage) = &workload.usage else {
+fn actual_usage(view: &OverviewPage) -> Vec<(&str, String)> {
+    let Some(usage) = &view.usage else {
         return Vec::new();
     };
     let figures = Measurement::RESOURCES.map(|name| {
-        let allocated = workload.measured_allocation.get(name).copied().unwrap_or(0.0);
+        let allocated = view.measured_allocation.get(name).copied().unwrap_or(0.0);
         format!("{} of {} {name}", used(name, usage), amount(name, allocated))
     });
     vec![
@@ -227,16 +232,11 @@ fn actual_usage(workload: &ClusterWorkload) -> Vec<(&str, String)> {
     ]
 }
 
-fn overview(
-    OverviewPage {
-        base: view,
-        extra: workload,
-    }: &OverviewPage,
-) -> Vec<String> {
+fn overview(view: &OverviewPage) -> Vec<String> {
     let mut tasks = vec![table::counts(&view.tasks)];
     for (count, what) in [
-        (workload.unhealthy_tasks, "unhealthy"),
-        (workload.failed_tasks, "failed in the last hour"),
+        (view.unhealthy_tasks, "unhealthy"),
+        (view.failed_tasks, "failed in the last hour"),
     ] {
         tasks.extend((count > 0).then(|| format!("{count} {what}")));
     }
@@ -265,7 +265,7 @@ fn overview(
     fields(
         head.into_iter()
             .chain(resources)
-            .chain(actual_usage(workload))
+            .chain(actual_usage(view))
             .chain(problems),
     )
 }

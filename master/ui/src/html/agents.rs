@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, code, fact, name, optional};
 use super::{Page, Visit, action, charts, frameworks, tasks, usage};
-use crate::view::{AgentItem, AgentPage, AgentRow, AgentState, List, Measurement, Named, Word};
+use crate::page::{AgentItem, AgentPage};
+use crate::view::{AgentRow, AgentState, List, Measurement, Named, Word};
 use crate::{path, text};
 
 fn named(agent: &AgentRow) -> Named {
@@ -32,7 +33,7 @@ impl Page for List<AgentItem> {
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let has_locations = self.items.iter().any(|agent| agent.extra.location.is_some());
+        let has_locations = self.items.iter().any(|agent| agent.workload.location.is_some());
         let mut headings = vec![
             "Host",
             "State",
@@ -48,17 +49,17 @@ impl Page for List<AgentItem> {
         headings.extend(has_locations.then_some("Region/zone"));
         html! {
             (parts::filter::<AgentState>("Part of a hostname, address or id", "State", visit))
-            (parts::table(&headings, &self.items, "No agents found.", |AgentItem { base: agent, extra }| html! {
+            (parts::table(&headings, &self.items, "No agents found.", |AgentItem { agent, workload, .. }| html! {
                 td.subject { (parts::link(path::AGENT, &named(agent))) }
                 td { (badge(agent.state.word())) }
                 td { (optional(agent.since.map(|since| parts::time(since, visit)))) }
                 td { (optional(agent.address.as_deref().map(name))) }
                 td { (agent.task_count) }
-                @for resource in Measurement::RESOURCES { (resource_cells(agent, extra.usage.as_ref(), resource)) }
+                @for resource in Measurement::RESOURCES { (resource_cells(agent, workload.usage.as_ref(), resource)) }
                 td { (optional(agent.version.as_deref().map(name))) }
-                @if has_locations { td { (optional(extra.location.as_ref().map(|it| name(&it.to_string())))) } }
+                @if has_locations { td { (optional(workload.location.as_ref().map(|it| name(&it.to_string())))) } }
             }))
-            (usage::notes(self.items.iter().flat_map(|agent| &agent.extra.usage)))
+            (usage::notes(self.items.iter().flat_map(|agent| &agent.workload.usage)))
             (parts::pager(self, visit))
         }
     }
@@ -66,37 +67,37 @@ impl Page for List<AgentItem> {
 
 impl Page for AgentPage {
     fn title(&self) -> String {
-        named(&self.base.agent).label().to_owned()
+        named(&self.agent).label().to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let agent = &self.base.agent;
+        let agent = &self.agent;
         html! {
             p.row {
-                span.wide { (badge(agent.state.word())) " " (self.base.explanation) }
-                @for possible in &self.base.actions { (action::button(*possible, &agent.id, "")) }
+                span.wide { (badge(agent.state.word())) " " (self.explanation) }
+                @for possible in &self.actions { (action::button(*possible, &agent.id, "")) }
             }
             dl.card.facts {
                 (fact("Agent id", code(&agent.id)))
                 (fact("Address", optional(agent.address.as_deref().map(name))))
-                @if let Some(location) = &self.extra.location { (fact("Region/zone", name(&location.to_string()))) }
+                @if let Some(location) = &self.workload.location { (fact("Region/zone", name(&location.to_string()))) }
                 (fact("Mesos version", optional(agent.version.as_deref().map(name))))
                 (fact("In this state since", optional(agent.since.map(text::date))))
-                (fact("Maintenance", optional(self.base.maintenance.as_ref().map(|window| html! {
+                (fact("Maintenance", optional(self.maintenance.as_ref().map(|window| html! {
                     "from " (text::date(window.start)) @if let Some(end) = window.end { " to " (text::date(end)) }
                 }))))
-                @if !self.base.attributes.is_empty() { (fact("Attributes", parts::pairs(self.base.attributes.iter()))) }
-                @if !self.base.total.is_empty() { (fact("Resources", code(&self.base.total))) }
+                @if !self.attributes.is_empty() { (fact("Attributes", parts::pairs(self.attributes.iter()))) }
+                @if !self.total.is_empty() { (fact("Resources", code(&self.total))) }
             }
             div.cards {
                 @for amounts in &agent.resources {
-                    @let used = usage::summary(&amounts.name, self.extra.usage.as_ref(), amounts.used);
+                    @let used = usage::summary(&amounts.name, self.workload.usage.as_ref(), amounts.used);
                     (charts::card(amounts, &charts::bar(amounts), &used))
                 }
             }
-            (usage::notes(&self.extra.usage))
-            (tasks::newest(&self.extra.tasks(&self.base.tasks), ("agent", &agent.id), visit))
-            (frameworks::offers(&self.base.offers))
+            (usage::notes(&self.workload.usage))
+            (tasks::newest(&self.workload.task_items(&self.tasks), ("agent", &agent.id), visit))
+            (frameworks::offers(&self.offers))
         }
     }
 }

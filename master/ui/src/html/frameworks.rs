@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use super::parts::{self, amounts, badge, code, fact, link, name, optional};
 use super::{Page, Visit, action, tasks};
-use crate::view::{Action, FrameworkPage, FrameworkRow, FrameworkState, List, Named, Offer, Word};
+use crate::page::FrameworkPage;
+use crate::view::{Action, FrameworkRow, FrameworkState, List, Named, Offer, Word};
 use crate::{path, text};
 
 fn named(framework: &FrameworkRow) -> Named {
@@ -70,20 +71,19 @@ impl Page for List<FrameworkRow> {
 
 impl Page for FrameworkPage {
     fn title(&self) -> String {
-        named(&self.base.framework).label().to_owned()
+        named(&self.framework).label().to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let framework = &self.base.framework;
+        let framework = &self.framework;
         let timeout = self
-            .base
             .failover_timeout_seconds
             .map(|seconds| text::duration((seconds * 1e6) as u64));
         let roles = html! {
             @for role in &framework.roles {
                 div {
                     (name(role)) " "
-                    @if self.base.suppressed_roles.contains(role) { (badge("suppressed")) " " }
+                    @if self.suppressed_roles.contains(role) { (badge("suppressed")) " " }
                     span.dim { "· " }
                     a href=(path::with(path::WHY_NOT, &[("role", role), ("framework", &framework.id)])) { "Why no offers?" }
                 }
@@ -99,17 +99,17 @@ impl Page for FrameworkPage {
                 (fact("Roles", roles))
                 (fact("Allocated", amounts(&framework.used)))
                 (fact("Offered", amounts(&framework.offered)))
-                (fact("User", name(&self.base.user)))
-                (fact("Principal", optional(self.base.principal.as_deref().map(name))))
-                (fact("Host", optional(self.base.hostname.as_deref().map(name))))
-                (fact("Web UI", optional(self.base.webui_url.as_deref().map(web_link))))
-                (fact("Registered", text::date(self.base.registered_at)))
+                (fact("User", name(&self.user)))
+                (fact("Principal", optional(self.principal.as_deref().map(name))))
+                (fact("Host", optional(self.hostname.as_deref().map(name))))
+                (fact("Web UI", optional(self.webui_url.as_deref().map(web_link))))
+                (fact("Registered", text::date(self.registered_at)))
                 (fact("Failover timeout", timeout.as_deref().unwrap_or("unlimited")))
-                (fact("Checkpointing", if self.base.checkpoint { "on" } else { "off" }))
-                (fact("Capabilities", code(&self.base.capabilities.join(", "))))
+                (fact("Checkpointing", if self.checkpoint { "on" } else { "off" }))
+                (fact("Capabilities", code(&self.capabilities.join(", "))))
             }
-            (tasks::newest(&self.extra.tasks(&self.base.tasks), ("framework", &framework.id), visit))
-            (offers(&self.base.offers))
+            (tasks::newest(&self.workload.task_items(&self.tasks), ("framework", &framework.id), visit))
+            (offers(&self.offers))
         }
     }
 }

@@ -14,7 +14,6 @@ mod kubernetes;
 mod masters;
 mod overview;
 mod parts;
-mod released;
 mod roles;
 mod tasks;
 mod usage;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::{Page, Visit, charts, masters, parts, tasks, usage};
-use crate::view::{AgentState, FrameworkState, OverviewPage};
+use crate::page::OverviewPage;
+use crate::view::{AgentState, FrameworkState};
 use crate::{path, text};
 
 /// How many are in the state that they should be in, and how many in others.
@@ -35,38 +36,34 @@ impl Page for OverviewPage {
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let OverviewPage {
-            base: view,
-            extra: workload,
-        } = self;
         let problems = [
-            (workload.unhealthy_tasks, "unhealthy"),
-            (workload.failed_tasks, "failed in the last hour"),
+            (self.unhealthy_tasks, "unhealthy"),
+            (self.failed_tasks, "failed in the last hour"),
         ];
         html! {
-            (parts::problems(&view.problems, "The cluster is healthy.", visit))
+            (parts::problems(&self.problems, "The cluster is healthy.", visit))
             div.tiles {
-                (masters::tiles(view.leader.as_ref(), &view.quorum, visit))
-                (census("Agents", path::AGENTS, &view.agents, &AgentState::Active, &[]))
-                (census("Frameworks", path::FRAMEWORKS, &view.frameworks, &FrameworkState::Connected, &[]))
-                (census("Tasks", path::TASKS, &view.tasks, &"TASK_RUNNING".to_owned(), &problems))
+                (masters::tiles(self.leader.as_ref(), &self.quorum, visit))
+                (census("Agents", path::AGENTS, &self.agents, &AgentState::Active, &[]))
+                (census("Frameworks", path::FRAMEWORKS, &self.frameworks, &FrameworkState::Connected, &[]))
+                (census("Tasks", path::TASKS, &self.tasks, &"TASK_RUNNING".to_owned(), &problems))
             }
-            @if !workload.problem_tasks.is_empty() { (tasks::problems(&workload.problem_tasks, visit)) }
+            @if !self.problem_tasks.is_empty() { (tasks::problems(&self.problem_tasks, visit)) }
             h2 { "Resources" }
             div.cards {
-                @if view.resources.is_empty() { p.card.dim { "No agent is registered." } }
-                @for amounts in &view.resources {
-                    @let allocated = usage::allocated(&amounts.name, &workload.measured_allocation);
-                    @let used = usage::summary(&amounts.name, workload.usage.as_ref(), allocated);
-                    (charts::card(amounts, &charts::history(amounts, &view.history, visit.now), &used))
+                @if self.resources.is_empty() { p.card.dim { "No agent is registered." } }
+                @for amounts in &self.resources {
+                    @let allocated = usage::allocated(&amounts.name, &self.measured_allocation);
+                    @let used = usage::summary(&amounts.name, self.usage.as_ref(), allocated);
+                    (charts::card(amounts, &charts::history(amounts, &self.history, visit.now), &used))
                 }
             }
-            (usage::notes(&workload.usage))
-            @if let Some(region) = &workload.local_region {
+            (usage::notes(&self.usage))
+            @if let Some(region) = &self.local_region {
                 h2 { "Fault domains" }
                 dl.card.facts {
                     (parts::fact("Local region", parts::name(region)))
-                    @for (node_id, location) in &workload.master_locations {
+                    @for (node_id, location) in &self.master_locations {
                         (parts::fact(&format!("Master {node_id}"), parts::name(&location.to_string())))
                     }
                 }

@@ -6,9 +6,8 @@ use maud::{Markup, html};
 
 use super::parts::{self, amounts, badge, code, fact, link, name, optional};
 use super::{Page, Visit, action, files, usage};
-use crate::view::{
-    Action, List, Measurement, Pod, Task, TaskCondition, TaskItem, TaskOrder, TaskPage, TaskRow, TasksByName, Word,
-};
+use crate::page::{TaskItem, TaskPage};
+use crate::view::{Action, List, Measurement, Pod, TaskCondition, TaskOrder, TaskRow, TasksByName, Word};
 use crate::{path, text};
 
 /// What the form offers; the parameter takes every state.
@@ -72,7 +71,7 @@ fn endpoints(endpoints: &[String], limit: usize) -> Markup {
 }
 
 /// The cells that every table of tasks begins with.
-fn first_cells(TaskItem { base: task, extra }: &TaskItem, visit: &Visit<'_>) -> Markup {
+fn first_cells(TaskItem { task, condition, .. }: &TaskItem, visit: &Visit<'_>) -> Markup {
     html! {
         td.subject {
             // The id of an ended task may have been used again.
@@ -81,7 +80,7 @@ fn first_cells(TaskItem { base: task, extra }: &TaskItem, visit: &Visit<'_>) -> 
             @if label(task) != task.id { " " code.dim { (name(&task.id)) } }
             @if let Some(gpus) = task.resources.get("gpus") { " " span.badge.plain { (text::amount("gpus", *gpus)) " gpus" } }
         }
-        td { (state(task, extra)) }
+        td { (state(task, condition)) }
         td { (parts::time(task.launched_at, visit)) }
         td { (link(path::FRAMEWORK, &task.framework)) }
         td { (link(path::AGENT, &task.agent)) }
@@ -110,10 +109,10 @@ fn table(tasks: &[TaskItem], visit: &Visit<'_>) -> Markup {
     html! {
         (parts::table(&headings, tasks, "No tasks found.", |task| html! {
             (first_cells(task, visit))
-            td { (endpoints(&task.extra.endpoints, ENDPOINTS_LISTED)) }
-            @for resource in Measurement::RESOURCES { td { (used(resource, &task.base, &task.extra)) } }
+            td { (endpoints(&task.condition.endpoints, ENDPOINTS_LISTED)) }
+            @for resource in Measurement::RESOURCES { td { (used(resource, &task.task, &task.condition)) } }
         }))
-        (usage::notes(tasks.iter().flat_map(|task| &task.extra.usage)))
+        (usage::notes(tasks.iter().flat_map(|task| &task.condition.usage)))
     }
 }
 
@@ -123,7 +122,7 @@ pub(super) fn problems(tasks: &[TaskItem], visit: &Visit<'_>) -> Markup {
         h2 { "Latest unhealthy and failed tasks" }
         (parts::table(&["Task", "State", "Launched", "Framework", "Agent", "Cause"], tasks, "", |task| html! {
             (first_cells(task, visit))
-            td { (optional(task.extra.cause.as_deref().map(name))) }
+            td { (optional(task.condition.cause.as_deref().map(name))) }
         }))
     }
 }
@@ -199,7 +198,7 @@ impl Page for List<TasksByName> {
     }
 }
 
-fn history(view: &Task) -> Markup {
+fn history(view: &TaskPage) -> Markup {
     let statuses = &view.statuses;
     let unhealthy = statuses
         .last()
@@ -221,7 +220,7 @@ fn history(view: &Task) -> Markup {
     )
 }
 
-fn facts(TaskPage { base: view, extra }: &TaskPage) -> Markup {
+fn facts(view @ TaskPage { condition, .. }: &TaskPage) -> Markup {
     let task = &view.task;
     html! {
         dl.card.facts {
@@ -229,11 +228,11 @@ fn facts(TaskPage { base: view, extra }: &TaskPage) -> Markup {
             (fact("Framework", link(path::FRAMEWORK, &task.framework)))
             (fact("Agent", link(path::AGENT, &task.agent)))
             (fact("Allocated", amounts(&task.resources)))
-            @if extra.usage.is_some() {
-                (fact("CPUs used", used("cpus", task, extra)))
-                (fact("Memory used", used("mem", task, extra)))
+            @if condition.usage.is_some() {
+                (fact("CPUs used", used("cpus", task, condition)))
+                (fact("Memory used", used("mem", task, condition)))
             }
-            @if !extra.endpoints.is_empty() { (fact("Address", endpoints(&extra.endpoints, usize::MAX))) }
+            @if !condition.endpoints.is_empty() { (fact("Address", endpoints(&condition.endpoints, usize::MAX))) }
             (fact("Role", name(&task.role)))
             (fact("User", name(&view.user)))
             @for (label, value) in [("Executor", &view.executor_id), ("Image", &view.image), ("Ports", &view.ports)] {
@@ -241,7 +240,7 @@ fn facts(TaskPage { base: view, extra }: &TaskPage) -> Markup {
             }
             @if !view.labels.is_empty() { (fact("Labels", parts::pairs(view.labels.iter().map(|(key, value)| (key, value))))) }
         }
-        (usage::notes(&extra.usage))
+        (usage::notes(&condition.usage))
         (history(view))
     }
 }
@@ -268,13 +267,13 @@ fn pod_facts(pod: &Pod, task: &TaskRow) -> Markup {
 
 /// The command and the log. Both may come from the agent, which live updates do not wait for.
 fn output(page: &TaskPage, visit: &Visit<'_>) -> Markup {
-    let (view, task) = (&page.base, &page.base.task);
+    let (view, task) = (&page, &page.task);
     let shown = Some(visit.get("log"))
         .filter(|log| !log.is_empty())
         .unwrap_or(page.default_log());
     html! {
         section data-keep aria-label="Command and log" {
-            @if let Some(command) = &page.extra.command {
+            @if let Some(command) = &page.condition.command {
                 dl.card #command { (fact("Command", code(command))) }
             } @else if page.has_failed() {
                 p.dim { "The command is no longer on record, or you may not view it." }
@@ -296,22 +295,22 @@ fn output(page: &TaskPage, visit: &Visit<'_>) -> Markup {
 
 impl Page for TaskPage {
     fn title(&self) -> String {
-        label(&self.base.task).to_owned()
+        label(&self.task).to_owned()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let task = &self.base.task;
+        let task = &self.task;
         html! {
             p.row {
                 span.wide {
-                    (state(task, &self.extra)) span.dim { " · launched " (parts::time(task.launched_at, visit)) " " }
-                    @if self.base.kill_requested && !task.ended { (badge("kill requested")) }
+                    (state(task, &self.condition)) span.dim { " · launched " (parts::time(task.launched_at, visit)) " " }
+                    @if self.kill_requested && !task.ended { (badge("kill requested")) }
                 }
-                a.button href=(url(path::FILES, task, &[])) { @if self.extra.pod.is_some() { "Node files" } @else { "Files" } }
+                a.button href=(url(path::FILES, task, &[])) { @if self.condition.pod.is_some() { "Node files" } @else { "Files" } }
                 @if !task.ended { (action::button(Action::Kill, &task.id, &task.framework.id)) }
             }
-            p #cause .callout.bad { @if let Some(cause) = &self.extra.cause { strong { (parts::prose(cause)) } } }
-            @match &self.extra.pod {
+            p #cause .callout.bad { @if let Some(cause) = &self.condition.cause { strong { (parts::prose(cause)) } } }
+            @match &self.condition.pod {
                 Some(pod) => { (pod_facts(pod, task)) (facts(self)) }
                 None if self.has_failed() => { (output(self, visit)) (facts(self)) }
                 None => { (facts(self)) (output(self, visit)) }

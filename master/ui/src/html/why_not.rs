@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, field};
 use super::{Page, Visit};
-use crate::view::{Explanation, Extended, OfferRecord, StuckRequests, Verdict};
+use crate::page::ExplanationPage;
+use crate::view::{Explanation, OfferRecord, StuckRequests, Verdict};
 use crate::{path, text};
 
 pub(super) fn form(visit: &Visit<'_>) -> Markup {
@@ -92,13 +93,13 @@ impl Page for Option<Explanation> {
     }
 }
 
-impl Page for Extended<Option<Explanation>, StuckRequests> {
+impl Page for ExplanationPage<Option<Explanation>> {
     fn title(&self) -> String {
-        self.base.title()
+        self.explanation.title()
     }
 
     fn content(&self, visit: &Visit<'_>) -> Markup {
-        let StuckRequests { stuck_count, stuck } = &self.extra;
+        let StuckRequests { stuck_count, stuck } = &self.requests;
         html! {
             @if !stuck.is_empty() {
                 h2 { (text::count(*stuck_count as u64, "stuck request")) }
@@ -112,7 +113,7 @@ impl Page for Extended<Option<Explanation>, StuckRequests> {
                 }))
                 h2 { "Offers" }
             }
-            (self.base.content(visit))
+            (self.explanation.content(visit))
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Amounts, Extended, List, Named, Time};
+use super::{Amounts, List, Named, Time};
 
 /// The tree of roles.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -101,9 +101,6 @@ pub struct Filter {
     pub resources: String,
     pub until: Time,
 }
-
-/// An explanation, and the requests that are stuck behind the allocator.
-pub type ExplanationPage = Extended<Explanation, StuckRequests>;
 
 /// Launches, kills and operations that their agents do not carry out. Masters up to 0.3.0 send none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

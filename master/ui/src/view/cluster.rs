@@ -4,23 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AgentState, FrameworkState, Named, TaskCounts, Time, Usage};
-
-/// Whether all is well, and if not, what to look at first.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Overview {
-    pub cluster: String,
-    /// The most urgent first; empty when all is well.
-    pub problems: Vec<Problem>,
-    pub leader: Option<Leader>,
-    pub quorum: Quorum,
-    pub agents: BTreeMap<AgentState, u64>,
-    pub frameworks: BTreeMap<FrameworkState, u64>,
-    pub tasks: TaskCounts,
-    pub resources: Vec<Usage>,
-    /// Up to an hour, oldest first.
-    pub history: Vec<Sample>,
-}
+use super::{Named, Time, Usage};
 
 /// The cluster's resources at one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -59,7 +43,7 @@ pub struct Leader {
 }
 
 /// The voting masters.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Quorum {
     pub voters: usize,
     pub healthy: usize,

@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Amounts, List, Named, TaskCounts, TaskRow, Time};
+use super::{Amounts, Named, TaskCounts, Time};
 
 words! {
     /// The state of a framework; those that need attention come first.
+    #[derive(Default)]
     FrameworkState {
+        #[default]
         Disconnected = "disconnected",
         /// Connected, but its driver has aborted: it gets no offers.
         Inactive = "inactive",
@@ -16,7 +18,7 @@ words! {
 }
 
 /// A framework in a list.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FrameworkRow {
     pub id: String,
     pub name: String,
@@ -29,25 +31,6 @@ pub struct FrameworkRow {
     pub tasks: TaskCounts,
     pub used: Amounts,
     pub offered: Amounts,
-}
-
-/// One framework.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Framework {
-    pub framework: FrameworkRow,
-    pub user: String,
-    pub principal: Option<String>,
-    pub hostname: Option<String>,
-    pub webui_url: Option<String>,
-    pub registered_at: Time,
-    /// `None`: it never expires.
-    pub failover_timeout_seconds: Option<f64>,
-    pub checkpoint: bool,
-    pub capabilities: Vec<String>,
-    pub suppressed_roles: Vec<String>,
-    pub offers: List<Offer>,
-    /// The newest.
-    pub tasks: List<TaskRow>,
 }
 
 /// An offer that has not been answered.

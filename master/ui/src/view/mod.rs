@@ -58,6 +58,8 @@ pub use tasks::*;
 pub use workload::*;
 pub use zookeeper::*;
 
+pub use crate::compat::*;
+
 /// Microseconds since the Unix epoch.
 pub type Time = u64;
 
@@ -82,6 +84,17 @@ pub struct List<T> {
     pub offset: usize,
     pub limit: usize,
     pub items: Vec<T>,
+}
+
+impl<T> Default for List<T> {
+    fn default() -> Self {
+        List {
+            total: 0,
+            offset: 0,
+            limit: 0,
+            items: Vec::new(),
+        }
+    }
 }
 
 impl<T> List<T> {

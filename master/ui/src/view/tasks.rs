@@ -15,7 +15,7 @@ words! {
 }
 
 /// A task in a list.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TaskRow {
     pub id: String,
     pub name: String,
@@ -31,29 +31,6 @@ pub struct TaskRow {
     pub launched_at: Time,
     pub role: String,
     pub resources: Amounts,
-}
-
-/// One task.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Task {
-    pub task: TaskRow,
-    /// `ip:port`, while the agent is known.
-    pub agent_address: Option<String>,
-    /// `None` for a command task.
-    pub executor_id: Option<String>,
-    /// The id of its container, outermost parent first; empty until a status names it.
-    pub container_id: Vec<String>,
-    pub user: String,
-    pub image: Option<String>,
-    pub ports: Option<String>,
-    pub labels: Vec<(String, String)>,
-    pub kill_requested: bool,
-    /// Oldest first.
-    pub statuses: Vec<Status>,
-    /// The end of the file that the parameter `log` names.
-    pub log: Option<FilePart>,
-    /// Why that file cannot be read.
-    pub log_error: Option<String>,
 }
 
 /// One status update.

@@ -6,32 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Agent, AgentRow, AgentState, Amounts, Framework, List, Named, Overview, Pod, Task, TaskRow, Time};
-
-/// A released view, which cannot gain fields, and additions to it. Both share one JSON object.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Extended<V, X> {
-    #[serde(flatten)]
-    pub base: V,
-    #[serde(flatten)]
-    pub extra: X,
-}
-
-impl<V, X: Default> From<V> for Extended<V, X> {
-    fn from(base: V) -> Self {
-        Extended {
-            base,
-            extra: X::default(),
-        }
-    }
-}
-
-pub type TaskItem = Extended<TaskRow, TaskCondition>;
-pub type TaskPage = Extended<Task, TaskCondition>;
-pub type AgentItem = Extended<AgentRow, Workload>;
-pub type AgentPage = Extended<Agent, Workload>;
-pub type FrameworkPage = Extended<Framework, Workload>;
-pub type OverviewPage = Extended<Overview, ClusterWorkload>;
+use super::{AgentState, Named, Pod, Time};
 
 /// Actual usage, as agents report it. An unknown figure is `None`, never 0.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -76,7 +51,7 @@ impl Measurement {
     }
 }
 
-/// Additions to a task.
+/// How a task is doing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -101,18 +76,6 @@ impl TaskCondition {
     /// The state of its pod, unless that is simply running.
     pub fn notable_pod_state(&self) -> Option<&str> {
         self.pod.as_ref()?.state.as_deref().filter(|state| *state != "Running")
-    }
-}
-
-impl TaskPage {
-    /// Whether the task ended abnormally. Its page then opens on the cause and stderr.
-    pub fn has_failed(&self) -> bool {
-        self.base.task.ended && self.extra.cause.is_some()
-    }
-
-    /// The log that is shown unless the reader chooses one.
-    pub fn default_log(&self) -> &'static str {
-        if self.has_failed() { "stderr" } else { "stdout" }
     }
 }
 
@@ -145,7 +108,7 @@ impl std::fmt::Display for Location {
     }
 }
 
-/// Additions to an agent or a framework.
+/// How the tasks of an agent or a framework are doing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -158,39 +121,6 @@ pub struct Workload {
     /// Of an agent with a fault domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<Location>,
-}
-
-impl Workload {
-    /// Joins the view's `tasks` with their conditions.
-    pub fn tasks(&self, tasks: &List<TaskRow>) -> List<TaskItem> {
-        let mut conditions = self.task_conditions.iter().cloned();
-        tasks.clone().map(|base| Extended {
-            base,
-            extra: conditions.next().unwrap_or_default(),
-        })
-    }
-}
-
-/// Additions to the overview.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct ClusterWorkload {
-    /// The sum over the measured agents.
-    pub usage: Option<Measurement>,
-    /// The allocation on those same agents.
-    pub measured_allocation: Amounts,
-    pub unhealthy_tasks: u64,
-    /// Within the last hour.
-    pub failed_tasks: u64,
-    /// The latest unhealthy tasks, then the latest failed ones.
-    pub problem_tasks: Vec<TaskItem>,
-    /// The region whose agents are offered to every framework.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub local_region: Option<String>,
-    /// The voters that have a fault domain, by node id.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub master_locations: Vec<(u64, Location)>,
 }
 
 /// The tasks of one framework that have the same name.

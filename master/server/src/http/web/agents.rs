@@ -7,8 +7,9 @@ use master_core::Registry;
 use master_core::ids::{AgentId, OfferId};
 use master_core::prefetch::{ends, prefetched};
 use master_core::registry::{AgentRecord, Deactivation};
+use pages::page::{AgentItem, AgentPage};
 use pages::text;
-use pages::view::{Action, Agent, AgentItem, AgentPage, AgentRow, AgentState, List, Location, Maintenance};
+use pages::view::{Action, AgentRow, AgentState, List, Location, Maintenance};
 
 use super::query::Window;
 use super::scene::{Scene, agent_address, agent_name};
@@ -130,9 +131,10 @@ pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentItem>, Answer> {
     scene
         .read(move |scene| {
             let item = |id| {
-                let mut item = AgentItem::from(row(scene, id, &offers)?);
-                item.extra.usage = usage::of_agent(scene, id);
-                item.extra.location = location(&scene.registry, id);
+                let mut item = AgentItem::default();
+                item.agent = row(scene, id, &offers)?;
+                item.workload.usage = usage::of_agent(scene, id);
+                item.workload.location = location(&scene.registry, id);
                 Ok(item)
             };
             let rows: Result<Vec<_>, Answer> = ids.iter().map(item).collect();
@@ -161,31 +163,31 @@ fn details(scene: &Scene, id: &AgentId, offers: &[(OfferId, OfferSoftState)]) ->
         agent: Some(id.as_str()),
         ..Filter::default()
     };
-    let (tasks, mut extra) = tasks::newest(scene, &filter);
-    extra.usage = usage::of_agent(scene, id);
-    extra.location = location(registry, id);
-    let base = Agent {
-        explanation: explanation(scene, agent.state),
-        total: registry
-            .agent(id)
-            .map(|agent| rights.visible(&agent.total).to_string())
-            .unwrap_or_default(),
-        attributes: record.map(|record| attributes(record)).unwrap_or_default(),
-        maintenance: record
-            .filter(|_| sees_schedule)
-            .and_then(|record| maintenance(registry, record)),
-        offers: Window::EXCERPT.list(offers.len(), offers.into_iter().take(Window::EXCERPT.limit)),
-        tasks,
-        actions: match registry.deactivation(id).map(|deactivation| deactivation.drain) {
-            _ if record.is_none() => Vec::new(),
-            None => vec![Action::Deactivate, Action::Drain, Action::MarkGone],
-            Some(None) => vec![Action::Reactivate, Action::Drain, Action::MarkGone],
-            Some(Some(drain)) if drain.is_done => vec![Action::Reactivate, Action::MarkGone],
-            Some(Some(_)) => vec![Action::MarkGone],
-        },
-        agent,
+    let (tasks, mut workload) = tasks::newest(scene, &filter);
+    workload.usage = usage::of_agent(scene, id);
+    workload.location = location(registry, id);
+    let mut page = AgentPage::default();
+    page.explanation = explanation(scene, agent.state);
+    page.total = registry
+        .agent(id)
+        .map(|agent| rights.visible(&agent.total).to_string())
+        .unwrap_or_default();
+    page.attributes = record.map(|record| attributes(record)).unwrap_or_default();
+    page.maintenance = record
+        .filter(|_| sees_schedule)
+        .and_then(|record| maintenance(registry, record));
+    page.offers = Window::EXCERPT.list(offers.len(), offers.into_iter().take(Window::EXCERPT.limit));
+    page.tasks = tasks;
+    page.actions = match registry.deactivation(id).map(|deactivation| deactivation.drain) {
+        _ if record.is_none() => Vec::new(),
+        None => vec![Action::Deactivate, Action::Drain, Action::MarkGone],
+        Some(None) => vec![Action::Reactivate, Action::Drain, Action::MarkGone],
+        Some(Some(drain)) if drain.is_done => vec![Action::Reactivate, Action::MarkGone],
+        Some(Some(_)) => vec![Action::MarkGone],
     };
-    Ok(AgentPage { base, extra })
+    page.agent = agent;
+    page.workload = workload;
+    Ok(page)
 }
 
 fn location(registry: &Registry, id: &AgentId) -> Option<Location> {

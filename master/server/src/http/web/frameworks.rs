@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use master_core::ids::FrameworkId;
 use master_core::registry;
-use pages::view::{Framework, FrameworkPage, FrameworkRow, FrameworkState, List, Offer};
+use pages::page::FrameworkPage;
+use pages::view::{FrameworkRow, FrameworkState, List, Offer};
 
 use super::query::Window;
 use super::scene::{Scene, visible_framework};
@@ -96,24 +97,24 @@ fn details(scene: &Scene, offers: List<Offer>) -> Result<FrameworkPage, Answer> 
         framework: Some(framework.id.as_str()),
         ..Filter::default()
     };
-    let (tasks, extra) = tasks::newest(scene, &filter);
-    let base = Framework {
-        framework: scene.web.task_totals.read(|totals, _| row(scene, totals, framework)),
-        user: info.user.clone(),
-        principal: info.principal.clone(),
-        hostname: info.hostname.clone(),
-        webui_url: info.webui_url.clone(),
-        registered_at: framework.registered_at.0,
-        failover_timeout_seconds: Some(info.failover_timeout().max(0.0)).filter(|seconds| seconds.is_finite()),
-        checkpoint: framework.checkpoints(),
-        capabilities: info
-            .capabilities
-            .iter()
-            .map(|it| it.r#type().as_str_name().to_owned())
-            .collect(),
-        suppressed_roles: subscription.suppressed_roles,
-        offers,
-        tasks,
-    };
-    Ok(FrameworkPage { base, extra })
+    let (tasks, workload) = tasks::newest(scene, &filter);
+    let mut page = FrameworkPage::default();
+    page.framework = scene.web.task_totals.read(|totals, _| row(scene, totals, framework));
+    page.user = info.user.clone();
+    page.principal = info.principal.clone();
+    page.hostname = info.hostname.clone();
+    page.webui_url = info.webui_url.clone();
+    page.registered_at = framework.registered_at.0;
+    page.failover_timeout_seconds = Some(info.failover_timeout().max(0.0)).filter(|seconds| seconds.is_finite());
+    page.checkpoint = framework.checkpoints();
+    page.capabilities = info
+        .capabilities
+        .iter()
+        .map(|it| it.r#type().as_str_name().to_owned())
+        .collect();
+    page.suppressed_roles = subscription.suppressed_roles;
+    page.offers = offers;
+    page.tasks = tasks;
+    page.workload = workload;
+    Ok(page)
 }

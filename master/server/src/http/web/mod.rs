@@ -35,8 +35,8 @@ mod zookeeper;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
+use pages::page::ExplanationPage;
 use pages::path;
-use pages::view::Extended;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::derived::Derived;
@@ -152,15 +152,17 @@ impl Web {
             path::OVERVIEW => {
                 let mut page = self.scene(query).await?.read(overview::overview).await?;
                 let stuck = stuck::requests(self, &query.reader()).await?;
-                page.base.problems.extend(stuck::problem(&stuck));
+                page.problems.extend(stuck::problem(&stuck));
                 Box::new(page)
             }
             path::MASTERS => Box::new(masters::with_health(self)),
             path::FAILOVERS => Box::new(failovers::history(self)),
-            path::WHY_NOT => Box::new(Extended {
-                base: why_not::explanation(self, query).await?,
-                extra: stuck::requests(self, query).await?,
-            }),
+            path::WHY_NOT => {
+                let mut page = ExplanationPage::default();
+                page.explanation = why_not::explanation(self, query).await?;
+                page.requests = stuck::requests(self, query).await?;
+                Box::new(page)
+            }
             path::AGENTS => Box::new(agents::list(self.scene(query).await?).await?),
             path::AGENT => Box::new(agents::one(self.scene(query).await?).await?),
             path::FRAMEWORKS => Box::new(self.scene(query).await?.read(frameworks::list).await?),

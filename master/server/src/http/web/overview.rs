@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
-use pages::view::{
-    AgentState, ClusterWorkload, FrameworkState, Location, Overview, OverviewPage, Problem, Sample, Severity, Word,
-};
+use pages::page::OverviewPage;
+use pages::view::{AgentState, FrameworkState, Location, Problem, Sample, Severity, Word};
 use pages::{path, text};
 
 use super::problem_tasks::Kind;
@@ -87,37 +86,36 @@ pub(super) fn overview(scene: &Scene) -> Result<OverviewPage, Answer> {
         *frameworks.entry(frameworks::state(scene, &framework.id)).or_default() += 1;
     }
     let offered = scene.census.offered.values().sum();
-    let mut extra = workload(scene);
+    let mut page = workload(scene);
     let local_region = scene.registry.local_domain().map(|local| &*local.region);
-    extra.local_region = local_region.map(str::to_owned);
+    page.local_region = local_region.map(str::to_owned);
     for (node_id, (region, zone)) in agreement::locations(&web.context) {
-        (extra.master_locations).push((node_id, Location::new((&region, &zone), local_region)));
+        (page.master_locations).push((node_id, Location::new((&region, &zone), local_region)));
     }
-    let base = Overview {
-        cluster: web.context.config.cluster.clone(),
-        problems: [
-            masters.problems,
-            problems(&agents, &frameworks),
-            impaired_agents(web),
-            setting_problems(scene),
-            task_problems(scene, &extra),
-        ]
-        .concat(),
-        leader: masters.leader,
-        quorum: masters.quorum,
-        agents,
-        frameworks,
-        tasks: web
-            .task_totals
-            .read(|totals, _| totals.counts(scene.frameworks().map(|framework| &framework.id))),
-        resources: web.agent_totals.read(|totals, _| totals.usage(&offered)),
-        history: web.history.thinned(),
-    };
-    Ok(OverviewPage { base, extra })
+
+    page.cluster = web.context.config.cluster.clone();
+    page.problems = [
+        masters.problems,
+        problems(&agents, &frameworks),
+        impaired_agents(web),
+        setting_problems(scene),
+        task_problems(scene, &page),
+    ]
+    .concat();
+    page.leader = masters.leader;
+    page.quorum = masters.quorum;
+    page.agents = agents;
+    page.frameworks = frameworks;
+    page.tasks = web
+        .task_totals
+        .read(|totals, _| totals.counts(scene.frameworks().map(|framework| &framework.id)));
+    page.resources = web.agent_totals.read(|totals, _| totals.usage(&offered));
+    page.history = web.history.thinned();
+    Ok(page)
 }
 
-fn workload(scene: &Scene) -> ClusterWorkload {
-    let (web, query, mut workload) = (&scene.web, &scene.query, ClusterWorkload::default());
+fn workload(scene: &Scene) -> OverviewPage {
+    let (web, query, mut workload) = (&scene.web, &scene.query, OverviewPage::default());
     let listed: Vec<_> = web.task_totals.read(|totals, registry| {
         let find = |kind, since| {
             totals
@@ -197,7 +195,7 @@ fn setting_problems(scene: &Scene) -> Vec<Problem> {
         .collect()
 }
 
-fn task_problems(scene: &Scene, workload: &ClusterWorkload) -> Vec<Problem> {
+fn task_problems(scene: &Scene, workload: &OverviewPage) -> Vec<Problem> {
     let (registry, absent, mut problems) = (&scene.registry, &scene.census.absent, Vec::new());
     let on_absent = absent
         .keys()

@@ -10,7 +10,8 @@ use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::registry::{self, Framework};
 use master_core::resources::Value;
 use master_core::{Registry, Timestamp};
-use pages::view::{List, Status, Task, TaskItem, TaskOrder, TaskPage, TaskRow, TasksByName, Workload};
+use pages::page::{TaskItem, TaskPage};
+use pages::view::{List, Status, TaskOrder, TaskRow, TasksByName, Workload};
 use proto::v1::{ContainerInfo, ExecutorInfo, TaskState, TaskStatus};
 use tokio::time::timeout;
 
@@ -122,10 +123,10 @@ impl Found {
     }
 
     pub(super) fn item(self, web: &Arc<Web>, query: &Query, absent: &BTreeMap<AgentId, Absence>) -> TaskItem {
-        TaskItem {
-            extra: condition::of(web, query, absent, &self.row, &self.task),
-            base: self.row,
-        }
+        let mut item = TaskItem::default();
+        item.condition = condition::of(web, query, absent, &self.row, &self.task);
+        item.task = self.row;
+        item
     }
 }
 
@@ -144,8 +145,8 @@ pub(super) fn newest(scene: &Scene, filter: &Filter<'_>) -> (List<TaskRow>, Work
     let (web, query, mut workload) = (&scene.web, &scene.query, Workload::default());
     let tasks = rows(web, query, filter, TaskOrder::Newest, Window::EXCERPT).map(|found| {
         let item = found.item(web, query, &scene.census.absent);
-        workload.task_conditions.push(item.extra);
-        item.base
+        workload.task_conditions.push(item.condition);
+        item.task
     });
     (tasks, workload)
 }
@@ -206,13 +207,10 @@ pub(super) async fn one(web: &Arc<Web>, query: &Query) -> Result<TaskPage, Answe
     let (framework, task) = find(registry, query)?;
     let agents = vec![task.agent_id.clone()];
     let absent = web.ask(move |leadership| leadership.absences(agents)).await?;
-    let base = details(registry, framework, task);
-    let mut page = TaskPage {
-        extra: condition::of(web, query, &absent, &base.task, task),
-        base,
-    };
-    if let Some(pod) = &page.extra.pod {
-        page.base.log_error = Some(format!("Kubernetes has this pod's log: {}", pod.kubectl("logs")));
+    let mut page = details(registry, framework, task);
+    page.condition = condition::of(web, query, &absent, &page.task, task);
+    if let Some(pod) = &page.condition.pod {
+        page.log_error = Some(format!("Kubernetes has this pod's log: {}", pod.kubectl("logs")));
         return Ok(page);
     }
     let log = match query.format {
@@ -234,18 +232,18 @@ pub(super) async fn one(web: &Arc<Web>, query: &Query) -> Result<TaskPage, Answe
         )
     });
     let (tail, command) = tokio::join!(OptionFuture::from(tail), OptionFuture::from(command));
-    page.extra.command = command.and_then(Result::ok).flatten();
+    page.condition.command = command.and_then(Result::ok).flatten();
     match tail {
         None => {}
-        Some(Ok(Ok(part))) => page.base.log = Some(part),
-        Some(Ok(Err(Answer::Response(refused)))) => page.base.log_error = Some(respond::sentence(&refused)),
+        Some(Ok(Ok(part))) => page.log = Some(part),
+        Some(Ok(Err(Answer::Response(refused)))) => page.log_error = Some(respond::sentence(&refused)),
         Some(Ok(Err(other))) => return Err(other),
-        Some(Err(_)) => page.base.log_error = Some("The agent has not sent the log in time.".to_owned()),
+        Some(Err(_)) => page.log_error = Some("The agent has not sent the log in time.".to_owned()),
     }
     Ok(page)
 }
 
-fn details(registry: &Registry, framework: &Framework, task: &registry::Task) -> Task {
+fn details(registry: &Registry, framework: &Framework, task: &registry::Task) -> TaskPage {
     let details = task.details().unwrap_or_default();
     let statuses = task.statuses();
     let container = statuses
@@ -258,22 +256,22 @@ fn details(registry: &Registry, framework: &Framework, task: &registry::Task) ->
     container_id.reverse();
     let ports = Some(task.resources.ranges("ports")).filter(|ports| !ports.is_empty());
     let labels = details.labels.unwrap_or_default().labels.into_iter();
-    Task {
-        task: row(registry, framework, task),
-        agent_address: agent_address(registry, &task.agent_id),
-        executor_id: task.executor_id.as_ref().map(ToString::to_string),
-        container_id,
-        user: details.user.unwrap_or_else(|| framework.info.user.clone()),
-        image: details.container.and_then(image),
-        ports: ports.map(|ports| Value::Ranges(Box::new(ports)).to_string()),
-        labels: labels
-            .map(|label| (label.key, label.value.unwrap_or_default()))
-            .collect(),
-        kill_requested: task.kill.is_some(),
-        statuses: statuses.iter().map(status).collect(),
-        log: None,
-        log_error: None,
-    }
+    let mut page = TaskPage::default();
+    page.task = row(registry, framework, task);
+    page.agent_address = agent_address(registry, &task.agent_id);
+    page.executor_id = task.executor_id.as_ref().map(ToString::to_string);
+    page.container_id = container_id;
+    page.user = details.user.unwrap_or_else(|| framework.info.user.clone());
+    page.image = details.container.and_then(image);
+    page.ports = ports.map(|ports| Value::Ranges(Box::new(ports)).to_string());
+    page.labels = labels
+        .map(|label| (label.key, label.value.unwrap_or_default()))
+        .collect();
+    page.kill_requested = task.kill.is_some();
+    page.statuses = statuses.iter().map(status).collect();
+    page.log = None;
+    page.log_error = None;
+    page
 }
 
 fn image(container: ContainerInfo) -> Option<String> {

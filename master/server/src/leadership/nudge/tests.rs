@@ -13,6 +13,7 @@ use proto::v1::{self, AgentInfo};
 use super::super::fixture::{Listening, master, status_update};
 use super::*;
 use crate::actor::Context;
+use crate::leadership::Leadership;
 
 /// A registry in which these agents are admitted, in order, and their ids.
 fn registry(agents: &[&Upid]) -> (Registry, Vec<AgentId>) {
