@@ -6,7 +6,8 @@ use crate::flags::Declaration;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Raft")]
 pub(super) struct RaftFlags {
-    /// Interval at which followers probe the leader; must be less than --raft_election_min
+    /// Shortest interval at which followers probe the leader, which is probed less often while it responds in time; must
+    /// be less than --raft_election_min
     #[arg(long, setting = "DURATION", default_value = "15ms")]
     pub(super) raft_heartbeat: MesosDuration,
 

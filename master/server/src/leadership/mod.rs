@@ -15,6 +15,8 @@ mod agent_messages;
 mod agents;
 pub(crate) mod authentication;
 mod authorization;
+#[cfg(test)]
+mod burst_tests;
 mod calls;
 mod deactivation;
 pub(crate) mod driver;
