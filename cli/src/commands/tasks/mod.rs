@@ -180,7 +180,7 @@ pub(super) async fn page(operator: &Operator, task: &TaskRow, more: &[(&str, &st
 }
 
 async fn details(operator: &Operator, task: &TaskRow) -> anyhow::Result<TaskPage> {
-    Ok(page(operator, task, &[]).await?)
+    page(operator, task, &[]).await
 }
 
 /// The whole directory, however many pages it has.
