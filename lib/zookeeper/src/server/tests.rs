@@ -144,6 +144,7 @@ async fn a_watcher_hears_of_the_next_leader_and_loses_its_session_when_there_is_
     assert!(client.opens(0).await);
     drop(serving);
     assert_eq!(client.frame().await, None);
+    assert!(!Client::connect(&server).await.opens(0).await);
 }
 
 #[tokio::test]

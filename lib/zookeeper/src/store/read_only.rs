@@ -75,10 +75,11 @@ impl Hub {
         let Some(mode) = &mut server.read_only else { return };
         // The clock of the sessions does not wait for a commit.
         server.timers.confirm(now, now);
-        if !mode.serving.has_changed().unwrap_or(false) {
-            return;
-        }
-        let Serving { tree, leads } = mode.serving.peek_and_update().clone();
+        let Serving { tree, leads } = match mode.serving.has_changed() {
+            Ok(false) => return,
+            Ok(true) => mode.serving.peek_and_update().clone(),
+            Err(_) => Serving::default(),
+        };
         let former = std::mem::replace(&mut mode.tree, tree.clone());
         let (leader, nodes) = tree.as_deref().map(Tree::nodes).unzip();
         (server.leader, server.tree, server.leads) = (leader, nodes.unwrap_or_default(), leads);
