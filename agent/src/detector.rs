@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::{Encoding, LeaderFinder, MasterList, Operator};
 use libprocess::Upid;
+use master_core::decide::TaskDigest;
 use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -18,10 +19,6 @@ const GET_MASTER_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 
 /// Pause before a leader that does not describe itself is looked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-/// A busy leader drops a retry only if it equals the first attempt. Later ones are full reports, because the master may have
-/// been downgraded since it described itself.
-const DIGEST_ATTEMPTS: u32 = 3;
 
 /// A leading master.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +49,7 @@ pub(crate) async fn follow(
             Some(pid) => {
                 limit = GET_MASTER_TIMEOUT_MIN;
                 let digest_attempts = if finder.accepts_digests(&address) {
-                    DIGEST_ATTEMPTS
+                    TaskDigest::ATTEMPTS
                 } else {
                     0
                 };

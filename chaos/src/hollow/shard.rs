@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use libprocess::{Exited, HttpRequest, HttpResponse, Links, Message, Service, Upid};
+use master_core::decide::TaskDigest;
 use proto::v1::AgentInfo;
 use seams::{PeekAndUpdate, Seams};
 use tokio::sync::{mpsc, watch};
@@ -25,8 +26,6 @@ use crate::history::Recorder;
 /// Registrations not answered are repeated after this time, doubling up to the maximum, as agents do.
 const REGISTRATION_RETRY_MIN: Duration = Duration::from_secs(2);
 const REGISTRATION_RETRY_MAX: Duration = Duration::from_secs(60);
-/// As in our agent.
-const DIGEST_ATTEMPTS: u32 = 3;
 /// Updates not acknowledged are repeated this often. (Real agents wait longer each time.)
 const UPDATE_RETRY: Duration = Duration::from_secs(10);
 /// Without a ping for so long an agent registers again.
@@ -493,7 +492,7 @@ impl Shard {
         }
         self.last_pings[slot] = now;
         let with_digest =
-            attempt < DIGEST_ATTEMPTS && self.leader.as_ref().is_some_and(|leader| leader.accepts_digests);
+            attempt < TaskDigest::ATTEMPTS && self.leader.as_ref().is_some_and(|leader| leader.accepts_digests);
         self.with_agent(slot, None, |agent, around| {
             agent.telling_all(&around.observer);
             vec![agent.registration(with_digest)]

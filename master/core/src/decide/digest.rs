@@ -16,6 +16,10 @@ impl TaskDigest {
     pub const MESSAGE: &str = "mesoraft.ReregisterWithDigest";
     /// The name of the empty response that requests the full report.
     pub const MISMATCH: &str = "mesoraft.DigestMismatch";
+    /// How often an agent sends the digest.
+    /// A busy leader drops a retry only if it equals the first attempt. Later ones are full reports, because the master may have
+    /// been downgraded since it described itself.
+    pub const ATTEMPTS: u32 = 3;
 
     /// Adds a task that the report omits.
     pub fn add(&mut self, framework_id: &str, task_id: &str) {
