@@ -29,7 +29,11 @@ const BUGS: &[(&str, &str, &str)] = &[
         "lib/zookeeper-tree",
         "tests::a_batch_is_applied_once_and_only_after_its_predecessor",
     ),
-    ("zk-local-sync", "lib/zookeeper", "tests::a_sync_waits_for_the_log"),
+    (
+        "zk-local-sync",
+        "lib/zookeeper",
+        "store::tests::a_sync_waits_for_the_log",
+    ),
     (
         "unknown-as-done",
         "master/server",
