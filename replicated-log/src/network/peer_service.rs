@@ -108,7 +108,11 @@ impl Peer for PeerService {
             supported_version: config.support.version,
             program: config.support.program.clone(),
             settings: peers.versions().own().settings,
-            description: peers.versions().own_description(),
+            // Two of these replies can share a packet, which would then hide the injected bug.
+            description: peers
+                .versions()
+                .own_description()
+                .filter(|_| !planted::PartialBug::SmallProbes.is_injected()),
             address: Some(config.advertise.clone()),
             run: Some(peers.run()),
             client_address: config.client_address.clone(),

@@ -85,6 +85,9 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
         match bug {
             Defect::FixedTimers | Defect::Repair(_) => true,
             Defect::Zk(_) => !plan.is_long() && !plan.zk_workloads.is_empty(),
+            Defect::Partial(planted::PartialBug::SmallProbes) => plan
+                .partial
+                .is_some_and(|it| it.kinds.contains(&chaos::partial::Kind::LargePackets)),
             // Every second agent has the rules of Apache Mesos.
             Defect::UnfencedOperation => {
                 plan.agents > 1 && plan.workloads.contains(&chaos::workload::Workload::Reservations)
