@@ -22,7 +22,7 @@ const ROUNDS: usize = 3;
 const WAKE_UPS: &str = "thread wake-ups";
 const SYSTEM_CALLS: &str = "total";
 
-/// For each write, over all masters. A write takes about 50 wake-ups and 110 system calls, or a tenth more on a busy machine. It needs one
+/// For each write, over all masters. `docs/internals/replicated-log.md` has the counts of a release build. A write needs one
 /// sync on each master, and free space is checked once a second.
 const BUDGETS: [(&str, f64); 5] = [
     (WAKE_UPS, 60.0),
