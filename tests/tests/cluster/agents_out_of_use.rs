@@ -72,6 +72,30 @@ fn expect_update(framework: &Subscriber, id: &str, position: usize, state: &str,
 }
 
 #[test]
+fn an_unreachable_agent_is_not_reported_as_drained() -> Result<()> {
+    let builder = Cluster::builder().master_flag("--agent_reregister_timeout=1secs");
+    let mut cluster = builder.agents(1).start()?;
+    let leader = cluster.wait_for_leader()?;
+    let id = master::active_agents(cluster.port(leader))?.remove(0);
+    cluster.agents[0].kill9()?;
+    wait_until("the agent is unreachable", PATIENCE, || {
+        Ok(agents(&cluster, &["show", &id])?.contains("  unreachable."))
+    })?;
+    let waited = agents(&cluster, &["drain", &id, "--wait"]);
+    let expected = format!("agent {id} is unreachable, so its tasks may still run");
+    ensure!(
+        waited.as_ref().is_err_and(|it| it.to_string().contains(&expected)),
+        "{waited:?}"
+    );
+
+    cluster.agents[0].start()?;
+    wait_for_drain(&mut cluster, &id, "DRAINED")?;
+    let said = agents(&cluster, &["drain", &id, "--mark_gone", "--wait"])?;
+    ensure!(said == format!("agent {id} is drained"), "{said}");
+    cluster.passed()
+}
+
+#[test]
 fn agents_are_drained_used_again_and_given_up_whoever_leads() -> Result<()> {
     let mut cluster = Cluster::builder().agents(2).start()?;
     let old = cluster.wait_for_leader()?;

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use client::Operator;
+use pages::view::{AgentRow, AgentState};
 use proto::v1::master::response::{GetFrameworks, GetTasks};
 use proto::v1::{AgentId, DrainState};
 use tokio::time::Instant;
 
 use crate::output::complain;
+use crate::views;
 
 /// Pause between two looks at the agent.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -20,7 +22,7 @@ const SAY_AFTER: Duration = Duration::from_secs(2);
 /// Pause before it is looked at again; said only if it has changed.
 const SAY_AGAIN: Duration = Duration::from_secs(10);
 
-/// Returns when the agent is drained, or gone after that. One that is away stays draining until it is back.
+/// Returns when the agent is drained, or gone after that. Waits for a disconnected agent, but fails once it is unreachable.
 pub(super) async fn until_drained(operator: &Operator, id: &AgentId) -> anyhow::Result<()> {
     let mut said = String::new();
     let mut say_at = Instant::now() + SAY_AFTER;
@@ -32,7 +34,7 @@ pub(super) async fn until_drained(operator: &Operator, id: &AgentId) -> anyhow::
         match agent.map(|agent| agent.drain_info.as_ref().map(|drain| drain.state())) {
             Some(Some(DrainState::Drained)) => return Ok(()),
             Some(None) => bail!("agent {id} is no longer draining: it was reactivated"),
-            None if !is_recovered => return Ok(()),
+            None if !is_recovered && is_removed(operator, id).await? => return Ok(()),
             Some(Some(_)) | None => {}
         }
         if Instant::now() >= say_at {
@@ -44,6 +46,18 @@ pub(super) async fn until_drained(operator: &Operator, id: &AgentId) -> anyhow::
             say_at = Instant::now() + SAY_AGAIN;
         }
         tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// `GET_AGENTS` omits unreachable agents as well as removed ones, but only the latter certainly run nothing.
+async fn is_removed(operator: &Operator, id: &AgentId) -> anyhow::Result<bool> {
+    let rows = views::list::<AgentRow>(operator, pages::path::AGENTS, &[("q", &id.value)], usize::MAX).await?;
+    match rows.items.iter().find(|row| row.id == id.value) {
+        Some(row) if row.state == AgentState::Unreachable => bail!(
+            "agent {id} is unreachable, so its tasks may still run. The drain resumes when it reregisters; if the \
+             machine is off for good, run `mesoraft agents gone {id}`"
+        ),
+        row => Ok(row.is_none()),
     }
 }
 
