@@ -46,9 +46,11 @@ impl Book {
         );
         match &owner.task {
             Some(task) if AgentBug::TaskRestarted.is_injected() => {
-                // A supervisor refuses to start in a directory that was used before.
+                // A supervisor refuses to start in a directory that was used before. The write moves the removal
+                // ahead of the start; otherwise it would take the new supervisor's files.
                 if let Some(directory) = self.process_directory(process, &owner) {
-                    self.changes.remove(directory);
+                    self.changes.remove(directory.clone());
+                    self.changes.write(directory.join("restarted"), bytes::Bytes::new());
                 }
                 self.start_task(&owner.framework, &owner.executor, task);
             }
