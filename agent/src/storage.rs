@@ -257,7 +257,5 @@ pub(crate) const NAMES: &str = "names";
 pub(crate) const ARCHIVES: &str = "archives";
 
 pub(crate) fn root_of(store: &Path, configuration: &[u8]) -> PathBuf {
-    let digest = Sha256::digest(configuration);
-    let name = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
-    store.join(ROOTS).join(name)
+    store.join(ROOTS).join(format!("{:x}", Sha256::digest(configuration)))
 }

@@ -16,7 +16,6 @@ use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
-use super::hex;
 use crate::beneath::{self, Found, Links};
 
 /// Begins the name of something that a layer takes away.
@@ -108,7 +107,7 @@ pub(super) fn unpack_layer(layer: File, digest: &str, root: &Path) -> Result<(),
     }
     // What follows the end of the archive belongs to the digest, too.
     std::io::copy(&mut reader, &mut std::io::sink()).map_err(failed)?;
-    let actual = format!("sha256:{}", hex(&reader.digest.finalize()));
+    let actual = format!("sha256:{:x}", reader.digest.finalize());
     if actual == digest {
         Ok(())
     } else {
@@ -219,7 +218,7 @@ mod tests {
         fs::write(&path, &bytes).unwrap();
         (
             File::open(path).unwrap(),
-            format!("sha256:{}", hex(&Sha256::digest(&bytes))),
+            format!("sha256:{:x}", Sha256::digest(&bytes)),
         )
     }
 

@@ -153,7 +153,7 @@ fn unpacked(image: &ImageSpec) -> Result<(PathBuf, Defaults), String> {
 fn record_of(source: &Path, store: &Path) -> Result<Option<PathBuf>, String> {
     let file = fs::metadata(source).map_err(|error| format!("cannot read {}: {error}", source.display()))?;
     let version = (source, file.ino(), file.size(), file.ctime(), file.ctime_nsec());
-    let name = hex(&Sha256::digest(format!("{version:?}")));
+    let name = format!("{:x}", Sha256::digest(format!("{version:?}")));
     Ok((!file.is_dir()).then(|| store.join(ARCHIVES).join(name)))
 }
 
@@ -224,10 +224,6 @@ fn find(directory: &Path, name: &str) -> Result<PathBuf, String> {
     let archive = directory.join(format!("{tagged}.tar"));
     let found = [layout, archive].into_iter().find(|path| path.exists());
     found.ok_or_else(|| format!("--image_dir has neither '{tagged}.tar' nor a directory '{tagged}'"))
-}
-
-fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
