@@ -2,7 +2,7 @@
 
 use libprocess::{Message, Upid};
 use master_core::Encoded;
-use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateAgent, UpdateTaskStatus};
+use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateTaskStatus};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
@@ -231,7 +231,7 @@ impl Leadership {
         if is_ours && command.resource_version.is_some() {
             self.messenger().nudge(from);
         }
-        self.propose(CommandKind::UpdateAgent(UpdateAgent { ..command }), Pending::Nobody);
+        self.proposer().propose_unattended(CommandKind::UpdateAgent(command));
     }
 
     fn unregister(&mut self, from: &Upid, message: UnregisterSlaveMessage) {
@@ -247,6 +247,6 @@ impl Leadership {
             agent_id,
             reason: AgentRemoval::Unregistered,
         };
-        self.propose(CommandKind::RemoveAgent(command), Pending::Nobody);
+        self.proposer().propose_unattended(CommandKind::RemoveAgent(command));
     }
 }

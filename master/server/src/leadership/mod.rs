@@ -285,7 +285,7 @@ impl Leadership {
                     self.sweep_executor_messages();
                     self.displaced_offers.expire(now);
                     if let Some(report) = self.roll_call.report(&self.registry, now) {
-                        self.propose(report, Pending::Nobody);
+                        self.proposer().propose_unattended(report);
                     }
                     self.timers.at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
                     self.tenure.expire_refusal(now);

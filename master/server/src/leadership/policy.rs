@@ -7,7 +7,6 @@ use master_core::version::CLUSTER_SETTINGS;
 use master_core::{Registry, Timestamp};
 use tokio::time::Instant;
 
-use super::proposals::Pending;
 use super::timers::Timer;
 use super::{Leadership, micros};
 
@@ -27,7 +26,7 @@ impl Leadership {
             return;
         };
         if self.registry.weights().next().is_none() {
-            self.propose(first, Pending::Nobody);
+            self.proposer().propose_unattended(first);
         } else if first
             .weights
             .iter()
@@ -76,7 +75,7 @@ impl Leadership {
             tracing::info!(
                 "forgetting the agents that are unreachable or gone for longer than --registry_max_agent_age"
             );
-            self.propose(PruneAgents::new(before), Pending::Nobody);
+            self.proposer().propose_unattended(PruneAgents::new(before));
         }
     }
 }

@@ -206,7 +206,7 @@ impl Leadership {
             reason: Reason::MasterDisconnected,
             message: String::new(),
         };
-        self.propose(marker, Pending::Nobody);
+        self.proposer().propose_unattended(marker);
     }
 
     /// Nothing came of a proposal: callers are told, resources return.

@@ -179,7 +179,7 @@ impl Leadership {
         }
         for kill in kills {
             tracing::warn!(%from, task_id = %kill.task_id, "killing a task that runs although it was declared terminal");
-            self.propose(kill, Pending::Nobody);
+            self.proposer().propose_unattended(kill);
         }
     }
 

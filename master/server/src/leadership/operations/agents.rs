@@ -20,7 +20,6 @@ use super::uuid;
 use crate::leadership::Leadership;
 use crate::leadership::accept::allocate_to;
 use crate::leadership::offers::roles_of;
-use crate::leadership::proposals::Pending;
 use crate::leadership::state::deliveries::Delivery;
 use crate::leadership::unconfirmed::Request;
 
@@ -222,7 +221,8 @@ impl Leadership {
             agent_id,
             update: Encoded::new(&message),
         };
-        self.propose(CommandKind::UpdateOperationStatus(command), Pending::Nobody);
+        self.proposer()
+            .propose_unattended(CommandKind::UpdateOperationStatus(command));
     }
 }
 
