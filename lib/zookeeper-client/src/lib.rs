@@ -1,4 +1,4 @@
-//! A ZooKeeper client for `mesoraft zk` and the chaos workloads.
+//! A ZooKeeper client for `mesoraft zk`, the Kubernetes manager and the chaos workloads.
 //!
 //! A [`Connection`] pipelines requests, and returns replies and events in the order in which the server sent them. It never
 //! retries or reconnects, so its user knows which outcomes are unknown. It must not share its encoder and decoder with the server

@@ -1,8 +1,8 @@
 //! Finding the leading master as everybody in the Mesos world does: in a directory of a ZooKeeper ensemble.
 //!
 //! Both ends are here. [`Server`] lets a master answer the ZooKeeper protocol itself, read-only, with one directory that
-//! holds one node: the leading master. [`Detector`] finds that node, in ours or in a real ensemble. The protocol goes as far as detection needs
-//! it and no further; what clients demand of it is in the comments beside each rule.
+//! holds one node: the leading master. [`Detector`] finds that node, in ours or in a real ensemble. The same
+//! server, with a replicated tree, is the ZooKeeper store. What clients demand of it is in the comments beside each rule.
 //!
 //! Nothing here knows what the data of a node mean, who leads, or why: the owner of a [`Server`] tells it by a [`Tree`]. Whatever
 //! comes from the network is bounded and never panics.

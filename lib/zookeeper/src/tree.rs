@@ -156,6 +156,8 @@ mod tests {
         let (_, tree) = tree.nodes();
         for (path, child) in [
             ("/", Some("prod")),
+            // As in ZooKeeper.
+            ("", Some("prod")),
             ("/prod", Some("mesos")),
             ("/prod/mesos", Some("json.info_0000001203")),
             ("/prod/mesos/json.info_0000001203", None),

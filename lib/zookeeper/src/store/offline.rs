@@ -13,7 +13,7 @@ pub(crate) struct Session {
     store: Store,
     id: ClientId,
     buffers: Buffers,
-    serving: watch::Sender<Serving>,
+    pub(super) serving: watch::Sender<Serving>,
 }
 
 impl Session {

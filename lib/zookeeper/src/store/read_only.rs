@@ -142,7 +142,7 @@ impl Server {
             Operation::Exists { path, .. } if path.contains('\0') => Response::Error(Code::NO_NODE),
             Operation::Unknown(_) => Response::Error(Code::UNIMPLEMENTED),
             Operation::Sync { path } => Response::Path(path.to_owned()),
-            // Whoever may connect may read.
+            // Reads need no credentials, and an agent aborts if its own are rejected.
             Operation::Auth { .. } | Operation::Close => Response::Empty,
             _ => {
                 let (xid, mut request) = Request::decode(frame)?;

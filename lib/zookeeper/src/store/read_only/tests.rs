@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use proptest::prelude::*;
+use seams::Peek;
 
 use crate::codec::*;
 use crate::store::offline::Session;
@@ -68,7 +69,8 @@ fn ask(session: &mut Session, operation: Operation<'_>) -> (i32, Vec<u8>) {
     let mut out = BytesMut::new();
     session.answer(&Request { xid: 5, operation }, &mut out).unwrap();
     let (header, body) = frames(out).pop().unwrap().1.unwrap();
-    assert!(matches!((header.xid, header.zxid), (5, 101 | 202)), "{header:?}");
+    let current = session.serving.peek().tree.as_ref().unwrap().zxid();
+    assert_eq!((header.xid, header.zxid), (5, current));
     (header.error, body)
 }
 
@@ -147,6 +149,7 @@ fn a_session_is_taken_up_from_anywhere_but_not_back_in_time() {
     let open = |request: &ConnectRequest| handshake(&mut Session::new(tree.clone(), 8), request);
     let new = open(&connect(0, 0)).unwrap();
     assert!(new.session_id > 0);
+    assert_ne!(open(&connect(0, 0)).unwrap().session_id, new.session_id);
     assert_eq!((new.timeout_ms, new.read_only), (10_000, None));
     let renewed = open(&connect(tree.zxid(), -77)).unwrap();
     assert_eq!((renewed.session_id, renewed.password), (-77, vec![7; 16]));
@@ -182,6 +185,7 @@ fn restored_watches_tell_what_was_missed_and_stay_otherwise() {
     // From a real ensemble, whose states are greater; and there the directory had another name.
     assert_eq!(restore(0x41_0000_0070, child(DIRECTORY)), changed(DIRECTORY));
     assert_eq!(restore(0x41_0000_0070, child("/mesos")), changed("/mesos"));
+    assert_eq!(restore(202, child("/mesos")), changed("/mesos"));
     assert_eq!(restore(101, child("/prod")), (vec![], 1));
     let nodes = RestoredWatches {
         data: vec![OLD, NEW],
