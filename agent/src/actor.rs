@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::AgentError;
 use crate::authentication::Authentication;
 use crate::book::{Book, Effect, ListedContainer, Ownership, Refusal, TaskContainer, view};
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::detector::Leader;
 use crate::host::Host;
 use crate::processes::Change;
@@ -152,7 +152,7 @@ struct ExecutorStream {
 /// The loop's state besides the book.
 #[derive(Debug)]
 pub(crate) struct Actor {
-    config: Arc<Config>,
+    config: Arc<AgentConfig>,
     seams: Seams,
     pub(crate) book: Book,
     links: Links,
@@ -201,7 +201,7 @@ pub(crate) struct Actor {
 impl Actor {
     /// A loop that has not seen a master yet.
     pub(crate) fn new(
-        config: Arc<Config>,
+        config: Arc<AgentConfig>,
         seams: Seams,
         book: Book,
         links: Links,
@@ -267,7 +267,7 @@ impl Actor {
                 && self.lingers_until.is_none_or(|until| until <= Instant::now())
                 && (self.book.live_processes().is_empty() || by <= Instant::now())
             {
-                if self.book.options.cleans_up {
+                if self.config.cleans_up {
                     self.book.forget_registration();
                 }
                 return self.settle();

@@ -19,11 +19,10 @@ use crate::ACTOR_ID;
 use crate::actor::{Actor, Inbox, Input};
 use crate::authentication::Authentication;
 use crate::book::Book;
-use crate::config::{Config, ConfigError};
+use crate::config::{AgentConfig, ConfigError, DefaultHostname};
 use crate::detector;
 use crate::host::{Host, Linux};
 use crate::http::Port;
-use crate::options::{DefaultHostname, Options};
 use crate::processes::Change;
 use crate::reload::CredentialsHandle;
 use crate::store::{Files, Layout, Recovered, StoreError, recover};
@@ -96,7 +95,7 @@ pub enum AgentError {
 /// A started agent.
 #[derive(Debug)]
 pub struct Agent {
-    actor: Actor,
+    pub(crate) actor: Actor,
     inbox: Inbox,
     server: Server,
     /// `None` with `--recover=cleanup`.
@@ -113,23 +112,17 @@ impl Agent {
     /// [`Agent::run_until`]. Must be called within a Tokio runtime.
     ///
     /// Errors: an unusable setting or work directory, a busy port, or settings that no longer fit what was registered.
-    pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
-        Self::start_with(config, Options::default(), seams)
+    pub fn open(config: AgentConfig, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
+        // Boxed, so that it is compiled here and not again in every program that awaits it.
+        Box::pin(Self::open_on_linux(config, seams))
     }
 
-    /// [`Agent::start`] with further settings.
-    pub fn start_with(config: Config, options: Options, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
-        // Boxed, so that it is compiled here and not anew in every program that awaits it.
-        Box::pin(Self::open(config, options, seams))
-    }
-
-    async fn open(config: Config, options: Options, seams: Seams) -> Result<Agent, AgentError> {
+    async fn open_on_linux(config: AgentConfig, seams: Seams) -> Result<Agent, AgentError> {
         config.validate().map_err(AgentError::Config)?;
-        options.tasks.validate().map_err(AgentError::Config)?;
         let config = Arc::new(config);
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
-        let (host, lock) = Linux::claim(config.clone(), options.clone(), changed).await?;
-        let agent = Self::open_on(Box::new(host), changes, config, options, seams).await?;
+        let (host, lock) = Linux::claim(config.clone(), changed).await?;
+        let agent = Self::open_on(Box::new(host), changes, config, seams).await?;
         Ok(Agent {
             lock: Some(lock),
             ..agent
@@ -140,8 +133,7 @@ impl Agent {
     pub(crate) async fn open_on(
         mut host: Box<dyn Host>,
         changes: mpsc::Receiver<Change>,
-        config: Arc<Config>,
-        mut options: Options,
+        config: Arc<AgentConfig>,
         seams: Seams,
     ) -> Result<Agent, AgentError> {
         let layout = Layout::new(config.work_dir.clone());
@@ -153,9 +145,9 @@ impl Agent {
 
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
-        let port = Port::new(&config, &options, layout.clone(), inputs_sender.clone(), &seams);
-        options.warnings.extend(port.firewall_warnings());
-        options.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let port = Port::new(&config, layout.clone(), inputs_sender.clone(), &seams);
+        let warnings = Vec::from_iter(config.warnings.iter().cloned().chain(port.firewall_warnings()));
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let server = Server::start(seams.clone(), address, limits(), Arc::new(port))
             .await
@@ -164,8 +156,8 @@ impl Agent {
         let own = SocketAddrV4::new(config.advertised_ip(), config.advertise_port.unwrap_or(listens_on));
         let pid = Upid::new(ACTOR_ID, own);
         let registered = recovered.agent.as_ref().and_then(|agent| agent.info.as_ref());
-        let info = agent_info(&config, &options, own, registered)?;
-        let cleans_up = options.cleans_up;
+        let info = agent_info(&config, own, registered)?;
+        let cleans_up = config.cleans_up;
         if let Some(change) = registered
             .filter(|_| !cleans_up)
             .and_then(|it| incompatible(&config, it, &info, &layout))
@@ -188,7 +180,7 @@ impl Agent {
             groups,
             host.is_root(),
         );
-        (book.options, book.acls) = (options, acls.clone());
+        (book.warnings, book.acls) = (warnings, acls.clone());
         book.restore(recovered);
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
@@ -243,13 +235,6 @@ impl Agent {
         })
     }
 
-    /// `--authenticate_http_executors`: a custom executor has to show the token that it was started with.
-    #[must_use]
-    pub fn authenticating_executors(mut self) -> Self {
-        self.actor.book.require_executor_tokens();
-        self
-    }
-
     /// A handle that replaces the agent's credentials.
     pub fn credentials(&self) -> CredentialsHandle {
         self.credentials.clone()
@@ -285,7 +270,7 @@ impl Agent {
         running.await
     }
 
-    /// Boxed for the reason that [`Agent::start`] is. The other half of `stopped` is dropped when the agent has to stop.
+    /// Boxed for the reason that [`Agent::open`] is. The other half of `stopped` is dropped when the agent has to stop.
     fn run(self, stopped: oneshot::Receiver<()>) -> BoxFuture<'static, Result<(), AgentError>> {
         Box::pin(self.run_and_close(stopped))
     }
@@ -338,8 +323,7 @@ fn record_boot(host: &dyn Host, layout: &Layout, boot_id: &str) -> Result<(), St
 }
 
 fn agent_info(
-    config: &Config,
-    options: &Options,
+    config: &AgentConfig,
     own: SocketAddrV4,
     registered: Option<&AgentInfo>,
 ) -> Result<AgentInfo, AgentError> {
@@ -347,7 +331,7 @@ fn agent_info(
         |flag: &'static str| move |text: String| AgentError::Config(ConfigError(format!("--{flag}: {text}")));
     let resources = crate::resources::offered(&config.resources, &config.default_role, &config.work_dir);
     let attributes = crate::resources::parse_attributes(&config.attributes);
-    let default_hostname = match &options.default_hostname {
+    let default_hostname = match &config.default_hostname {
         DefaultHostname::Address => None,
         DefaultHostname::LookedUp(name) => Some(name),
         DefaultHostname::Registered => registered
@@ -365,13 +349,13 @@ fn agent_info(
         attributes: attributes.map_err(unusable("attributes"))?,
         id: None,
         port: Some(i32::from(own.port())),
-        domain: options.domain.clone(),
+        domain: config.domain.clone(),
         checkpoint: Some(true),
     })
 }
 
 /// What of the settings no longer fits the registered agent.
-fn incompatible(config: &Config, former: &AgentInfo, present: &AgentInfo, layout: &Layout) -> Option<AgentError> {
+fn incompatible(config: &AgentConfig, former: &AgentInfo, present: &AgentInfo, layout: &Layout) -> Option<AgentError> {
     former.id.as_ref()?;
     let mut former = former.clone();
     // Its address stood in for its name, and a machine may come back with another one.

@@ -24,7 +24,7 @@ use proto::internal::{
     AuthenticationStepMessage,
 };
 
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::decoding::message as decode;
 use crate::messages::from_master;
 
@@ -112,7 +112,7 @@ pub(crate) struct Authentication {
 
 impl Authentication {
     /// `None` for an agent without a credential; `pid` is its own address.
-    pub(crate) fn new(config: &Config, pid: Upid) -> Option<Self> {
+    pub(crate) fn new(config: &AgentConfig, pid: Upid) -> Option<Self> {
         Some(Authentication {
             principal: config.credential.as_ref()?.principal.clone(),
             credential: Arc::new(ArcSwap::from_pointee(config.credential.clone()?)),

@@ -9,6 +9,8 @@ use std::time::Duration;
 use audit::AuditLog;
 use authorization::Acls;
 use credentials::{Credential, Credentials};
+use libprocess::Firewall;
+use proto::v1::{ContainerInfo, DomainInfo};
 
 use crate::reconfiguration::ReconfigurationPolicy;
 use crate::spec::SUBCOMMAND;
@@ -18,7 +20,8 @@ pub(crate) const MESOS_VERSION: &str = "1.12.0";
 
 /// Settings of one agent. Flag names are those of Mesos agents where they have one.
 #[derive(Clone, Debug)]
-pub struct Config {
+#[non_exhaustive]
+pub struct AgentConfig {
     /// `--master`: masters of the cluster as `host:port`, at least one; the others are learnt as far as they lead. Or one text, the
     /// `zk://` URL of the directory that names them.
     pub masters: Vec<String>,
@@ -57,6 +60,8 @@ pub struct Config {
     pub authenticate_http_readonly: bool,
     /// `--authenticate_http_readwrite`: callers of the operator API have to; they can run commands beside tasks.
     pub authenticate_http_readwrite: bool,
+    /// `--authenticate_http_executors`: a custom executor has to show the token that it was started with.
+    pub authenticate_http_executors: bool,
     /// `--acls`: what principals may do; without them everybody may do everything.
     pub acls: Option<Arc<Acls>>,
     /// `--audit_log`: where changes and refusals are recorded; nowhere by default.
@@ -100,6 +105,37 @@ pub struct Config {
     /// Program and first arguments that run a supervisor ([`crate::executor_main`]); default: this very binary with the
     /// subcommand `agent-executor`.
     pub supervisor: Vec<OsString>,
+    /// Limits, privileges, the fetcher and disk usage.
+    pub tasks: crate::TaskSettings,
+    /// containerd, images and networks.
+    pub containers: crate::ContainerSettings,
+    /// The rotation of `stdout` and `stderr`.
+    pub output: crate::OutputSettings,
+    /// `--domain`: the agent's region and zone.
+    pub domain: Option<DomainInfo>,
+    /// The host name if `hostname` gives none.
+    pub default_hostname: DefaultHostname,
+    /// `--firewall_rules`.
+    pub firewall: Firewall,
+    /// `--default_container_info`: for executors and command tasks that have no container.
+    pub default_container: Option<ContainerInfo>,
+    /// `--recover=cleanup`: kill what a previous agent has left, forget its id, and exit without registering.
+    pub cleans_up: bool,
+    /// About settings that may not do what their author meant. The agent logs them and tells the leader.
+    pub warnings: Vec<String>,
+}
+
+/// The name of an agent without `--hostname`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DefaultHostname {
+    /// The advertised address.
+    #[default]
+    Address,
+    /// What `--hostname_lookup` found.
+    LookedUp(String),
+    /// The lookup failed, which must not cost the agent its id: the registered name, or else the address.
+    Registered,
 }
 
 /// A setting that cannot be used: a sentence that names it and its value.
@@ -107,10 +143,10 @@ pub struct Config {
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);
 
-impl Config {
+impl AgentConfig {
     /// Defaults of a Mesos agent for the masters `masters` and the directory `work_dir`.
     pub fn new(masters: Vec<String>, work_dir: PathBuf) -> Self {
-        Config {
+        AgentConfig {
             masters,
             ip: Ipv4Addr::UNSPECIFIED,
             port: 5051,
@@ -128,6 +164,7 @@ impl Config {
             http_credentials: None,
             authenticate_http_readonly: false,
             authenticate_http_readwrite: false,
+            authenticate_http_executors: false,
             acls: None,
             audit_log: AuditLog::default(),
             authentication_backoff_factor: Duration::from_secs(1),
@@ -149,6 +186,15 @@ impl Config {
             boot_id_file: PathBuf::from("/proc/sys/kernel/random/boot_id"),
             // The kernel's link to this binary works even after the file was replaced by an upgrade.
             supervisor: vec!["/proc/self/exe".into(), SUBCOMMAND.into()],
+            tasks: Default::default(),
+            containers: Default::default(),
+            output: Default::default(),
+            domain: None,
+            default_hostname: DefaultHostname::Address,
+            firewall: Firewall::default(),
+            default_container: None,
+            cleans_up: false,
+            warnings: Vec::new(),
         }
     }
 
@@ -201,7 +247,7 @@ impl Config {
             .map_err(|text| ConfigError(format!("--resources: {text}")))?;
         crate::resources::parse_attributes(&self.attributes)
             .map_err(|text| ConfigError(format!("--attributes: {text}")))?;
-        Ok(())
+        self.tasks.validate()
     }
 }
 
@@ -211,52 +257,52 @@ mod tests {
 
     #[test]
     fn unusable_settings_are_named() {
-        let good = Config {
+        let good = AgentConfig {
             ip: Ipv4Addr::LOCALHOST,
-            ..Config::new(vec!["h:5050".into()], "/w".into())
+            ..AgentConfig::new(vec!["h:5050".into()], "/w".into())
         };
         assert_eq!(good.validate(), Ok(()));
-        let says = |config: Config, word: &str| {
+        let says = |config: AgentConfig, word: &str| {
             let text = config.validate().unwrap_err().to_string();
             assert!(text.contains(word), "{text}");
         };
         says(
-            Config {
+            AgentConfig {
                 masters: vec![],
                 ..good.clone()
             },
             "--master",
         );
         says(
-            Config {
+            AgentConfig {
                 work_dir: "relative".into(),
                 ..good.clone()
             },
             "--work_dir=relative",
         );
         says(
-            Config {
+            AgentConfig {
                 ip: Ipv4Addr::UNSPECIFIED,
                 ..good.clone()
             },
             "--advertise_ip",
         );
         says(
-            Config {
+            AgentConfig {
                 authenticate_http_readwrite: true,
                 ..good.clone()
             },
             "--http_credentials",
         );
         says(
-            Config {
+            AgentConfig {
                 resources: "cpus".into(),
                 ..good.clone()
             },
             "--resources",
         );
         says(
-            Config {
+            AgentConfig {
                 attributes: "rack".into(),
                 ..good
             },

@@ -30,9 +30,8 @@ use crate::ACTOR_ID;
 use crate::actor::{Input, OpenStream};
 use crate::authentication::is_authenticatee;
 use crate::book::view::{Question, View};
-use crate::config::{Config, MESOS_VERSION};
+use crate::config::{AgentConfig, MESOS_VERSION};
 use crate::decoding;
-use crate::options::Options;
 use crate::output::reader::Part;
 use crate::sessions::Sessions;
 use crate::store::Layout;
@@ -105,13 +104,7 @@ pub(crate) struct Port {
 
 impl Port {
     /// A port that asks the actor behind `inputs`.
-    pub(crate) fn new(
-        config: &Config,
-        options: &Options,
-        layout: Layout,
-        inputs: mpsc::Sender<Input>,
-        seams: &Seams,
-    ) -> Self {
+    pub(crate) fn new(config: &AgentConfig, layout: Layout, inputs: mpsc::Sender<Input>, seams: &Seams) -> Self {
         let own = |path: &str| format!("/{ACTOR_ID}{path}");
         let routes = Routes::new(ACTOR_ID)
             .route(&own("/api/v1/executor"), Endpoint::Executor)
@@ -135,7 +128,7 @@ impl Port {
             .route("/files/download.json", Endpoint::Download);
         Port {
             routes,
-            firewall: options.firewall.clone(),
+            firewall: config.firewall.clone(),
             inputs,
             sessions: Sessions::new(&layout, config.supervisor.clone()),
             files: Files::new(layout),

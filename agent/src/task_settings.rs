@@ -12,7 +12,7 @@ use crate::config::ConfigError;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TaskSettings {
-    /// `--isolation=cgroups/cpu`: use cgroups v1 for CPU and process limits, even without [`crate::Config::cgroups_v1`].
+    /// `--isolation=cgroups/cpu`: use cgroups v1 for CPU and process limits, even without [`crate::AgentConfig::cgroups_v1`].
     pub cgroups_v1_cpu: bool,
     /// `--cgroups_enable_cfs`: a task without a CPU limit is capped at its allocation.
     pub cgroups_enable_cfs: bool,

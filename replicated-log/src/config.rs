@@ -49,7 +49,8 @@ impl Default for Timers {
 
 /// The configuration of one replica.
 #[derive(Clone, Debug)]
-pub struct Config {
+#[non_exhaustive]
+pub struct ReplicaConfig {
     /// This replica's id; must be a key of `initial_members` unless `join` names somebody.
     pub node_id: NodeId,
     /// The cluster's name. Replicas and data directories of another name are refused.
@@ -93,19 +94,13 @@ pub struct Config {
     pub read_timeout: Duration,
     /// Whether a broken connection to the leader starts an election at once. Default: true.
     pub takeover_on_disconnect: bool,
-}
-
-/// The settings of [`crate::ReplicatedLog::start_with`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct StartOptions {
     /// Joins without asking for a vote.
     pub is_learner: bool,
     /// Joins as a learner that may replace a dead voter.
     pub is_spare: bool,
     /// The fault domain. A spare in the dead voter's is preferred.
     pub zone: String,
-    /// While this replica leads: how long a voter may be dead before a spare replaces it. Default: 10 minutes.
+    /// While this replica leads: how long a voter may be dead before a spare replaces it.
     pub replace_voter_after: Duration,
     /// The first [description](crate::ReplicatedLog::describe), so that no survey misses it.
     pub description: Option<String>,
@@ -113,20 +108,10 @@ pub struct StartOptions {
     pub repair: Option<Repair>,
 }
 
-impl Default for StartOptions {
-    fn default() -> Self {
-        StartOptions {
-            is_learner: false,
-            is_spare: false,
-            zone: String::new(),
-            replace_voter_after: Duration::from_secs(600),
-            repair: None,
-            description: None,
-        }
-    }
-}
+impl ReplicaConfig {
+    /// The default of `replace_voter_after`.
+    pub const REPLACE_VOTER_AFTER: Duration = Duration::from_secs(600);
 
-impl Config {
     pub(crate) fn node(&self) -> NodeRecord {
         NodeRecord {
             node_id: self.node_id,
@@ -136,7 +121,7 @@ impl Config {
 
     /// A replica of a new or existing cluster with the default values.
     pub fn new(node_id: NodeId, cluster_name: impl Into<String>, listen: SocketAddr) -> Self {
-        Config {
+        ReplicaConfig {
             node_id,
             cluster_name: cluster_name.into(),
             data_dir: None,
@@ -157,6 +142,12 @@ impl Config {
             propose_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(5),
             takeover_on_disconnect: true,
+            is_learner: false,
+            is_spare: false,
+            zone: String::new(),
+            replace_voter_after: Self::REPLACE_VOTER_AFTER,
+            description: None,
+            repair: None,
         }
     }
 
@@ -212,8 +203,8 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn valid() -> Config {
-        let mut config = Config::new(1, "c", "127.0.0.1:1".parse().unwrap());
+    fn valid() -> ReplicaConfig {
+        let mut config = ReplicaConfig::new(1, "c", "127.0.0.1:1".parse().unwrap());
         config.initial_members = BTreeMap::from([(1, "127.0.0.1:1".to_owned())]);
         config
     }
@@ -225,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_wrong_value_is_refused_by_name() {
-        type Break = fn(&mut Config);
+        type Break = fn(&mut ReplicaConfig);
         let cases: [(Break, &str); 6] = [
             (|c| c.cluster_name.clear(), "cluster_name"),
             (|c| c.node_id = 9, "node_id 9"),

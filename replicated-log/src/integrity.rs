@@ -20,7 +20,7 @@ use self::hashes::{Hashes, Verdict};
 pub(crate) use self::progress::Progress;
 use self::quarantine::Quarantine;
 use crate::NodeId;
-use crate::config::{Config, StartOptions};
+use crate::config::ReplicaConfig;
 use crate::directory::Directory;
 use crate::network::proto;
 use crate::repair::staging::History;
@@ -95,14 +95,14 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(config: &Config, options: &StartOptions, data: Directory, history: History) -> Guard {
+    pub(crate) fn new(config: &ReplicaConfig, data: Directory, history: History) -> Guard {
         Guard {
             data,
             summary: proto::Summary {
                 release: format!("{} {}", config.support.program, config.support.version),
                 hashes: Vec::new(),
-                is_spare: options.is_spare,
-                zone: options.zone.clone(),
+                is_spare: config.is_spare,
+                zone: config.zone.clone(),
             },
             hashes: Hashes::default(),
             state: Mutex::new(State {

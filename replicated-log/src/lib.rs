@@ -22,6 +22,7 @@ mod admin;
 mod batcher;
 mod codec;
 mod compaction;
+mod compat;
 mod config;
 mod counters;
 mod directory;
@@ -57,7 +58,8 @@ mod whereabouts;
 
 pub use admin::{Admin, AdminError, Member, Members};
 pub use batcher::COMMAND_BYTES_MAX;
-pub use config::{Config, StartOptions, Timers};
+pub use compat::*;
+pub use config::{ReplicaConfig, Timers};
 pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;

@@ -19,7 +19,7 @@ use seams::{Peek, Seams};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::replica::Replica;
-use crate::config::{Config, StartOptions};
+use crate::config::ReplicaConfig;
 use crate::counters::Counters;
 use crate::error::{ProposeError, QueueFull, StartError};
 use crate::state_machine::{Machine, StateMachine};
@@ -52,27 +52,8 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// [`Status::cluster_id`] says when it is done. A replica that finds its data again needs nobody for its start.
     ///
     /// Errors: everything that an operator must decide about, see [`StartError`].
-    pub async fn start(config: Config, seams: Seams, state_machine: S) -> Result<Self, StartError> {
-        Self::start_with(config, StartOptions::default(), seams, state_machine).await
-    }
-
-    /// [`ReplicatedLog::start`] for a replica that joins as a learner and does not ask for its promotion.
-    pub async fn start_as_learner(config: Config, seams: Seams, state_machine: S) -> Result<Self, StartError> {
-        let options = StartOptions {
-            is_learner: true,
-            ..StartOptions::default()
-        };
-        Self::start_with(config, options, seams, state_machine).await
-    }
-
-    /// [`ReplicatedLog::start`] with further settings.
-    pub async fn start_with(
-        config: Config,
-        options: StartOptions,
-        seams: Seams,
-        state_machine: S,
-    ) -> Result<Self, StartError> {
-        let replica = Replica::start(config, options, seams, erased::erase(state_machine)).await?;
+    pub async fn open(config: ReplicaConfig, seams: Seams, state_machine: S) -> Result<Self, StartError> {
+        let replica = Replica::start(config, seams, erased::erase(state_machine)).await?;
         Ok(ReplicatedLog(replica, PhantomData))
     }
 

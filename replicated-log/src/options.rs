@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::SnapshotPolicy;
 use planted::{Defect, is_injected};
 
-use crate::config::{Config, Timers};
+use crate::config::{ReplicaConfig, Timers};
 use crate::error::ConfigError;
 
 /// Entries of one append request at most; `APPEND_BYTES_MAX` bounds their size.
@@ -33,7 +33,7 @@ fn core_timers(configured: Timers) -> Timers {
 }
 
 /// openraft's configuration for ours.
-pub(crate) fn raft_options(config: &Config) -> Result<Arc<openraft::Config>, ConfigError> {
+pub(crate) fn raft_options(config: &ReplicaConfig) -> Result<Arc<openraft::Config>, ConfigError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let timers = if is_injected(Defect::FixedTimers) {
         config.timers

@@ -33,7 +33,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::NodeId;
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::error::ReadError;
 use crate::log::Raft;
 use crate::network::Peers;
@@ -70,7 +70,7 @@ impl ReadIndex {
 
 /// The question and what answers it. The latter runs for as long as the replica does.
 pub(crate) fn read_index(
-    config: &Config,
+    config: &ReplicaConfig,
     raft: Raft,
     peers: Peers,
     status: watch::Receiver<Status>,

@@ -14,7 +14,7 @@ use seams::Peek;
 use tokio::sync::watch;
 
 use crate::NodeId;
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::error::MembershipError;
 use crate::log_store::{Format, LogStore};
 use crate::network::Peers;
@@ -93,7 +93,7 @@ struct Shared {
 }
 
 impl Versions {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &ReplicaConfig) -> Self {
         Versions(Arc::new(Shared {
             node_id: config.node_id,
             own: watch::Sender::new(config.support.clone()),
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_program_that_is_too_old_cannot_join_and_is_told_both_versions() {
-        let config = Config::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
+        let config = ReplicaConfig::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
         let versions = Versions::new(&config);
         versions.admit(4, &Support::default()).unwrap();
         versions.reach(2);
@@ -316,7 +316,7 @@ mod tests {
             settings: Some(settings.to_owned()),
             ..Support::default()
         };
-        let mut config = Config::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
+        let mut config = ReplicaConfig::new(1, "c", std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
         config.support = with("--a");
         let versions = Versions::new(&config);
         let refused = versions.admit(4, &with("")).unwrap_err().to_string();

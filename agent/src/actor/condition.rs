@@ -28,7 +28,7 @@ impl Actor {
         let condition = Condition {
             reason: reason.unwrap_or_default().to_owned(),
             warning: seams::stalls::warnings().join(", and "),
-            setting: match &self.book.options.warnings[..] {
+            setting: match &self.book.warnings[..] {
                 [] => self
                     .book
                     .acls

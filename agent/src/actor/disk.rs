@@ -53,7 +53,7 @@ impl DiskWatch {
 
 impl Actor {
     pub(super) fn check_disk(&mut self, now: Instant) {
-        let settings = &self.book.options.tasks;
+        let settings = &self.config.tasks;
         let interval = settings.container_disk_watch_interval;
         self.disk.next_check = now
             + interval
@@ -78,7 +78,7 @@ impl Actor {
     fn keep_headroom(&mut self, now: Instant) -> io::Result<()> {
         let space = self.host.space()?;
         self.set_disk_full(space.is_exhausted || (self.disk.is_full && !space.has_recovered()));
-        let settings = &self.book.options.tasks;
+        let settings = &self.config.tasks;
         let before = std::mem::replace(&mut self.disk.available_bytes, space.available_bytes);
         let excess = space.output_to_discard(settings.gc_disk_headroom, before.saturating_sub(space.available_bytes));
         let slack = match space.is_exhausted {
@@ -168,7 +168,7 @@ impl Actor {
             };
             self.set_disk_full(true);
             if std::mem::replace(&mut has_logged, true) {
-                let headroom = self.book.options.tasks.gc_disk_headroom;
+                let headroom = self.config.tasks.gc_disk_headroom;
                 if let Some(excess) = self.host.space().ok().and_then(|it| it.output_to_discard(headroom, 0)) {
                     // Any space lets the agent continue.
                     self.host.discard_output(self.book.live_sandboxes(), 0..=*excess.end());

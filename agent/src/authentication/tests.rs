@@ -17,9 +17,9 @@ fn token() -> Token {
 }
 
 fn authentication(secret: &str) -> Authentication {
-    let config = Config {
+    let config = AgentConfig {
         credential: Some(Credential::new("agent1", secret.into())),
-        ..Config::new(vec!["127.0.0.1:15054".into()], "/w".into())
+        ..AgentConfig::new(vec!["127.0.0.1:15054".into()], "/w".into())
     };
     Authentication::new(&config, pid("slave(1)@127.0.0.1:15063")).unwrap()
 }

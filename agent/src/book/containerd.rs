@@ -31,7 +31,7 @@ pub fn check_container(info: &ContainerInfo) -> Result<Vec<String>, String> {
 
 impl Book {
     pub(super) fn uses_containerd(&self, container: Option<&ContainerInfo>) -> bool {
-        let takes_images = self.options.containers.containerd.is_some() && self.config.image_dir.is_none();
+        let takes_images = self.config.containers.containerd.is_some() && self.config.image_dir.is_none();
         container.is_some_and(|info| is_docker(info) || takes_images && mesos_image(info).is_some())
     }
 
@@ -76,8 +76,8 @@ impl Book {
             ..Default::default()
         };
         let request = Request {
-            settings: &self.options.containers,
-            tasks: &self.options.tasks,
+            settings: &self.config.containers,
+            tasks: &self.config.tasks,
             layout: &self.layout,
             info: info.as_ref().unwrap_or(&none),
             command: &command.clone().unwrap_or_default(),
@@ -94,7 +94,7 @@ impl Book {
             .and_then(|info| info.docker.as_ref());
         let parameters = docker.map_or(&[][..], |docker| &docker.parameters);
         spec.rotation = self
-            .options
+            .config
             .output
             .rotation(&spec.environment, parameters, &mut spec.setup.warnings);
         let added = match self.uses_containerd(info.as_ref()) {
@@ -109,7 +109,7 @@ impl Book {
 
     /// Makes `--docker_stop_timeout` the grace period of a DOCKER task that has none.
     pub(super) fn apply_stop_timeout(&mut self, framework: &str, task: &str) {
-        if let Some(timeout) = self.options.containers.docker_stop_timeout
+        if let Some(timeout) = self.config.containers.docker_stop_timeout
             && let Some(entry) = self.task_mut(framework, task)
             && entry.info.container.as_ref().is_some_and(is_docker)
         {

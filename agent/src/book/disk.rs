@@ -117,7 +117,7 @@ impl Book {
             let limits = limit(&quota).zip(former[&quota.directories[0]]);
             if let Some(allowed) = limits.map(|(present, former)| present.max(former))
                 && bytes as f64 > allowed * MEGABYTE
-                && self.options.tasks.enforce_container_disk_quota
+                && self.config.tasks.enforce_container_disk_quota
                 && !is_mount
             {
                 let text = format!("Disk usage ({}KB) exceeds quota ({allowed}MB)", bytes >> 10);

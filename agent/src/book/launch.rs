@@ -113,7 +113,7 @@ impl Book {
         let own = launch.executor.resources.iter_mut();
         own.chain(launch.tasks.iter_mut().flat_map(|task| &mut task.resources))
             .for_each(upgrade_resource);
-        let has_default_container = launch.use_default_container(self.options.default_container.as_ref());
+        let has_default_container = launch.use_default_container(self.config.default_container.as_ref());
         let framework_id = launch
             .framework
             .id

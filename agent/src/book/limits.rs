@@ -62,7 +62,7 @@ impl Book {
         let has_containers = self.has_containers(run);
         let for_containers = self.groups.containers.as_ref().filter(|_| has_containers);
         let root = self.groups.limits.as_ref().or(for_containers)?;
-        let settings = &self.options.tasks;
+        let settings = &self.config.tasks;
         let total_limit = |name| -> f64 {
             let of_tasks = tasks
                 .iter()

@@ -196,7 +196,7 @@ impl Book {
             ),
             Sample::gauge(
                 "containerizer/fetcher/cache_size_total_bytes",
-                self.options.tasks.fetcher_cache_size as f64,
+                self.config.tasks.fetcher_cache_size as f64,
             ),
             Sample::gauge(
                 "containerizer/fetcher/cache_size_used_bytes",

@@ -53,8 +53,7 @@ use seams::Seams;
 use tokio::time::Instant;
 
 use crate::cgroup::Groups;
-use crate::config::Config;
-use crate::options::Options;
+use crate::config::AgentConfig;
 use crate::store::{Changes, Layout, record};
 pub(crate) use authorization::Ownership;
 pub use containerd::check_container;
@@ -78,8 +77,9 @@ struct ProcessOwner {
 /// Everything the agent knows.
 #[derive(Debug)]
 pub(crate) struct Book {
-    config: Arc<Config>,
-    pub(crate) options: Options,
+    config: Arc<AgentConfig>,
+    /// Those of the settings and of the port.
+    pub(crate) warnings: Vec<String>,
     /// Shared with the port, and replaced on SIGHUP.
     pub(crate) acls: Arc<ArcSwapOption<Acls>>,
     layout: Layout,
@@ -129,7 +129,7 @@ pub(crate) struct Book {
 impl Book {
     /// An empty book of an agent that announces `info` and listens as `pid`.
     pub(crate) fn new(
-        config: Arc<Config>,
+        config: Arc<AgentConfig>,
         layout: Layout,
         seams: Seams,
         pid: String,
@@ -140,8 +140,9 @@ impl Book {
         let resource_version = Bytes::copy_from_slice(&seams.random_uuid());
         Book {
             acls: Arc::new(config.acls.clone().into()),
+            authenticates_executors: config.authenticate_http_executors,
             config,
-            options: Options::default(),
+            warnings: Vec::new(),
             layout,
             seams,
             pid,
@@ -169,7 +170,6 @@ impl Book {
             groups,
             counts: metrics::Counts::new(),
             is_root,
-            authenticates_executors: false,
         }
     }
 

@@ -81,7 +81,7 @@ impl Book {
             sandbox,
             rotation: [None; 2],
             fetch: fetches(&command),
-            fetcher: FetcherSpec::new(&self.options.tasks, self.layout.work_dir()),
+            fetcher: FetcherSpec::new(&self.config.tasks, self.layout.work_dir()),
             setup,
             links,
             image,
@@ -177,7 +177,7 @@ impl Book {
             sandbox,
             rotation: [None; 2],
             fetch: fetches(&command),
-            fetcher: FetcherSpec::new(&self.options.tasks, self.layout.work_dir()),
+            fetcher: FetcherSpec::new(&self.config.tasks, self.layout.work_dir()),
             setup,
             links,
             image,
@@ -230,7 +230,7 @@ impl Book {
             // Otherwise libprocess resolves the host name, and aborts if that fails.
             variables.push(("LIBPROCESS_IP".to_owned(), self.config.ip.to_string()));
         }
-        variables.extend(self.options.tasks.executor_environment_variables.clone());
+        variables.extend(self.config.tasks.executor_environment_variables.clone());
         let own = [
             ("MESOS_CHECKPOINT", u8::from(checkpoints).to_string()),
             ("MESOS_SANDBOX", sandbox.clone()),
@@ -281,7 +281,7 @@ impl Book {
             store: self.layout.images(),
             keeps_path: variables.any(|variable| variable.name == "PATH"),
             replaces_cmd: command.arguments_replace_cmd(),
-            default_variables: self.options.tasks.default_variables(command).into_keys().collect(),
+            default_variables: self.config.tasks.default_variables(command).into_keys().collect(),
         }))
     }
 

@@ -35,7 +35,7 @@ impl Book {
         let setup = translate(
             container.unwrap_or(&none),
             parent.unwrap_or(&none),
-            &self.options.tasks,
+            &self.config.tasks,
             self.is_root,
         )
         .map_err(|error| format!("Failed to launch container: {error}"))?;

@@ -18,11 +18,10 @@ use super::{Host, Removed};
 use crate::beneath;
 use crate::book::{StartProcess, VolumeLinks};
 use crate::cgroup::{self, Cgroup, Groups};
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::containers::monitor::Monitor;
 use crate::containers::sweeper::Sweeper;
 use crate::disk::Space;
-use crate::options::Options;
 use crate::output::discard::discard;
 use crate::processes::{self, Change, Held, Listener, Supervisors};
 use crate::reserve::Reserve;
@@ -38,8 +37,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct Linux {
-    config: Arc<Config>,
-    options: Options,
+    config: Arc<AgentConfig>,
     layout: Layout,
     changed: mpsc::Sender<Change>,
     supervisors: Supervisors,
@@ -58,8 +56,7 @@ pub(crate) struct Linux {
 impl Linux {
     /// Takes over the work directory, for as long as the returned file is open. Changes of processes go to `changed`.
     pub(crate) async fn claim(
-        config: Arc<Config>,
-        options: Options,
+        config: Arc<AgentConfig>,
         changed: mpsc::Sender<Change>,
     ) -> Result<(Linux, File), StoreError> {
         let layout = Layout::new(config.work_dir.clone());
@@ -72,14 +69,13 @@ impl Linux {
         let host = Linux {
             supervisors: Supervisors::new(config.supervisor.clone(), config.work_dir.clone(), changed.clone()),
             held: VecDeque::new(),
-            cache: Cache::new(&options.tasks, &config.work_dir),
+            cache: Cache::new(&config.tasks, &config.work_dir),
             reserve: Reserve::beside(&layout.notify()),
-            containerd: options.containers.containerd.clone().map(Monitor::start),
+            containerd: config.containers.containerd.clone().map(Monitor::start),
             discarding: Arc::default(),
             discarded_bytes: Arc::default(),
             threads: None,
             config,
-            options,
             layout,
             changed,
         };
@@ -104,11 +100,11 @@ impl Host for Linux {
     }
 
     fn attach(&mut self, port: u16) -> Result<Groups, StoreError> {
-        let groups = cgroups(&self.config, &self.options, port);
+        let groups = cgroups(&self.config, port);
         let sweeper = Sweeper::start(
             self.layout.clone(),
-            self.options.containers.clone(),
-            self.options.tasks.clone(),
+            self.config.containers.clone(),
+            self.config.tasks.clone(),
             self.config.gc_delay,
         );
         self.threads = Some((Listener::start(self.layout.notify(), self.changed.clone())?, sweeper));
@@ -269,13 +265,13 @@ async fn lock(layout: &Layout) -> Result<File, StoreError> {
     }
 }
 
-fn cgroups(config: &Config, options: &Options, port: u16) -> Groups {
+fn cgroups(config: &AgentConfig, port: u16) -> Groups {
     let mut groups = Groups {
-        limits: cgroup_root(config, &options.tasks, port),
+        limits: cgroup_root(config, port),
         containers: None,
         supervisors: shelter::prepare(),
     };
-    if groups.limits.is_none() && options.containers.containerd.is_some() {
+    if groups.limits.is_none() && config.containers.containerd.is_some() {
         match cgroup::prepare_v1(&config.cgroups_hierarchy, &port.to_string()) {
             Ok(root) => groups.containers = Some(root),
             Err(reason) => tracing::warn!(reason, "containerd's containers need cgroups, and will fail"),
@@ -284,8 +280,8 @@ fn cgroups(config: &Config, options: &Options, port: u16) -> Groups {
     groups
 }
 
-fn cgroup_root(config: &Config, tasks: &crate::TaskSettings, port: u16) -> Option<cgroup::Root> {
-    let allows_v1 = config.cgroups_v1 || tasks.cgroups_v1_cpu;
+fn cgroup_root(config: &AgentConfig, port: u16) -> Option<cgroup::Root> {
+    let allows_v1 = config.cgroups_v1 || config.tasks.cgroups_v1_cpu;
     let (mount, name) = (&config.cgroups_hierarchy, port.to_string());
     let root = cgroup::prepare(mount, &name).or_else(|reason| match allows_v1 {
         true => cgroup::prepare_v1(mount, &name).map_err(|other| format!("{reason}; {other}")),
@@ -296,7 +292,7 @@ fn cgroup_root(config: &Config, tasks: &crate::TaskSettings, port: u16) -> Optio
             tracing::info!(path = %root.path.display(), "tasks are limited by cgroups");
             Some(root)
         }
-        Err(reason) if allows_v1 || tasks.cgroups_enable_cfs || tasks.cgroups_limit_swap => {
+        Err(reason) if allows_v1 || config.tasks.cgroups_enable_cfs || config.tasks.cgroups_limit_swap => {
             tracing::warn!(
                 reason,
                 "tasks run without cgroups: the requested limits are not enforced"

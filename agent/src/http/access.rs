@@ -14,7 +14,7 @@ use seams::Seams;
 
 use super::guard::Caller;
 use crate::book::Refusal;
-use crate::config::Config;
+use crate::config::AgentConfig;
 
 /// What endpoints are grouped by: each group is opened or closed by a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// As configured.
-    pub(crate) fn new(config: &Config, seams: &Seams) -> Self {
+    pub(crate) fn new(config: &AgentConfig, seams: &Seams) -> Self {
         let known = config.http_credentials.as_ref();
         Access {
             known: Arc::new(ArcSwapOption::from_pointee(
@@ -108,10 +108,10 @@ mod tests {
     #[test]
     fn a_closed_realm_opens_for_whoever_proves_a_principal_and_an_open_one_for_all() {
         let ops = Credential::new("ops", "hush".into());
-        let config = Config {
+        let config = AgentConfig {
             http_credentials: Some([ops.clone()].into_iter().collect()),
             authenticate_http_readwrite: true,
-            ..Config::new(vec!["h:5050".into()], "/w".into())
+            ..AgentConfig::new(vec!["h:5050".into()], "/w".into())
         };
         let access = Access::new(&config, &Seams::real());
         let with = |credential: &Credential| {

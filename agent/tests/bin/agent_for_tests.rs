@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
-use agent::{Agent, Config, SUBCOMMAND, executor_main};
+use agent::{Agent, AgentConfig, SUBCOMMAND, executor_main};
 use client::{CallOutcome, Executor, ExecutorConfig, ExecutorNotice};
 use proto::v1::executor::event;
 use proto::v1::task_status::Source;
@@ -77,16 +77,14 @@ fn run(arguments: &[String]) -> ExitCode {
     let Ok(kept) = kept.parse() else {
         return ExitCode::from(2);
     };
-    let config = Config {
-        max_completed_executors_per_framework: kept,
-        ip: Ipv4Addr::LOCALHOST,
-        port: port.parse().unwrap_or(0),
-        resources: resources.clone(),
-        cgroups_v1: std::env::var_os("CGROUPS_V1").is_some(),
-        image_dir: Some(std::path::Path::new(work_dir).join("image_dir")),
-        registration_backoff_factor: std::time::Duration::from_millis(100),
-        ..Config::new(masters.split(',').map(str::to_owned).collect(), work_dir.into())
-    };
+    let mut config = AgentConfig::new(masters.split(',').map(str::to_owned).collect(), work_dir.into());
+    config.max_completed_executors_per_framework = kept;
+    (config.ip, config.port) = (Ipv4Addr::LOCALHOST, port.parse().unwrap_or(0));
+    config.resources = resources.clone();
+    config.cgroups_v1 = std::env::var_os("CGROUPS_V1").is_some();
+    config.image_dir = Some(std::path::Path::new(work_dir).join("image_dir"));
+    config.registration_backoff_factor = std::time::Duration::from_millis(100);
+    config.authenticate_http_executors = true;
     let Ok(runtime) = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -100,7 +98,7 @@ fn run(arguments: &[String]) -> ExitCode {
         if let Err(error) = signal(SignalKind::interrupt()) {
             eprintln!("cannot handle interrupts: {error}");
         }
-        let agent = Agent::start(config, Seams::real()).await?.authenticating_executors();
+        let agent = Agent::open(config, Seams::real()).await?;
         println!("{}", agent.pid());
         agent.run_until(std::future::pending()).await
     });

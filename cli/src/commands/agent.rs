@@ -1,4 +1,4 @@
-//! `mesoraft agent`: one agent. Its flags are the fields of [`agent::Config`].
+//! `mesoraft agent`: one agent. Its flags are the fields of [`agent::AgentConfig`].
 
 mod containers;
 pub(super) mod isolation;
@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::{Agent, Config, CredentialsHandle, DefaultHostname, Options, ReconfigurationPolicy};
+use agent::{Agent, AgentConfig, CredentialsHandle, DefaultHostname, ReconfigurationPolicy};
 use anyhow::Context;
 use client::MasterList;
 use credentials::{Credential, Credentials};
@@ -220,20 +220,15 @@ struct HistoryFlags {
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
         let seams = args.seams()?;
-        let authenticates_executors = args.authenticate_http_executors;
         let files = ReloadedFiles {
             own: args.credential.clone(),
             http: args.http_credentials.clone(),
             access: args.access.clone(),
         };
-        let mut options = args.options()?;
-        options.warnings = warnings;
-        let config = args.into_config()?;
+        let mut config = args.into_config()?;
+        config.warnings = warnings;
         config.validate()?;
-        Ok(with_last_lines(
-            config.audit_log.clone(),
-            serve(config, options, authenticates_executors, files, seams),
-        ))
+        Ok(with_last_lines(config.audit_log.clone(), serve(config, files, seams)))
     })
 }
 
@@ -264,22 +259,11 @@ impl ReloadedFiles {
     }
 }
 
-async fn serve(
-    config: Config,
-    options: Options,
-    authenticates_executors: bool,
-    files: ReloadedFiles,
-    seams: Seams,
-) -> anyhow::Result<ExitCode> {
+async fn serve(config: AgentConfig, files: ReloadedFiles, seams: Seams) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let mut departures = signal(SignalKind::user_defined1()).context("cannot catch SIGUSR1")?;
-    let mut agent = Agent::start_with(config, options, seams)
-        .await
-        .context("cannot start the agent")?;
-    if authenticates_executors {
-        agent = agent.authenticating_executors();
-    }
+    let agent = Agent::open(config, seams).await.context("cannot start the agent")?;
     info!(pid = %agent.pid(), "agent started");
     let credentials = agent.credentials();
     hangups.handle(move || files.reload(&credentials));
@@ -313,67 +297,59 @@ impl Args {
         tls_flags::secured(patient_network::seams(), settings)
     }
 
-    fn options(&self) -> anyhow::Result<Options> {
-        let mut options = Options::default();
-        let isolation = self.isolation.clone().unwrap_or_default();
-        isolation.warnings().for_each(|warning| tracing::warn!("{warning}"));
-        options.tasks = self.tasks.clone().into_settings(&isolation);
-        options.containers = self.containers.clone().into_settings()?;
-        options.output = self.output.settings()?;
-        options.domain.clone_from(&self.host.domain);
-        options.firewall = self.host.firewall.clone().unwrap_or_default();
-        options.default_container.clone_from(&self.default_container_info);
-        options.cleans_up = self.recover == "cleanup";
-        if self.host.hostname_lookup && self.hostname.is_none() {
-            let name = look_up_hostname(self.advertise_ip.unwrap_or(self.ip));
-            options.default_hostname = name.map_or(DefaultHostname::Registered, DefaultHostname::LookedUp);
-        }
-        Ok(options)
-    }
-
-    fn into_config(self) -> anyhow::Result<Config> {
+    fn into_config(self) -> anyhow::Result<AgentConfig> {
         let work_dir =
             std::path::absolute(&self.work_dir).with_context(|| format!("--work_dir={}", self.work_dir.display()))?;
         let credential = self.credential.as_deref().map(Credential::read).transpose();
         let http_credentials = self.http_credentials.as_deref().map(Credentials::read).transpose();
-        Ok(Config {
-            credential: credential.context("--credential")?,
-            http_credentials: http_credentials.context("--http_credentials")?,
-            authenticate_http_readonly: self.authenticate_http_readonly,
-            authenticate_http_readwrite: self.authenticate_http_readwrite,
-            acls: self.access.acls()?,
-            audit_log: self.access.audit_log()?,
-            authentication_backoff_factor: self.timers.authentication_backoff_factor.0,
-            authentication_timeout_min: self.timers.authentication_timeout_min.0,
-            authentication_timeout_max: self.timers.authentication_timeout_max.0,
-            ip: self.ip,
-            port: self.port,
-            advertise_ip: self.advertise_ip,
-            advertise_port: self.advertise_port,
-            hostname: self.hostname,
-            resources: self.resources,
-            default_role: self.default_role,
-            attributes: self.attributes,
-            reconfiguration_policy: self.reconfiguration_policy,
-            registration_backoff_factor: self.timers.registration_backoff_factor.0,
-            failover_jitter: self.timers.failover_jitter.0,
-            executor_registration_timeout: self.timers.executor_registration_timeout.0,
-            executor_reregistration_timeout: self.timers.executor_reregistration_timeout.0,
-            executor_shutdown_grace_period: self.timers.executor_shutdown_grace_period.0,
-            recovery_timeout: self.timers.recovery_timeout.0,
-            gc_delay: self.timers.gc_delay.0,
-            max_completed_frameworks: self.history.max_completed_frameworks,
-            max_completed_executors_per_framework: self.history.max_completed_executors_per_framework,
-            max_completed_tasks_per_executor: self.history.max_completed_tasks_per_executor,
-            switch_user: self.switch_user,
-            cgroups_hierarchy: self.cgroups_hierarchy,
-            cgroups_v1: self.isolation.is_some_and(|isolation| isolation.limits_memory()),
-            image_dir: self
-                .image_dir
-                .map(std::path::absolute)
-                .transpose()
-                .context("--image_dir")?,
-            ..Config::new(self.master.texts(), work_dir)
-        })
+        let mut config = AgentConfig::new(self.master.texts(), work_dir);
+        let isolation = self.isolation.unwrap_or_default();
+        isolation.warnings().for_each(|warning| tracing::warn!("{warning}"));
+        config.tasks = self.tasks.into_settings(&isolation);
+        config.containers = self.containers.into_settings()?;
+        config.output = self.output.settings()?;
+        config.domain = self.host.domain;
+        config.firewall = self.host.firewall.unwrap_or_default();
+        config.default_container = self.default_container_info;
+        config.cleans_up = self.recover == "cleanup";
+        if self.host.hostname_lookup && self.hostname.is_none() {
+            let name = look_up_hostname(self.advertise_ip.unwrap_or(self.ip));
+            config.default_hostname = name.map_or(DefaultHostname::Registered, DefaultHostname::LookedUp);
+        }
+        config.credential = credential.context("--credential")?;
+        config.http_credentials = http_credentials.context("--http_credentials")?;
+        config.authenticate_http_readonly = self.authenticate_http_readonly;
+        config.authenticate_http_readwrite = self.authenticate_http_readwrite;
+        config.authenticate_http_executors = self.authenticate_http_executors;
+        config.acls = self.access.acls()?;
+        config.audit_log = self.access.audit_log()?;
+        config.authentication_backoff_factor = self.timers.authentication_backoff_factor.0;
+        config.authentication_timeout_min = self.timers.authentication_timeout_min.0;
+        config.authentication_timeout_max = self.timers.authentication_timeout_max.0;
+        config.ip = self.ip;
+        config.port = self.port;
+        config.advertise_ip = self.advertise_ip;
+        config.advertise_port = self.advertise_port;
+        config.hostname = self.hostname;
+        config.resources = self.resources;
+        config.default_role = self.default_role;
+        config.attributes = self.attributes;
+        config.reconfiguration_policy = self.reconfiguration_policy;
+        config.registration_backoff_factor = self.timers.registration_backoff_factor.0;
+        config.failover_jitter = self.timers.failover_jitter.0;
+        config.executor_registration_timeout = self.timers.executor_registration_timeout.0;
+        config.executor_reregistration_timeout = self.timers.executor_reregistration_timeout.0;
+        config.executor_shutdown_grace_period = self.timers.executor_shutdown_grace_period.0;
+        config.recovery_timeout = self.timers.recovery_timeout.0;
+        config.gc_delay = self.timers.gc_delay.0;
+        config.max_completed_frameworks = self.history.max_completed_frameworks;
+        config.max_completed_executors_per_framework = self.history.max_completed_executors_per_framework;
+        config.max_completed_tasks_per_executor = self.history.max_completed_tasks_per_executor;
+        config.switch_user = self.switch_user;
+        config.cgroups_hierarchy = self.cgroups_hierarchy;
+        config.cgroups_v1 = isolation.limits_memory();
+        let image_dir = self.image_dir.map(std::path::absolute).transpose();
+        config.image_dir = image_dir.context("--image_dir")?;
+        Ok(config)
     }
 }

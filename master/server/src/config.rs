@@ -340,7 +340,7 @@ impl Default for MasterConfig {
             registry_max_agent_age: None,
             publish_per_framework_metrics: true,
             spare: false,
-            replace_voter_after: replicated_log::StartOptions::default().replace_voter_after,
+            replace_voter_after: replicated_log::ReplicaConfig::REPLACE_VOTER_AFTER,
             hold_cluster_version: false,
             warnings: Vec::new(),
         }

@@ -10,7 +10,7 @@ use authorization::Acls;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
-use replicated_log::{Counters, LogPosition, Repair, ReplicatedLog, StartOptions, Status, Timers};
+use replicated_log::{Counters, LogPosition, Repair, ReplicaConfig, ReplicatedLog, Status, Timers};
 use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -440,9 +440,9 @@ async fn start_log(
         Some(network) => seams.with_network(network.clone()),
         None => seams.unencrypted(),
     };
-    let (log, options) = (log_config(config), log_options(config));
+    let log = log_config(config);
     let starting = async move {
-        let log = ReplicatedLog::start_with(log, options, seams, machine).await?;
+        let log = ReplicatedLog::open(log, seams, machine).await?;
         log.pack_records_since(master_core::version::PACKED_RECORDS.since);
         Ok(log)
     };
@@ -455,23 +455,9 @@ async fn start_log(
     }
 }
 
-fn log_options(config: &MasterConfig) -> StartOptions {
-    let mut log = StartOptions::default();
-    log.is_learner = config.is_learner;
-    log.is_spare = config.spare;
-    log.zone = config
-        .location()
-        .map(|(region, zone)| format!("{region}/{zone}"))
-        .unwrap_or_default();
-    log.replace_voter_after = config.replace_voter_after;
-    log.description = Some(Description::of(config).to_json());
-    log.repair = config.repair.clone();
-    log
-}
-
-fn log_config(config: &MasterConfig) -> replicated_log::Config {
+fn log_config(config: &MasterConfig) -> ReplicaConfig {
     let listen = SocketAddr::new(config.ip.into(), config.raft_port);
-    let mut log = replicated_log::Config::new(config.node_id, config.cluster.clone(), listen);
+    let mut log = ReplicaConfig::new(config.node_id, config.cluster.clone(), listen);
     log.advertise = config.raft_address();
     log.data_dir = config.work_dir.as_ref().map(|dir| dir.join(LOG_DIRECTORY));
     log.initial_members = config.initial_cluster.clone();
@@ -495,5 +481,14 @@ fn log_config(config: &MasterConfig) -> replicated_log::Config {
     log.snapshot_every = config.snapshot_every;
     log.entries_kept = config.entries_kept;
     log.propose_timeout = config.propose_timeout;
+    log.is_learner = config.is_learner;
+    log.is_spare = config.spare;
+    log.zone = config
+        .location()
+        .map(|(region, zone)| format!("{region}/{zone}"))
+        .unwrap_or_default();
+    log.replace_voter_after = config.replace_voter_after;
+    log.description = Some(Description::of(config).to_json());
+    log.repair = config.repair.clone();
     log
 }

@@ -106,9 +106,7 @@ async fn ask_to_be_admitted(context: &Context, contact: &str) -> Result<(NodeId,
 }
 
 fn stays_learner(context: &Context) -> bool {
-    context.options.is_learner
-        || context.options.is_spare
-        || spares::replaced(context).contains(&context.config.node_id)
+    context.config.is_learner || context.config.is_spare || spares::replaced(context).contains(&context.config.node_id)
 }
 
 fn has_joined(context: &Context) -> bool {

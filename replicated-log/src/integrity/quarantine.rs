@@ -46,7 +46,7 @@ impl Quarantine {
 
     /// Asks for a restart once the cause is stored. Without automatic repair the replica only fails.
     pub(crate) async fn store(self, context: &Context) {
-        let Some(repair) = &context.options.repair else { return };
+        let Some(repair) = &context.config.repair else { return };
         let write = move |data: &Directory| {
             let (log, partial) = (data.child(LOG), format!("{FILE}.new"));
             log.ensure()?;

@@ -8,14 +8,13 @@ use std::time::Duration;
 use openraft::errors::{Fatal, RaftError};
 use seams::Seams;
 
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::directory::{Directory, LOG, SNAPSHOTS};
 use crate::erased::ViewFormat;
 use crate::error::StartError;
 use crate::integrity::quarantine::Quarantine;
 use crate::log_store::memory::ModelTrees;
 use crate::log_store::{self, LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
-use crate::repair::Repair;
 use crate::repair::recovery::{self, Damage};
 use crate::repair::staging::{self, History};
 use crate::snapshot::{self, SnapshotStore};
@@ -36,12 +35,7 @@ pub(super) struct Opened {
 }
 
 /// Opens the data directory, after repairing it if that is needed and allowed.
-pub(super) async fn open(
-    config: &Config,
-    seams: &Seams,
-    repair: Option<&Repair>,
-    format: ViewFormat,
-) -> Result<Opened, StartError> {
+pub(super) async fn open(config: &ReplicaConfig, seams: &Seams, format: ViewFormat) -> Result<Opened, StartError> {
     let data = match &config.data_dir {
         Some(path) => Directory::from(path.as_path()),
         None => Directory::from(config.memory_store.clone().unwrap_or_default().mount()),
@@ -51,7 +45,7 @@ pub(super) async fn open(
     loop {
         let node = config.node();
         let opened = data.unblock(move |data| open_directory(data, &node, format)).await;
-        let (error, repair) = match (opened, repair) {
+        let (error, repair) = match (opened, &config.repair) {
             (Err(error), Some(repair)) if error.is_damage() => (error, repair),
             (opened, _) => return opened.map_err(failed),
         };
@@ -159,7 +153,7 @@ pub(crate) fn check_snapshot(recovered: &Recovered, covered: Option<LogId>) -> R
 
 /// The core checks that the log and the snapshot fit together.
 pub(super) fn core_error(
-    config: &Config,
+    config: &ReplicaConfig,
     data: &Directory,
     error: &RaftError<TypeConfig, openraft::ConfigError>,
 ) -> StartError {

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{Raft, opening, spares, status_loop, unfinished};
 use crate::batcher::{Pause, Proposer, batcher};
-use crate::config::{Config, StartOptions};
+use crate::config::ReplicaConfig;
 use crate::erased::AnyMachine;
 use crate::error::StartError;
 use crate::integrity::{Guard, foreign, hashes, quarantine, scrub};
@@ -32,7 +32,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The parts of a replica that runs.
 pub(super) struct Replica {
-    pub(super) config: Config,
+    pub(super) config: ReplicaConfig,
     pub(super) raft: Raft,
     pub(super) store: LogStore,
     snapshots: Arc<SnapshotStore>,
@@ -51,17 +51,15 @@ pub(super) struct Replica {
 impl Replica {
     /// The future is boxed because one that is not is compiled where it is awaited, and with it all of Raft.
     pub(super) fn start(
-        config: Config,
-        options: StartOptions,
+        config: ReplicaConfig,
         seams: Seams,
         state_machine: Box<dyn AnyMachine>,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
-        Box::pin(Self::assemble(config, options, seams, state_machine))
+        Box::pin(Self::assemble(config, seams, state_machine))
     }
 
     async fn assemble(
-        config: Config,
-        options: StartOptions,
+        config: ReplicaConfig,
         seams: Seams,
         state_machine: Box<dyn AnyMachine>,
     ) -> Result<Arc<Self>, StartError> {
@@ -69,7 +67,7 @@ impl Replica {
         let core_options = raft_options(&config)?;
         runtime::seed(seams.random_u64());
         let format = state_machine.format();
-        let opened = opening::open(&config, &seams, options.repair.as_ref(), format).await?;
+        let opened = opening::open(&config, &seams, format).await?;
         let listener = server::listen(&config, &seams).await?;
         let raft_address = listener.local_addr().map_err(|source| StartError::Listen {
             address: config.listen,
@@ -78,9 +76,9 @@ impl Replica {
 
         let stop = CancellationToken::new();
         let running = TaskTracker::new();
-        let guard = Guard::new(&config, &options, opened.data, opened.history);
+        let guard = Guard::new(&config, opened.data, opened.history);
         let peers = Peers::new(&config, seams.clone(), opened.store.clone(), guard, stop.clone());
-        options
+        config
             .description
             .iter()
             .for_each(|text| peers.versions().describe(text.clone()));
@@ -133,7 +131,6 @@ impl Replica {
         running.spawn(stop.clone().run_until_cancelled_owned(rounds));
         let context = server::Context {
             config: config.clone(),
-            options,
             raft: raft.clone(),
             store: opened.store.clone(),
             peers: peers.clone(),
@@ -209,7 +206,7 @@ impl Replica {
         self.keep(quarantine::run(context.clone()));
         self.keep(hashes::run(context.clone()));
         self.keep(scrub::run(context.clone()));
-        if context.options.repair.is_some() {
+        if context.config.repair.is_some() {
             self.keep(foreign::run(context.clone()));
         }
         self.keep(spares::run(context.clone()));

@@ -13,7 +13,7 @@ use crate::state_machine::StateMachine;
 /// What a member says of itself. Older programs leave out what is optional here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// Its [`Config::client_address`](crate::Config::client_address).
+    /// Its [`ReplicaConfig::client_address`](crate::ReplicaConfig::client_address).
     pub client_address: Option<String>,
     /// The version of its program; may be empty.
     pub program: String,

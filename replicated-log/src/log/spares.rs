@@ -88,10 +88,10 @@ fn choose(context: &Context, status: &Status, voters: &[NodeId]) -> Option<(Node
             .any(|report| report.round_trips.contains_key(&voter))
     };
     let is_dead =
-        |voter: &NodeId| peers.links().silence(*voter) > context.options.replace_voter_after && !is_reached(*voter);
+        |voter: &NodeId| peers.links().silence(*voter) > context.config.replace_voter_after && !is_reached(*voter);
     let dead = voters.iter().copied().find(is_dead)?;
     let zone = |id| match id == status.node_id {
-        true => Some(context.options.zone.clone()),
+        true => Some(context.config.zone.clone()),
         false => peers.guard().summary_of(id).map(|summary| summary.zone),
     };
     let mut ready = spares(context, status);

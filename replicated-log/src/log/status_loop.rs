@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::Raft;
 use super::membership::silent_for;
 use crate::NodeId;
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::counters::Event;
 use crate::log_store::{LogStore, StorageHealth};
 use crate::network::Peers;
@@ -41,7 +41,7 @@ pub(super) fn stopped(status: &watch::Sender<Status>) {
 /// The status, and the loop that keeps it up to date until the core stops. When the replica is broken it cancels
 /// `stop`.
 pub(super) fn status_loop(
-    config: &Config,
+    config: &ReplicaConfig,
     raft: Raft,
     store: LogStore,
     peers: &Peers,

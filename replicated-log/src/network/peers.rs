@@ -23,7 +23,7 @@ use super::proto::repair_client::RepairClient;
 use super::tunnel::Backlog;
 use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, wire};
 use crate::NodeId;
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::error::ReadError;
 use crate::integrity::{Guard, Integrity};
 use crate::liveness::contact::LeaderContact;
@@ -84,7 +84,13 @@ struct Shared {
 }
 
 impl Peers {
-    pub(crate) fn new(config: &Config, seams: Seams, store: LogStore, guard: Guard, stop: CancellationToken) -> Self {
+    pub(crate) fn new(
+        config: &ReplicaConfig,
+        seams: Seams,
+        store: LogStore,
+        guard: Guard,
+        stop: CancellationToken,
+    ) -> Self {
         Peers(Arc::new(Shared {
             node_id: config.node_id,
             advertise: config.advertise.clone(),

@@ -23,7 +23,7 @@ use super::proto::peer_server::PeerServer;
 use super::proto::repair_server::{RepairServer, SERVICE_NAME as REPAIR_SERVICE};
 use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES};
 use crate::batcher::{Pause, Proposer};
-use crate::config::{Config, StartOptions};
+use crate::config::ReplicaConfig;
 use crate::erased::ViewFormat;
 use crate::error::StartError;
 use crate::liveness::election::Elector;
@@ -42,8 +42,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// What answers need.
 #[derive(Clone)]
 pub(crate) struct Context {
-    pub(crate) config: Config,
-    pub(crate) options: StartOptions,
+    pub(crate) config: ReplicaConfig,
     pub(crate) raft: Raft,
     pub(crate) store: LogStore,
     pub(crate) peers: Peers,
@@ -56,7 +55,7 @@ pub(crate) struct Context {
     pub(crate) status: watch::Receiver<Status>,
 }
 
-pub(crate) async fn listen(config: &Config, seams: &Seams) -> Result<Box<dyn Listener>, StartError> {
+pub(crate) async fn listen(config: &ReplicaConfig, seams: &Seams) -> Result<Box<dyn Listener>, StartError> {
     let address = config.listen;
     seams
         .network

@@ -20,7 +20,7 @@ use self::transfer::Peer;
 use super::source::Damaged;
 use super::staging::{self, History};
 use super::{Fragments, Repair};
-use crate::config::Config;
+use crate::config::ReplicaConfig;
 use crate::directory::{Directory, LOG, SNAPSHOTS};
 use crate::error::StartError;
 use crate::log_store::{self, ClusterRecord};
@@ -56,7 +56,7 @@ enum Failure {
 }
 
 struct Recovery<'a> {
-    config: &'a Config,
+    config: &'a ReplicaConfig,
     seams: &'a Seams,
     own: Damaged,
     reason: String,
@@ -66,7 +66,7 @@ struct Recovery<'a> {
 
 /// Returns when the directory is repaired. Meanwhile the Raft port serves only the repairs of other members.
 pub(crate) async fn run(
-    config: &Config,
+    config: &ReplicaConfig,
     seams: &Seams,
     data: &Directory,
     repair: &Repair,
@@ -109,7 +109,7 @@ pub(crate) async fn run(
     repaired
 }
 
-fn known_addresses(config: &Config, log: &Fragments) -> BTreeSet<String> {
+fn known_addresses(config: &ReplicaConfig, log: &Fragments) -> BTreeSet<String> {
     let in_snapshot = || Some(log.snapshot.as_ref()?.0.last_membership.membership().clone());
     let membership = log
         .entries

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Cluster, PATIENCE, Replica, configs, free_address, wait_for};
-use replicated_log::{Admin, AdminError, Config, Members, MemoryStore, Timers};
+use replicated_log::{Admin, AdminError, Members, MemoryStore, ReplicaConfig, Timers};
 use seams::Seams;
 
 /// A client that knows one member only.
@@ -75,7 +75,7 @@ async fn an_operator_replaces_a_member_from_a_followers_address() {
     let early = refused(admin.promote(4).await.unwrap_err());
     assert!(early.contains("has not acknowledged any log entry"), "{early}");
 
-    let mut config = Config::new(4, "test", address);
+    let mut config = ReplicaConfig::new(4, "test", address);
     config.memory_store = Some(MemoryStore::new());
     config.timers = NO_ELECTIONS;
     config.join = vec![cluster.replica(leader).config.advertise.clone()];

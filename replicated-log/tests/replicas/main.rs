@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod admin;
+mod compat;
 mod conditions;
 mod counters;
 mod disk_errors;

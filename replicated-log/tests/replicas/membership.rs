@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use crate::support::{Cluster, Replica, configs, free_address, wait_for};
-use replicated_log::{Config, MembershipError, MemoryStore, ProposeError, ReplicatedLog, Role, Support, Timers};
+use replicated_log::{MembershipError, MemoryStore, ProposeError, ReplicaConfig, ReplicatedLog, Role, Support, Timers};
 use seams::{Peek, Seams};
 
 /// A replica that joins `cluster` through replica 1; the other one that it was told does not answer.
 fn newcomer(cluster: &Cluster, node_id: u64) -> Replica {
     let address = free_address();
-    let mut config = Config::new(node_id, "test", address);
+    let mut config = ReplicaConfig::new(node_id, "test", address);
     config.memory_store = Some(MemoryStore::new());
     config.timers = crate::support::CALM;
     config.join = vec![free_address().to_string(), cluster.replica(1).config.advertise.clone()];
@@ -299,7 +299,7 @@ async fn members_that_lack_a_setting_are_told_of_and_newcomers_without_it_are_re
 
     let mut joining = newcomer(&cluster, 4);
     joining.config.support = with("");
-    let refused = ReplicatedLog::start(joining.config.clone(), Seams::real(), joining.machine.clone()).await;
+    let refused = ReplicatedLog::open(joining.config.clone(), Seams::real(), joining.machine.clone()).await;
     let refused = refused.err().unwrap().to_string();
     let difference = "node 4 cannot join: --credentials is set on node 1 and not on nodes 2, 3, 4";
     assert!(refused.contains(difference), "{refused}");

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::support::{CALM, Cluster, Recorder, Replica, configs, free_address, wait_for};
-use replicated_log::{Admin, AdminError, Config, MemoryStore, ReplicatedLog, StartError, Status};
+use replicated_log::{Admin, AdminError, MemoryStore, ReplicaConfig, ReplicatedLog, StartError, Status};
 use seams::Seams;
 
 /// Gives a stopped replica another address; the rest of its configuration stays.
-fn move_to_new_address(config: &mut Config) -> String {
+fn move_to_new_address(config: &mut ReplicaConfig) -> String {
     config.listen = free_address();
     config.advertise = config.listen.to_string();
     config.initial_members.insert(config.node_id, config.advertise.clone());
@@ -82,7 +82,7 @@ async fn a_replica_founded_at_an_address_of_no_use_can_grow_once_it_has_a_better
     wait_for(first.start().await, "it is known there", has_voter_at(1, &address)).await;
 
     let listen = free_address();
-    let mut config = Config::new(2, "test", listen);
+    let mut config = ReplicaConfig::new(2, "test", listen);
     config.memory_store = Some(MemoryStore::new());
     config.timers = CALM;
     config.join = vec![address];
@@ -108,7 +108,7 @@ async fn a_removed_id_does_not_come_back_with_an_empty_directory() {
     config.memory_store = Some(MemoryStore::new());
     config.initial_members.clear();
     config.join = vec![cluster.replica(leader).config.advertise.clone()];
-    match ReplicatedLog::start(config, Seams::real(), Recorder::default()).await {
+    match ReplicatedLog::open(config, Seams::real(), Recorder::default()).await {
         Err(error @ StartError::Join { .. }) => {
             let text = error.to_string();
             assert!(

@@ -6,7 +6,7 @@ use replicated_log::{MemoryStore, ReplicatedLog, StartError};
 use seams::Peek;
 
 async fn refusal(replica: &Replica) -> StartError {
-    match ReplicatedLog::start(replica.config.clone(), replica.seams.clone(), Recorder::default()).await {
+    match ReplicatedLog::open(replica.config.clone(), replica.seams.clone(), Recorder::default()).await {
         Ok(log) => panic!("it started: {:#?}", log.status().peek().clone()),
         Err(error) => error,
     }

@@ -1,6 +1,6 @@
 //! The cases of damage that the storage seeds of the simulation do not have.
 
-use replicated_log::{MembershipError, MemoryStore, Repair, ReplicatedLog, StartError, StartOptions};
+use replicated_log::{MembershipError, MemoryStore, Repair, ReplicatedLog, StartError};
 use seams::Peek;
 
 use crate::support::{Cluster, PATIENCE, Recorder, Replica, configs, free_address, wait_for};
@@ -10,14 +10,9 @@ fn disk(cluster: &Cluster, node_id: u64) -> MemoryStore {
 }
 
 async fn start_with(replica: &Replica, repair: &Repair) -> Result<ReplicatedLog<Recorder>, StartError> {
-    let mut options = StartOptions::default();
-    (options.repair, options.is_learner) = (Some(repair.clone()), true);
-    let starting = ReplicatedLog::start_with(
-        replica.config.clone(),
-        options,
-        replica.seams.clone(),
-        Recorder::default(),
-    );
+    let mut config = replica.config.clone();
+    (config.repair, config.is_learner) = (Some(repair.clone()), true);
+    let starting = ReplicatedLog::open(config, replica.seams.clone(), Recorder::default());
     tokio::time::timeout(PATIENCE, starting).await.unwrap()
 }
 

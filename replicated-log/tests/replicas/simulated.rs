@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{Recorder, command};
-use replicated_log::{Config, MemoryStore, ReplicatedLog};
+use replicated_log::{MemoryStore, ReplicaConfig, ReplicatedLog};
 use seams::Peek;
 
 const PORT: u16 = 5150;
@@ -19,8 +19,8 @@ const COMMANDS: usize = 300;
 type Handles = Arc<Mutex<BTreeMap<u64, ReplicatedLog<Recorder>>>>;
 type Events = Arc<Mutex<String>>;
 
-fn config(node_id: u64, store: MemoryStore) -> Config {
-    let mut config = Config::new(node_id, "simulated", SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)));
+fn config(node_id: u64, store: MemoryStore) -> ReplicaConfig {
+    let mut config = ReplicaConfig::new(node_id, "simulated", SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)));
     config.initial_members = (1..=3).map(|id| (id, format!("n{id}:{PORT}"))).collect();
     config.memory_store = Some(store);
     config.snapshot_every = 40;
@@ -83,7 +83,7 @@ fn run(seed: u64) {
             let recorder = Recorder::default();
             *machine.lock().unwrap() = recorder.clone();
             async move {
-                let log = ReplicatedLog::start(config, seams, recorder).await?;
+                let log = ReplicatedLog::open(config, seams, recorder).await?;
                 handles.lock().unwrap().insert(node_id, log);
                 std::future::pending::<()>().await;
                 Ok(())

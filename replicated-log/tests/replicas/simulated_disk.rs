@@ -36,7 +36,7 @@ async fn a_replica_refuses_every_damaged_disk_and_says_what_to_do() {
     intact.copy_from(&disk(&replica));
     for entropy in 0..200 {
         let flipped = disk(&replica).corrupt(entropy).unwrap();
-        let started = ReplicatedLog::start(replica.config.clone(), Seams::real(), replica.machine.clone()).await;
+        let started = ReplicatedLog::open(replica.config.clone(), Seams::real(), replica.machine.clone()).await;
         let error = started.err().unwrap_or_else(|| panic!("{flipped} went unnoticed"));
         let is_expected = matches!(
             error,

@@ -12,7 +12,7 @@ use cluster_tests::cluster::Cluster;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use master_core::Registry;
 use master_core::machine::Command;
-use replicated_log::{Config, LogPosition, ReplicatedLog, StateMachine, Status, Timers};
+use replicated_log::{LogPosition, ReplicaConfig, ReplicatedLog, StateMachine, Status, Timers};
 use seams::{Peek, Seams};
 use tokio::time::timeout;
 
@@ -87,14 +87,14 @@ async fn start(cluster: &Cluster, registry: &Registry) -> Result<Vec<ReplicatedL
     let name = name.context("the cluster's folder has no name")?;
     let mut replicas = Vec::new();
     for (id, address) in &members {
-        let mut config = Config::new(*id, name, address.parse()?);
+        let mut config = ReplicaConfig::new(*id, name, address.parse()?);
         let folder = cluster.master_folder(usize::try_from(*id)? - 1);
         std::fs::create_dir_all(&folder)?;
         config.data_dir = Some(folder.join("replicated_log"));
         config.initial_members = members.clone();
         config.timers = TIMERS;
         config.snapshot_every = u64::MAX;
-        replicas.push(ReplicatedLog::start(config, Seams::real(), Filled(registry.clone())).await?);
+        replicas.push(ReplicatedLog::open(config, Seams::real(), Filled(registry.clone())).await?);
     }
     Ok(replicas)
 }

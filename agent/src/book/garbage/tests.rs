@@ -9,7 +9,7 @@ use proto::v1::{AgentInfo, CommandInfo, FrameworkInfo, TaskInfo};
 use seams::{Clock, Seams};
 
 use super::super::{Book, Effect};
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::messages;
 use crate::spec::{Exit, Phase, ProcessStatus};
 use crate::store::Layout;
@@ -41,11 +41,11 @@ pub(in crate::book) fn book(executors: usize, frameworks: usize) -> (Book, Arc<H
         clock: clock.clone(),
         ..Seams::real()
     };
-    let config = Config {
+    let config = AgentConfig {
         gc_delay: DELAY,
         max_completed_executors_per_framework: executors,
         max_completed_frameworks: frameworks,
-        ..Config::new(vec!["h:5050".into()], "/w".into())
+        ..AgentConfig::new(vec!["h:5050".into()], "/w".into())
     };
     let info = AgentInfo {
         hostname: "h".into(),

@@ -8,7 +8,7 @@ use proto::v1::{AgentInfo, OperationState, Resource, Uuid, Volume, volume};
 use seams::Seams;
 
 use super::super::{Book, Effect};
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::messages;
 use crate::store::Layout;
 
@@ -18,7 +18,7 @@ fn book() -> Book {
         resources: crate::resources::parse("disk:1000", "*").unwrap(),
         ..Default::default()
     };
-    let config = Arc::new(Config::new(vec!["h:5050".into()], "/w".into()));
+    let config = Arc::new(AgentConfig::new(vec!["h:5050".into()], "/w".into()));
     let layout = Layout::new("/w".into());
     let pid = "slave(1)@127.0.0.1:1".into();
     let mut book = Book::new(config, layout, Seams::real(), pid, info, Default::default(), true);

@@ -1,15 +1,19 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::Options;
+use crate::AgentConfig;
 
-fn translate(container: &Value, options: &Options) -> Result<ContainerSpec, String> {
-    let mut options = options.clone();
-    options.containers.containerd = Some("/socket".into());
+fn defaults() -> AgentConfig {
+    AgentConfig::new(Vec::new(), "/w".into())
+}
+
+fn translate(container: &Value, config: &AgentConfig) -> Result<ContainerSpec, String> {
+    let mut config = config.clone();
+    config.containers.containerd = Some("/socket".into());
     let info: ContainerInfo = proto::json::from_slice(container.to_string().as_bytes(), "ContainerInfo").unwrap();
     let request = Request {
-        settings: &options.containers,
-        tasks: &options.tasks,
+        settings: &config.containers,
+        tasks: &config.tasks,
         layout: &Layout::new("/w".into()),
         info: &with_host_paths(&info, "/named".as_ref())?,
         command: &CommandInfo::default(),
@@ -37,7 +41,7 @@ fn an_unknown_or_invalid_parameter_is_named() {
                cap-add=FLY dns=a add-host=a\nb:192.0.2.1 publish=80 publish=70000:80 workdir=a pid=container:a \
                tmpfs=/a:bind volume=../a:/b volume=/a:/b:rshared label=containerd.io/gc.root=1 stop-signal=0 env==hush";
     for parameter in all.split(' ') {
-        let error = translate(&docker(parameter), &Options::default()).unwrap_err();
+        let error = translate(&docker(parameter), &defaults()).unwrap_err();
         let key = parameter.split('=').next().unwrap();
         assert!(
             error.starts_with(&format!("Docker parameter '{key}'")) && !error.contains("hush"),
@@ -48,16 +52,16 @@ fn an_unknown_or_invalid_parameter_is_named() {
 
 #[test]
 fn the_operator_limits_privileges() {
-    let mut strict = Options::default();
+    let mut strict = defaults();
     strict.containers.allow_privileged_containers = false;
     let all = "privileged=true pid=host ipc=host uts=host device=/dev/fuse security-opt=seccomp=unconfined \
                cap-add=SYS_ADMIN cap-add=all";
     for parameter in all.split(' ') {
-        translate(&docker(parameter), &Options::default()).unwrap();
+        translate(&docker(parameter), &defaults()).unwrap();
         let error = translate(&docker(parameter), &strict).unwrap_err();
         assert!(error.contains("not allowed"), "{error}");
     }
-    let mut bounded = Options::default();
+    let mut bounded = defaults();
     let allowed = br#"{"capabilities": ["CHOWN", "NET_ADMIN"]}"#;
     bounded.tasks.bounding_capabilities = Some(proto::json::from_slice(allowed, "CapabilityInfo").unwrap());
     let bounding = |text| translate(&docker(text), &bounded).map(|it| Vec::from_iter(it.confinement.bounding));
@@ -68,18 +72,18 @@ fn the_operator_limits_privileges() {
 
 #[test]
 fn a_mapped_port_must_be_allocated_and_a_profile_must_be_the_operators() {
-    let mut options = Options::default();
-    options.containers.seccomp_config_dir = Some("/profiles".into());
+    let mut config = defaults();
+    config.containers.seccomp_config_dir = Some("/profiles".into());
     let mut container = docker("");
     container["docker"]["port_mappings"] = json!([{"host_port": 22, "container_port": 80}]);
     assert_eq!(
-        translate(&container, &options).unwrap_err(),
+        translate(&container, &config).unwrap_err(),
         "Port [22] not included in resources"
     );
     for name in ["../tmp/mine", "/tmp/mine"] {
         container["linux_info"] = json!({"seccomp": {"profile_name": name}});
         assert!(
-            translate(&container, &options)
+            translate(&container, &config)
                 .unwrap_err()
                 .contains("--seccomp_config_dir")
         );

@@ -29,7 +29,7 @@ use crate::processes::Change;
 use crate::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
 use crate::store::record::{self, ExecutorRecord, FrameworkRecord};
 use crate::store::{Files, Layout, StoreError};
-use crate::{Agent, AgentError, Config, Options};
+use crate::{Agent, AgentConfig, AgentError};
 pub use process::{Command, Process, Sandbox};
 
 /// Processes that are started and not yet supervised.
@@ -80,19 +80,13 @@ impl Machine {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Like [`Agent::start`]. `config` must name the machine's work directory and all resources.
-    pub fn start_agent(&self, config: Config, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
+    /// Like [`Agent::open`]. `config` must name the machine's work directory and all resources.
+    pub fn start_agent(&self, config: AgentConfig, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
         let mut state = self.state();
         state.changed = Some(changed);
         state.disk.changes_left = None;
-        Box::pin(Agent::open_on(
-            Box::new(self.clone()),
-            changes,
-            Arc::new(config),
-            Options::default(),
-            seams,
-        ))
+        Box::pin(Agent::open_on(Box::new(self.clone()), changes, Arc::new(config), seams))
     }
 
     /// The running agent makes this many more changes to its records. The next one fails, as if it had been killed there.

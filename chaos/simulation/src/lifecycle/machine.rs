@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use agent::simulated::{self, Process, Sandbox};
-use agent::{AgentError, Config, ReconfigurationPolicy};
+use agent::{AgentConfig, AgentError, ReconfigurationPolicy};
 use chaos::lifecycle::{
     CPUS, OTHER_RESOURCES, Script, TASK_VARIABLE, TOKEN_FILE, VOLUME_PATH, WRONG_TOKEN, run_executor,
 };
@@ -99,21 +99,17 @@ impl AgentMachine {
         lock(&self.state)
     }
 
-    fn config(&self) -> Config {
+    fn config(&self) -> AgentConfig {
         let added_cpus = self.state().added_cpus;
-        Config {
-            ip: self.address,
-            port: AGENT_PORT,
-            hostname: Some(self.name.clone()),
-            resources: format!("cpus:{};{OTHER_RESOURCES};ports:[31000-32000]", CPUS + added_cpus),
-            reconfiguration_policy: match added_cpus {
-                0 => ReconfigurationPolicy::Equal,
-                _ => ReconfigurationPolicy::Additive,
-            },
-            // The result would depend on who runs the simulation.
-            switch_user: false,
-            ..Config::new(self.masters.clone(), WORK_DIR.into())
+        let mut config = AgentConfig::new(self.masters.clone(), WORK_DIR.into());
+        (config.ip, config.port, config.hostname) = (self.address, AGENT_PORT, Some(self.name.clone()));
+        config.resources = format!("cpus:{};{OTHER_RESOURCES};ports:[31000-32000]", CPUS + added_cpus);
+        if added_cpus > 0 {
+            config.reconfiguration_policy = ReconfigurationPolicy::Additive;
         }
+        // The result would depend on who runs the simulation.
+        config.switch_user = false;
+        config
     }
 
     /// The software of the agent's host. Never ends by itself; the simulator ends it.

@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use replicated_log::{Config, LogPosition, MemoryStore, Repair, ReplicatedLog, StartOptions, StateMachine, Status};
+use replicated_log::{LogPosition, MemoryStore, Repair, ReplicaConfig, ReplicatedLog, StateMachine, Status};
 use seams::{Peek, Seams};
 use tokio::sync::watch;
 
@@ -81,8 +81,7 @@ pub(super) struct Process {
 }
 
 pub(super) struct Member {
-    pub(super) config: Config,
-    pub(super) options: StartOptions,
+    pub(super) config: ReplicaConfig,
     pub(super) seams: Seams,
     pub(super) disk: MemoryStore,
     pub(super) clients: Locked<Clients>,
@@ -126,9 +125,9 @@ impl Member {
     }
 
     async fn serve(&self) -> String {
-        let mut options = self.options.clone();
-        options.repair = Some(self.repair());
-        let log = match ReplicatedLog::start_with(self.config.clone(), options, self.seams.clone(), self.ids()).await {
+        let mut config = self.config.clone();
+        config.repair = Some(self.repair());
+        let log = match ReplicatedLog::open(config, self.seams.clone(), self.ids()).await {
             Ok(log) => log,
             Err(error) => return format!("{:#}", anyhow::Error::new(error)),
         };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicated_log::{Admin, Config, MemoryStore, StartOptions, StateMachine, Timers};
+use replicated_log::{Admin, MemoryStore, ReplicaConfig, StateMachine, Timers};
 
 use super::member::{Clients, Locked, Member, Process};
 use super::{COUNTERS, Outcome, Stop};
@@ -83,25 +83,19 @@ impl World<'_> {
         for host in 0..count {
             let disk = MemoryStore::with_seed(random.next());
             disk.set_latency(Duration::ZERO..=millis(*random.one_of(&[1, 5, 20])));
-            let mut config = Config {
-                memory_store: Some(disk.clone()),
-                timers,
-                snapshot_every,
-                entries_kept,
-                ..Config::new(node_id(host), "storage", address(host))
-            };
+            let mut config = ReplicaConfig::new(node_id(host), "storage", address(host));
+            (config.memory_store, config.timers) = (Some(disk.clone()), timers);
+            (config.snapshot_every, config.entries_kept) = (snapshot_every, entries_kept);
             let founders = (0..voters).map(|host| (node_id(host), address(host).to_string()));
             match host < voters {
                 true => config.initial_members = founders.collect(),
                 false => config.join = founders.map(|(_, address)| address).collect(),
             }
-            let mut options = StartOptions::default();
-            (options.is_learner, options.is_spare) = (host == voters, host > voters);
-            (options.zone, options.replace_voter_after) = ((host % 2).to_string(), REPLACE_VOTER_AFTER);
+            (config.is_learner, config.is_spare) = (host == voters, host > voters);
+            (config.zone, config.replace_voter_after) = ((host % 2).to_string(), REPLACE_VOTER_AFTER);
             let (seams, clients, process) = (host_seams(host), clients.clone(), Some(Process::default()).into());
             let member = Rc::new(Member {
                 config,
-                options,
                 seams,
                 disk,
                 clients,

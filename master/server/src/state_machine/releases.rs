@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use replicated_log::{Config, ReplicatedLog};
+use replicated_log::{ReplicaConfig, ReplicatedLog};
 use seams::Seams;
 
 use super::*;
@@ -18,7 +18,7 @@ fn stored(name: &str) -> PathBuf {
 
 /// The registry after the last stored entry. Nobody announces that it leads, so that nothing is added.
 async fn registry_of(work_dir: &Path) -> Registry {
-    let mut config = Config::new(1, "gold", SocketAddr::from(([127, 0, 0, 1], 0)));
+    let mut config = ReplicaConfig::new(1, "gold", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.data_dir = Some(work_dir.join("replicated_log"));
     config.initial_members = BTreeMap::from([(1, "127.0.0.1:47150".to_owned())]);
     let published = Arc::new(ArcSwap::from_pointee(Published {
@@ -36,7 +36,7 @@ async fn registry_of(work_dir: &Path) -> Registry {
         Arc::default(),
         None,
     );
-    let log = ReplicatedLog::start(config, Seams::real(), machine).await.unwrap();
+    let log = ReplicatedLog::open(config, Seams::real(), machine).await.unwrap();
     let mut status = log.status();
     // Its own first entry of this term is behind everything that was stored.
     let has_applied_all = status.wait_for(|status| {

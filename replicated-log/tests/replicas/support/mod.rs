@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replicated_log::{
-    Config, LogPosition, MemoryStore, NodeId, ReadError, ReplicatedLog, StateMachine, Status, Timers,
+    LogPosition, MemoryStore, NodeId, ReadError, ReplicaConfig, ReplicatedLog, StateMachine, Status, Timers,
 };
 use seams::{Peek, Seams};
 
@@ -126,14 +126,14 @@ pub(crate) async fn wait_for(
 
 /// One replica of a test cluster: its configuration outlives its runs.
 pub(crate) struct Replica {
-    pub(crate) config: Config,
+    pub(crate) config: ReplicaConfig,
     pub(crate) seams: Seams,
     pub(crate) machine: Recorder,
     pub(crate) log: Option<ReplicatedLog<Recorder>>,
 }
 
 impl Replica {
-    pub(crate) fn new(config: Config) -> Self {
+    pub(crate) fn new(config: ReplicaConfig) -> Self {
         Replica {
             config,
             seams: Seams::real(),
@@ -149,7 +149,7 @@ impl Replica {
     /// Starts with an empty state machine.
     pub(crate) async fn start(&mut self) -> &ReplicatedLog<Recorder> {
         self.machine = Recorder::default();
-        let log = ReplicatedLog::start(self.config.clone(), self.seams.clone(), self.machine.clone())
+        let log = ReplicatedLog::open(self.config.clone(), self.seams.clone(), self.machine.clone())
             .await
             .unwrap();
         self.log.insert(log)
@@ -162,7 +162,7 @@ impl Replica {
 }
 
 /// Configurations of a new cluster, on disk below `directory` or in memory.
-pub(crate) fn configs(count: u64, directory: Option<&Path>) -> Vec<Config> {
+pub(crate) fn configs(count: u64, directory: Option<&Path>) -> Vec<ReplicaConfig> {
     let addresses: BTreeMap<NodeId, SocketAddr> = (1..=count).map(|id| (id, free_address())).collect();
     let members: BTreeMap<NodeId, String> = addresses
         .iter()
@@ -171,7 +171,7 @@ pub(crate) fn configs(count: u64, directory: Option<&Path>) -> Vec<Config> {
     addresses
         .iter()
         .map(|(id, address)| {
-            let mut config = Config::new(*id, "test", *address);
+            let mut config = ReplicaConfig::new(*id, "test", *address);
             config.initial_members.clone_from(&members);
             config.timers = CALM;
             match directory {
@@ -217,12 +217,12 @@ impl Cluster {
         Self::of(configs(count, directory)).await
     }
 
-    pub(crate) async fn of(configs: Vec<Config>) -> Self {
+    pub(crate) async fn of(configs: Vec<ReplicaConfig>) -> Self {
         Self::founded_by(configs.into_iter().map(Replica::new).collect()).await
     }
 
     /// The same on a network in memory.
-    pub(crate) async fn on(network: &gated::Gated, configs: Vec<Config>) -> Self {
+    pub(crate) async fn on(network: &gated::Gated, configs: Vec<ReplicaConfig>) -> Self {
         let replicas = configs.into_iter().map(|config| Replica {
             seams: network.seams(config.node_id),
             ..Replica::new(config)
