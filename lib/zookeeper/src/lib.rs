@@ -19,6 +19,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod codec;
+mod compat;
 mod detector;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

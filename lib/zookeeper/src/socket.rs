@@ -1,4 +1,4 @@
-//! The socket I/O that the detection server and the store's server share. An idle connection holds no buffer.
+//! The server's socket I/O. An idle connection holds no buffer.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use seams::{BoxStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+
+pub use crate::compat::{close, poll_send};
 
 /// Bytes read at once, on the stack.
 const SCRATCH_BYTES: usize = 16 << 10;
@@ -32,14 +34,18 @@ pub async fn accept(listener: &mut dyn Listener) -> (BoxStream, SocketAddr) {
 }
 
 /// Sends `output`, and frees it once it is empty.
-pub fn poll_send(stream: &mut BoxStream, output: &mut BytesMut, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-    while !output.is_empty() {
-        match ready!(Pin::new(&mut *stream).poll_write(context, output))? {
+pub(crate) fn poll_send_buf(
+    stream: &mut BoxStream,
+    output: &mut (impl Buf + Default),
+    context: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    while output.has_remaining() {
+        match ready!(Pin::new(&mut *stream).poll_write(context, output.chunk()))? {
             0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
             count => output.advance(count),
         }
     }
-    *output = BytesMut::new();
+    *output = Default::default();
     Pin::new(stream).poll_flush(context)
 }
 
@@ -56,9 +62,9 @@ pub fn poll_receive(stream: &mut BoxStream, input: &mut BytesMut, context: &mut 
 }
 
 /// Sends the last responses. Closing a socket with unread input resets it, which can discard them, so the client closes first.
-pub async fn close(stream: &mut BoxStream, output: BytesMut) -> io::Result<()> {
+pub(crate) async fn close_after(stream: &mut BoxStream, mut output: impl Buf) -> io::Result<()> {
     let closed = async {
-        stream.write_all(&output).await?;
+        stream.write_all_buf(&mut output).await?;
         drop(output);
         stream.shutdown().await?;
         tokio::io::copy(stream, &mut tokio::io::sink()).await.map(drop)

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use seams::BoxStream;
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
@@ -35,7 +35,7 @@ impl Connection {
             if next == Next::Close {
                 let output = std::mem::take(&mut self.buffers).output;
                 // Boxed, so that the task of an idle connection stays small.
-                return Box::pin(socket::close(&mut self.stream, output)).await;
+                return Box::pin(socket::close_after(&mut self.stream, output)).await;
             }
             if self.buffers.input.is_empty() {
                 self.buffers.input = BytesMut::new();
@@ -58,11 +58,11 @@ impl Connection {
 
     /// Sends the output. Ready when input has arrived, or the output no longer holds up requests.
     fn poll_transfer(&mut self, next: Next, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let had_output = !self.buffers.output.is_empty();
-        let _is_flushed = socket::poll_send(&mut self.stream, &mut self.buffers.output, context)?;
+        let had_output = self.buffers.output.has_remaining();
+        let _is_flushed = socket::poll_send_buf(&mut self.stream, &mut self.buffers.output, context)?;
         match next {
             Next::Read => self.poll_receive(context),
-            Next::Wait if had_output && self.buffers.output.is_empty() => Poll::Ready(Ok(())),
+            Next::Wait if had_output && !self.buffers.output.has_remaining() => Poll::Ready(Ok(())),
             _ => Poll::Pending,
         }
     }

@@ -8,8 +8,7 @@ use super::requests::Buffers;
 
 /// Memory of all connections and queued commands. Beyond it, clients that hold more than their share are disconnected.
 const BUFFERED_BYTES_MAX: usize = 512 << 20;
-/// The same for clients that fall behind their events. They go first, so that there is room for the responses of others,
-/// and for the earlier copies of their growing buffers, which the allocator keeps for a while.
+/// The same for clients that fall behind their events. They go first, so that there is room for the responses of others.
 const BACKLOG_BYTES_MAX: usize = BUFFERED_BYTES_MAX / 2;
 const BUFFERED_SHARE_BYTES: usize = 16 << 10;
 /// Events after which a delivery pauses until their connections have had the chance to send them.
@@ -61,21 +60,21 @@ impl Server {
         self.memory.buffered + self.outbox.queued_bytes() > limit && client.buffered > BUFFERED_SHARE_BYTES
     }
 
-    /// Accounts for a connection at the end of its turn.
+    /// Accounts for a connection at the end of its turn, when `buffers` has all its output.
     pub(crate) fn account(&mut self, client: &mut Client, buffers: &mut Buffers) {
-        let unsent = buffers.output.len() + client.output.len();
+        let unsent = buffers.unsent();
         let is_behind = client.fresh_events > 0 && unsent > client.fresh_events + BUFFERED_SHARE_BYTES;
         let limit = if is_behind {
             BACKLOG_BYTES_MAX
         } else {
             BUFFERED_BYTES_MAX
         };
-        let output = buffers.output.capacity() + client.output.capacity();
+        let output = buffers.output.capacity() + buffers.withheld.capacity();
         self.memory
             .settle(client, buffers.input.len() + output + client.pending_bytes);
-        if buffers.output.len() > OUTPUT_BYTES_MAX || self.exceeds_share(client, limit) {
+        if unsent > OUTPUT_BYTES_MAX || self.exceeds_share(client, limit) {
             self.reject(client, TOO_MUCH_MEMORY);
-            (*buffers, client.output) = Default::default();
+            *buffers = Buffers::default();
             self.memory.resize(client, 0);
         }
     }

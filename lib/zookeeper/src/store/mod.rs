@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `handle.rs`, `connection.rs` | the handle, its tasks and all I/O |
 //! | `hub.rs`, `client.rs` | the state behind one lock |
-//! | `delivery.rs`, `memory.rs` | turns effects into responses and events; bounds their memory |
+//! | `delivery.rs`, `memory.rs`, `output.rs` | turns effects into responses and events; bounds their memory |
 //! | `requests.rs`, `reads.rs` | the order of a session's requests; those answered locally |
 //! | `outbox.rs` | commands on their way through the log |
 //! | `expiry.rs` | session timeouts |
@@ -25,6 +25,7 @@ mod monitoring;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod offline;
 mod outbox;
+mod output;
 mod pace;
 pub(crate) mod read_only;
 mod reads;

@@ -1,6 +1,6 @@
 //! A connection to a read-only server without a socket, for tests and the fuzzer.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use tokio::sync::watch;
 
 use super::Store;
@@ -41,7 +41,7 @@ impl Session {
         self.buffers.input.extend_from_slice(bytes);
         loop {
             let next = self.store.turn(self.id, &mut self.buffers);
-            out.extend_from_slice(&self.buffers.output.split());
+            out.put(&mut self.buffers.output);
             if let Next::Read | Next::Close = next {
                 return next == Next::Read;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use planted::ZkBug;
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
@@ -13,6 +13,7 @@ use zookeeper_tree::{Attachment, Code, Command, Connect, ID_BYTES_MAX};
 use super::client::{Client, ClientId, Pending, PendingKind, Phase};
 use super::hub::{Hub, Server};
 use super::outbox::Waiter;
+use super::output::Output;
 use crate::codec::{ConnectReply, ConnectRequest, take_frame};
 use crate::protocol::{Request, Response};
 
@@ -36,9 +37,17 @@ const FREE_READS: u32 = 4;
 #[derive(Default)]
 pub(crate) struct Buffers {
     pub(crate) input: BytesMut,
-    pub(crate) output: BytesMut,
+    pub(crate) output: Output,
+    /// Follows the output once this master may respond again.
+    pub(crate) withheld: Output,
     /// Whether bytes arrived since the last turn.
     pub(crate) has_received: bool,
+}
+
+impl Buffers {
+    pub(crate) fn unsent(&self) -> usize {
+        self.output.remaining() + self.withheld.remaining()
+    }
 }
 
 /// What a connection does after a turn, besides sending its output.
@@ -62,7 +71,7 @@ impl Hub {
             .get(&id)
             .is_some_and(|client| matches!(client.phase, Phase::Accepted(_)));
         if is_new && let Some(text) = buffers.input.first_chunk().and_then(|word| self.answer_word(*word)) {
-            buffers.output.extend_from_slice(text.as_bytes());
+            buffers.output.append(text.as_bytes().into());
             return Next::Close;
         }
         let (Some(client), server) = (self.clients.get_mut(&id), &mut self.server) else {
@@ -81,9 +90,12 @@ impl Hub {
         if is_heard && !ZkBug::ReaderExpires.is_injected() {
             client.heard = server.timers.clock(now);
         }
+        let fresh = std::mem::take(&mut client.output);
         if server.timers.may_respond(client, now) {
-            buffers.output.unsplit(std::mem::take(&mut client.output));
+            buffers.output.append_all(std::mem::take(&mut buffers.withheld));
+            buffers.output.append(fresh);
         } else {
+            buffers.withheld.append(fresh);
             server.silenced.insert(id);
         }
         server.account(client, buffers);
@@ -112,7 +124,7 @@ impl Server {
             let is_full = client.pending.len() >= PENDING_MAX
                 || client.pending_reads >= PENDING_READS_MAX
                 || client.pending_bytes >= PENDING_BYTES_MAX
-                || client.output.len() + buffers.output.len() >= UNSENT_BYTES_MAX;
+                || client.output.len() + buffers.unsent() >= UNSENT_BYTES_MAX;
             let Some(attachment) = client
                 .attachment()
                 .filter(|_| !is_full && !awaits_authentication(client))
