@@ -29,12 +29,13 @@ async fn frameworks_keep_volumes_while_operators_take_agents_and_a_leader_away()
     cluster.masters[leader].take().unwrap().shutdown(false).await;
     cluster.load(Duration::from_secs(4), 300).await;
     let mut summaries = Vec::new();
-    for workload in running {
+    // The operator first: a drain completes only while the frameworks acknowledge its updates.
+    for workload in running.into_iter().rev() {
         summaries.push(workload.stop().await);
     }
     drop(fleet);
     let history = cluster.stop().await;
-    let [tasks, volumes, upkeep] = summaries.as_slice() else {
+    let [upkeep, volumes, tasks] = summaries.as_slice() else {
         panic!("{summaries:?}")
     };
     assert!(tasks.count("updated") > 20, "{tasks:?}");
