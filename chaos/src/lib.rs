@@ -7,6 +7,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod check;
+mod compat;
 pub mod conditions;
 pub mod fault;
 pub mod history;

@@ -3,7 +3,7 @@
 //! A stock control plane decides what should run, and Mesos offers decide where. No pod notices when the leading master dies.
 //! There are two kinds of nodes:
 //!
-//! * [`run_kubelets`]: an executor runs a stock kubelet on each agent, and kube-scheduler asks at every placement.
+//! * [`run_kubelets_with`]: an executor runs a stock kubelet on each agent, and kube-scheduler asks at every placement.
 //! * [`run`]: the agent runs a pod as a task group, and this crate is scheduler, node manager and kubelet API for all agents.
 //!
 //! | file or folder | job |
@@ -27,6 +27,7 @@
 mod agents;
 pub mod api_proxy;
 mod cluster;
+mod compat;
 mod conditions;
 mod config;
 mod copies;
@@ -60,6 +61,7 @@ use seams::Seams;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
+pub use compat::run_kubelets;
 pub use config::Config;
 pub use kubelet_mode::framework::{KubeletsConfig, KubeletsOptions, MemoryAccounting};
 pub use kubelet_mode::node::{NodePrograms, check_kubelet_flag, check_machine, run_node_executor};
@@ -151,19 +153,6 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
 }
 
 /// Like [`run`], with nodes that are stock kubelets. [`Config::kubelet`] is where standbys reach this process.
-///
-/// # Errors
-/// See [`RunError`].
-pub async fn run_kubelets(
-    config: Config,
-    kubelets: KubeletsConfig,
-    seams: Seams,
-    stop: impl Future<Output = ()>,
-) -> Result<(), RunError> {
-    run_kubelets_with(config, kubelets.into(), seams, stop).await
-}
-
-/// [`run_kubelets`] with further settings.
 ///
 /// # Errors
 /// See [`RunError`].

@@ -60,6 +60,7 @@ use self::network::Switchboard;
 use self::partial::Hosts;
 pub use self::partial::validate_partial;
 use self::sampler::Sampler;
+pub use crate::compat::{run, run_workloads};
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
 use crate::history::{
@@ -161,27 +162,8 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
 }
 
 /// Runs it; `stop` ends it early, in order, and then it does not count. `tell` hears every minute how far it has come.
-///
-/// # Errors
-/// The harness failed: nothing is known about the cluster.
-pub async fn run(config: Config, stop: watch::Receiver<bool>, tell: impl Fn(Progress)) -> Result<Outcome> {
-    run_workloads(config, &[], stop, tell).await
-}
-
-/// Like [`run`], with `workloads` in addition to those that the configuration names.
-///
-/// # Errors
-/// The harness failed: nothing is known about the cluster.
-pub async fn run_workloads(
-    config: Config,
-    workloads: &[WorkloadKind],
-    stop: watch::Receiver<bool>,
-    tell: impl Fn(Progress),
-) -> Result<Outcome> {
-    run_with(config, workloads, None, stop, tell).await
-}
-
-/// Like [`run_workloads`]. With `lifecycle`, the real agents belong to an operator instead of the workloads and faults.
+/// `workloads` are added to those that the configuration names.
+/// With `lifecycle`, the real agents belong to an operator instead of the workloads and faults.
 ///
 /// # Errors
 /// The harness failed: nothing is known about the cluster.
@@ -195,7 +177,7 @@ pub async fn run_with(
     execute(config, workloads, lifecycle, None, stop, tell).await
 }
 
-/// Like [`run`], with these [partial failures](crate::partial), or all, in place of the faults. The workloads beside their
+/// Like [`run_with`], with these [partial failures](crate::partial), or all, in place of the faults. The workloads beside their
 /// framework take no offers.
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::kubelet_mode::node::{Bootstrap, NodePrograms};
 
-/// Settings of [`run_kubelets`](crate::run_kubelets). Those of nodes take effect when a node is next started.
+/// The required part of [`KubeletsOptions`]. Settings of nodes take effect when a node is next started.
 #[derive(Clone, Debug)]
 pub struct KubeletsConfig {
     /// Port on 127.0.0.1 at which kube-scheduler asks.
