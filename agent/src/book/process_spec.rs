@@ -71,33 +71,19 @@ impl Book {
             .and_then(|policy| policy.grace_period)
             .map(|grace| millis(grace.nanoseconds));
         let spec = ProcessSpec {
-            version: FILE_VERSION,
             container_id: process_id.clone(),
-            shell: command.shell.unwrap_or(true),
-            value: command.value.clone(),
-            arguments: command.arguments.clone(),
             environment: flattened(variables),
-            user: self.user(&command, &known.info.user),
             sandbox,
-            rotation: [None; 2],
-            fetch: fetches(&command),
-            fetcher: FetcherSpec::new(&self.config.tasks, self.layout.work_dir()),
             setup,
             links,
             image,
-            container: None,
-            network: None,
-            root: None,
             terminal,
             volumes: volumes.volumes,
             checks,
             max_completion_ms: limit,
             kill_grace_ms: grace.unwrap_or(millis_of(self.config.kill_grace_period)),
             cgroup: limits,
-            supervisors: self.groups.supervisors.clone(),
-            is_held: true,
-            session: None,
-            notify: self.layout.notify(),
+            ..self.command_spec(&command, known)
         };
         let spec = self.containerized(spec, run, Some(&entry.info))?;
         let directory = self.layout.process(framework, &run.container_id, &process_id);
@@ -151,7 +137,6 @@ impl Book {
         if let Some(token) = run.token {
             set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token.expose());
         }
-        set("MESOS_LOCAL", String::new());
         set("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", proto::duration::format(grace));
         if known.info.checkpoint.unwrap_or(false) {
             set(
@@ -167,33 +152,17 @@ impl Book {
         let setup = self.setup(run, None)?;
         let links = volumes::persistent(&run.info.resources, &self.layout);
         let spec = ProcessSpec {
-            version: FILE_VERSION,
             container_id: container_id.clone(),
-            shell: command.shell.unwrap_or(true),
-            value: command.value.clone(),
-            arguments: command.arguments.clone(),
             environment: flattened(variables),
-            user: self.user(&command, &known.info.user),
             sandbox,
-            rotation: [None; 2],
-            fetch: fetches(&command),
-            fetcher: FetcherSpec::new(&self.config.tasks, self.layout.work_dir()),
             setup,
             links,
             image,
-            container: None,
-            network: None,
-            root: None,
             terminal: terminal_of(run.info.container.as_ref()),
             volumes: volumes.volumes,
-            checks: Vec::new(),
-            max_completion_ms: None,
             kill_grace_ms: millis_of(grace),
             cgroup: limits,
-            supervisors: self.groups.supervisors.clone(),
-            is_held: true,
-            session: None,
-            notify: self.layout.notify(),
+            ..self.command_spec(&command, known)
         };
         let spec = self.containerized(spec, run, None)?;
         let directory = self.layout.process(framework, &container_id, &container_id);
@@ -211,6 +180,23 @@ impl Book {
             secrets: volumes.secrets,
         })));
         Ok(())
+    }
+
+    /// What the processes of tasks and executors have in common.
+    fn command_spec(&self, command: &CommandInfo, framework: &Framework) -> ProcessSpec {
+        ProcessSpec {
+            version: FILE_VERSION,
+            shell: command.shell.unwrap_or(true),
+            value: command.value.clone(),
+            arguments: command.arguments.clone(),
+            user: self.user(command, &framework.info.user),
+            fetch: fetches(command),
+            fetcher: FetcherSpec::new(&self.config.tasks, self.layout.work_dir()),
+            supervisors: self.groups.supervisors.clone(),
+            is_held: true,
+            notify: self.layout.notify(),
+            ..ProcessSpec::default()
+        }
     }
 
     fn ip(&self) -> String {
