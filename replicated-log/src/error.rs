@@ -72,8 +72,9 @@ pub enum StartError {
     /// A member's directory is empty although it has voted or stored entries before.
     #[error(
         "the data directory of member {node_id} is empty, but peer {peer} knows it as a voter of cluster \
-         {cluster_id}: its vote and log are lost. Remove member {node_id} from the cluster and add it again under a \
-         new id"
+         {cluster_id}: its vote and log are lost. To restore a backup, stop the other members first. Otherwise start \
+         it without an initial state and, unless it repairs itself, remove member {node_id} from the cluster and add \
+         it again under a new id"
     )]
     LostDirectory {
         /// This replica.

@@ -55,7 +55,8 @@ async fn a_member_whose_directory_is_empty_is_refused() {
         );
         let text = error.to_string();
         assert!(
-            text.contains(&format!("Remove member {node_id} from the cluster and add it again")),
+            text.contains("To restore a backup, stop the other members first")
+                && text.contains(&format!("remove member {node_id} from the cluster and add it again")),
             "{text}"
         );
         // Joining under the old id is no way around it.
