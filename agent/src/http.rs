@@ -418,6 +418,9 @@ impl Service for Port {
 
     fn handle_stream(&self, request: HttpRequest, body: BodyStream) -> BoxFuture<'_, HttpResponse> {
         Box::pin(async move {
+            if let Some(rejection) = self.firewall.reject(&self.routes, &request.path) {
+                return rejection;
+            }
             let caller = match self.access.caller(Some(Realm::Readwrite), &request) {
                 Ok(caller) => caller,
                 Err(refusal) => return refusal,

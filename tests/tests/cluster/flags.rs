@@ -204,6 +204,17 @@ fn firewall_rules_host_names_and_reloaded_acls_apply_to_masters_and_agents() -> 
 }
 
 #[test]
+fn firewall_rules_apply_to_streamed_requests() -> Result<()> {
+    let rules = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/api/v1"]}}"#;
+    let cluster = Cluster::builder().masters(1).agents(1).agent_flag(rules).start()?;
+    let streamed = [("Content-Type", "application/recordio")];
+    let response = http::request(cluster.agent_port(0), "POST", "/api/v1", &streamed, b"2\n{}", TIMEOUT)?;
+    let text = response.text();
+    ensure!(response.status == 403 && text.contains("is disabled"), "{text}");
+    cluster.passed()
+}
+
+#[test]
 fn root_is_rejected_as_the_user_of_a_task_and_a_framework_has_its_metrics() -> Result<()> {
     let builder = Cluster::builder().masters(1).agents(1).agent_flag("--no-switch_user");
     let mut cluster = builder.master_flag("--no-root_submissions").start()?;
