@@ -16,7 +16,7 @@ use super::model::Verdict;
 use super::repeated::{ABANDONED, Repetition};
 use super::shutdown::Lateness;
 use super::stream::UpdateStream;
-use super::{Book, Executor, ExecutorKind, ExecutorState, Framework, TaskEntry, secrets};
+use super::{Book, Executor, ExecutorKind, ExecutorState, Framework, TaskEntry, secrets, volumes};
 use crate::resources::disk_root;
 
 /// Longest id taken, in bytes; Mesos masters accept up to 255.
@@ -372,6 +372,10 @@ impl Book {
             is_group,
             ..
         } = launch;
+        for task in &tasks {
+            let resources = task.resources.iter().chain(&executor.resources);
+            volumes::warn_of_skipped(&framework_id, &task.task_id.value, resources);
+        }
         let executor_id = executor.executor_id.value.clone();
         let user = framework.user.clone();
         let known = self

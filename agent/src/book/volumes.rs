@@ -167,10 +167,21 @@ pub(super) fn persistent(resources: &[Resource], layout: &crate::store::Layout) 
         let disk = resource.disk.as_ref()?;
         let target = layout.volume(resource)?;
         let name = &disk.volume.as_ref()?.container_path;
-        let is_inside = !name.is_empty() && !name.contains('/') && name != "." && name != "..";
-        is_inside.then(|| (name.clone(), target))
+        is_single_name(name).then(|| (name.clone(), target))
     };
     resources.iter().filter_map(link).collect()
+}
+
+fn is_single_name(path: &str) -> bool {
+    !matches!(path, "" | "." | "..") && !path.contains('/')
+}
+
+/// Warns of the volumes that [`persistent`] leaves out. Apache's agent also runs the task without them.
+pub(super) fn warn_of_skipped<'a>(framework_id: &str, task_id: &str, resources: impl Iterator<Item = &'a Resource>) {
+    let paths = resources.filter_map(|resource| Some(&resource.disk.as_ref()?.volume.as_ref()?.container_path));
+    for path in paths.filter(|path| !is_single_name(path)) {
+        tracing::warn!(framework_id, task_id, "skipped the volume {path:?}: not a single name");
+    }
 }
 
 #[cfg(test)]

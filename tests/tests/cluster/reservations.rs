@@ -327,6 +327,20 @@ fn create_and_launch(framework: &Subscriber, offer: &Value, tasks: &[Value]) -> 
 }
 
 #[test]
+fn a_volume_with_a_nested_path_is_skipped_with_a_warning() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
+    let framework = sharing(&mut cluster)?;
+    let (position, offer) = framework.wait_for_offer(0)?;
+    let nested = task("nested", &offer, "test ! -e data", &shared_at("data/db", "RW"));
+    create_and_launch(&framework, &offer, &[nested])?;
+    framework.follow("nested", "TASK_FINISHED", position)?;
+    wait_until("the agent warns", PATIENCE, || {
+        Ok(cluster.agents[0].log_text().contains(r#"skipped the volume "data/db""#))
+    })?;
+    cluster.passed()
+}
+
+#[test]
 fn tasks_of_one_accept_use_a_shared_volume_under_their_own_paths() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
     let framework = sharing(&mut cluster)?;
