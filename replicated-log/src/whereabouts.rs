@@ -205,11 +205,14 @@ impl Search {
                  leadership to a member of this release",
                 leader.node_id
             ),
-            _ if leaderless >= LEADERLESS_PATIENCE => {
-                format!("node {} is the leader and cannot reach the new address", leader.node_id)
-            }
             // The leader is about to look.
-            _ => return,
+            _ if leaderless < LEADERLESS_PATIENCE => return,
+            _ if listed == advertise => {
+                let advice = format!("check this replica's disk, and that the leader can reach {advertise}");
+                let text = format!("not following the leader, node {}: {advice}", leader.node_id);
+                return notices.say(node_id, Matter::Address, text);
+            }
+            _ => format!("node {} is the leader and cannot reach the new address", leader.node_id),
         };
         let text = format!("this replica advertises {advertise}, but other members expect it at {listed}: {reason}");
         notices.say(node_id, Matter::Address, text);

@@ -179,6 +179,20 @@ async fn a_limping_leader_hands_over_once_and_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_former_leader_with_a_hung_disk_does_not_report_a_changed_address() {
+    let stage = Stage::new(3, (0, 0)).await;
+    let leader = stage.write(None).await;
+    stage.disk(leader).set_stalled(true);
+    let next = stage.write(Some(leader)).await;
+    let log = stage.cluster.replica(leader).log();
+    let notices = wait_for(log, "it warns", |it| !it.notices.is_empty()).await.notices;
+    let expected = format!("not following the leader, node {next}: check this replica's disk");
+    assert!(notices.iter().all(|it| it.starts_with(&expected)), "{notices:?}");
+    stage.disk(leader).set_stalled(false);
+    wait_for(log, "the warning ends", |it| it.notices.is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handover_that_never_reaches_the_successor_ends_with_an_election() {
     let stage = Stage::new(3, (0, 0)).await;
     let leader = stage.write(None).await;
