@@ -141,25 +141,29 @@ impl Port {
         self.firewall.warnings(&self.routes)
     }
 
-    async fn route(&self, request: HttpRequest) -> HttpResponse {
+    /// The checks that every request has to pass, whether its body is buffered or streamed.
+    fn admit(&self, request: &HttpRequest) -> Result<(Endpoint, Caller), HttpResponse> {
         if let Some(rejection) = self.firewall.reject(&self.routes, &request.path) {
-            return rejection;
+            return Err(rejection);
         }
-        let Some((endpoint, _)) = self.routes.lookup(&request.path) else {
-            return HttpResponse::status(404);
+        let Some((&endpoint, _)) = self.routes.lookup(&request.path) else {
+            return Err(HttpResponse::status(404));
         };
-        let endpoint = *endpoint;
         let expected = if matches!(endpoint, Endpoint::Executor | Endpoint::Operator) {
             "POST"
         } else {
             "GET"
         };
         if request.method != expected && !(expected == "GET" && request.method == "HEAD") {
-            return HttpResponse::method_not_allowed(&[expected], request.method);
+            return Err(HttpResponse::method_not_allowed(&[expected], request.method));
         }
-        let caller = match self.access.caller(endpoint.realm(), &request) {
-            Ok(caller) => caller,
-            Err(refusal) => return refusal,
+        Ok((endpoint, self.access.caller(endpoint.realm(), request)?))
+    }
+
+    async fn route(&self, request: HttpRequest) -> HttpResponse {
+        let (endpoint, caller) = match self.admit(&request) {
+            Ok(admitted) => admitted,
+            Err(rejection) => return rejection,
         };
         let response = self.answer(endpoint, request, &caller).await;
         // To an executor, 403 says that it is not subscribed.
@@ -418,12 +422,9 @@ impl Service for Port {
 
     fn handle_stream(&self, request: HttpRequest, body: BodyStream) -> BoxFuture<'_, HttpResponse> {
         Box::pin(async move {
-            if let Some(rejection) = self.firewall.reject(&self.routes, &request.path) {
-                return rejection;
-            }
-            let caller = match self.access.caller(Some(Realm::Readwrite), &request) {
-                Ok(caller) => caller,
-                Err(refusal) => return refusal,
+            let (_, caller) = match self.admit(&request) {
+                Ok(admitted) => admitted,
+                Err(rejection) => return rejection,
             };
             let response = self.attach_input(&caller, request, body).await;
             caller.audit.settle(Some(response.status));
