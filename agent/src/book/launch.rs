@@ -372,11 +372,10 @@ impl Book {
             is_group,
             ..
         } = launch;
-        for task in &tasks {
-            let resources = task.resources.iter().chain(&executor.resources);
-            volumes::warn_of_skipped(&framework_id, &task.task_id.value, resources);
-        }
         let executor_id = executor.executor_id.value.clone();
+        for task in &tasks {
+            volumes::warn_of_skipped(&framework_id, &executor_id, Some(&task.task_id.value), &task.resources);
+        }
         let user = framework.user.clone();
         let known = self
             .frameworks
@@ -392,6 +391,7 @@ impl Book {
         known.pid = pid.filter(|pid| libprocess::Upid::parse(pid).is_some());
         let is_new = !known.executors.contains_key(&executor_id);
         if is_new {
+            volumes::warn_of_skipped(&framework_id, &executor_id, None, &executor.resources);
             self.create_executor(&framework_id, executor, kind, agent_id.clone());
         }
         let Some(run) = self.executor_mut(&framework_id, &executor_id) else {

@@ -164,12 +164,15 @@ fn shared(path: &str, sandboxes: &Sandboxes, is_open: bool) -> Result<VolumeSour
 /// Persistent volumes among resources: the name in the sandbox that the framework gave, and the directory.
 pub(super) fn persistent(resources: &[Resource], layout: &crate::store::Layout) -> Vec<(String, PathBuf)> {
     let link = |resource: &Resource| {
-        let disk = resource.disk.as_ref()?;
-        let target = layout.volume(resource)?;
-        let name = &disk.volume.as_ref()?.container_path;
-        is_single_name(name).then(|| (name.clone(), target))
+        let name = persistent_path(resource).filter(|path| is_single_name(path))?;
+        Some((name.to_owned(), layout.volume(resource)?))
     };
     resources.iter().filter_map(link).collect()
+}
+
+fn persistent_path(resource: &Resource) -> Option<&str> {
+    let disk = resource.disk.as_ref().filter(|disk| disk.persistence.is_some())?;
+    Some(&disk.volume.as_ref()?.container_path)
 }
 
 fn is_single_name(path: &str) -> bool {
@@ -177,10 +180,15 @@ fn is_single_name(path: &str) -> bool {
 }
 
 /// Warns of the volumes that [`persistent`] leaves out. Apache's agent also runs the task without them.
-pub(super) fn warn_of_skipped<'a>(framework_id: &str, task_id: &str, resources: impl Iterator<Item = &'a Resource>) {
-    let paths = resources.filter_map(|resource| Some(&resource.disk.as_ref()?.volume.as_ref()?.container_path));
+pub(super) fn warn_of_skipped(framework_id: &str, executor_id: &str, task_id: Option<&str>, resources: &[Resource]) {
+    let paths = resources.iter().filter_map(persistent_path);
     for path in paths.filter(|path| !is_single_name(path)) {
-        tracing::warn!(framework_id, task_id, "skipped the volume {path:?}: not a single name");
+        tracing::warn!(
+            framework_id,
+            executor_id,
+            task_id,
+            "skipped the volume {path:?}: not a single name"
+        );
     }
 }
 

@@ -341,6 +341,38 @@ fn a_volume_with_a_nested_path_is_skipped_with_a_warning() -> Result<()> {
 }
 
 #[test]
+fn an_executors_skipped_volume_is_reported_once() -> Result<()> {
+    let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
+    let framework = sharing(&mut cluster)?;
+    let (position, offer) = framework.wait_for_offer(0)?;
+    let disk = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 32.0}});
+    let tasks = ["one", "two"].map(|id| task(id, &offer, "true", &disk));
+    let mut nested = volume(64.0, "store", "web");
+    nested["disk"]["volume"]["container_path"] = json!("data/db");
+    let executor = json!({
+        "type": "DEFAULT", "executor_id": {"value": "pod"}, "framework_id": framework.framework_id()?,
+        "resources": [
+            {"name": "cpus", "type": "SCALAR", "scalar": {"value": 0.1}},
+            {"name": "mem", "type": "SCALAR", "scalar": {"value": 32.0}},
+            disk, nested,
+        ],
+    });
+    let operations = json!([
+        {"type": "RESERVE", "reserve": {"resources": [reserved("disk", 64.0, "web")]}},
+        {"type": "CREATE", "create": {"volumes": [volume(64.0, "store", "web")]}},
+        {"type": "LAUNCH_GROUP", "launch_group": {"executor": executor, "task_group": {"tasks": tasks}}},
+    ]);
+    accept(&framework, &[offer], &operations)?;
+    framework.follow("one", "TASK_FINISHED", position)?;
+    framework.follow("two", "TASK_FINISHED", position)?;
+    // The agent writes its queued log lines before it exits.
+    cluster.agents[0].terminate(PATIENCE)?;
+    let log = cluster.agents[0].log_text();
+    ensure!(log.matches(r#"skipped the volume "data/db""#).count() == 1, "{log}");
+    cluster.passed()
+}
+
+#[test]
 fn tasks_of_one_accept_use_a_shared_volume_under_their_own_paths() -> Result<()> {
     let mut cluster = Cluster::builder().masters(1).agents(1).start()?;
     let framework = sharing(&mut cluster)?;
