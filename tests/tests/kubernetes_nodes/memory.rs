@@ -2,6 +2,7 @@
 //! tasks can use 1664. The virtual machine runs the same cases.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{PATIENCE, binary};
@@ -14,6 +15,9 @@ const LOCATE: &str = r#"executor=$(busybox ps -o pid,args | awk '$3 == "kubernet
     for pods in /sys/fs/cgroup/memory/mesoraft-agent-*/*/pods /sys/fs/cgroup/mesoraft-agent-*/*/pods \
         /sys/fs/cgroup/kubepods.slice; do [ ! -d $pods ] || break; done"#;
 const HAS_CEILING: &str = "grep -qs '^[0-9]' $pods/memory.high || grep -qs 'disable 1' $pods/memory.oom_control";
+const KUBELET: &str = "$(busybox ps -o pid,args | awk '$2 ~ /kubelet$/ {print $1}')";
+/// Longer than the executor tries to publish an eviction, but too short for the node to become unready.
+const KUBELET_STALL: Duration = Duration::from_secs(33);
 
 /// The only node of a fleet.
 pub(crate) struct Host<'a> {
@@ -175,8 +179,22 @@ impl Host<'_> {
         eventually("the pods are held at their ceiling", || {
             self.run("cd $pods; grep -qs 'under_oom 1' memory.oom_control || [ $(cat memory.current) -gt $(cat memory.high) ]")
         })?;
-        self.run("kill -CONT $executor")?;
-        self.is_evicted("leak")
+        self.a_stalled_kubelet_does_not_undo_the_eviction("leak")
+    }
+
+    /// Resumes the executor, which then evicts the pod.
+    fn a_stalled_kubelet_does_not_undo_the_eviction(&self, name: &str) -> Result<()> {
+        self.run(&format!("kill -STOP {KUBELET}; kill -CONT $executor"))?;
+        let reason = || Ok(self.pod(name)?["status"]["reason"].to_string());
+        eventually_says("Evicted", reason)?;
+        std::thread::sleep(KUBELET_STALL);
+        // What a status update does that the kubelet computed before the eviction.
+        let stale = json!({"status": {"reason": null, "message": null}});
+        let patch = format!("patch pod {name} --subresource=status --type=merge --patch={stale}");
+        self.fleet.kubectl(&patch)?;
+        eventually_says("Evicted", reason)?;
+        self.run(&format!("kill -CONT {KUBELET}"))?;
+        self.is_evicted(name)
     }
 
     fn a_volume_that_is_freed_late_costs_no_other_pod(&self) -> Result<()> {

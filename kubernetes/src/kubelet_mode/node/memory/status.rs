@@ -20,6 +20,9 @@ use crate::kubelet_mode::node::HOME;
 
 /// After this time, a pod that has restarted is left alone.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The kubelet can need a sync period to see the phase, and then the grace period to stop a restarted container. Both
+/// take longer on a node that is short of memory.
+const REASSERT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Eviction {
@@ -34,7 +37,7 @@ pub(super) struct Eviction {
 impl Eviction {
     pub(super) async fn publish(self) {
         let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = self.attempt(deadline).await {
+        while let Err(error) = self.attempt().await {
             if Instant::now() >= deadline {
                 return tracing::warn!(pod = self.uid, %error, "cannot record an eviction");
             }
@@ -42,7 +45,7 @@ impl Eviction {
         }
     }
 
-    async fn attempt(&self, deadline: Instant) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn attempt(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
         let cluster = crate::connect(Some(&Path::new(HOME).join("kubeconfig")), false).await?;
         let here = ListParams::default().fields(&format!("spec.nodeName={}", self.node));
         let listed = limited(Api::<Pod>::all(cluster.client()).list(&here)).await?;
@@ -61,10 +64,13 @@ impl Eviction {
             limited(pods.patch_status(&name, &options, &status)).await?;
         }
         limited(events.create(&PostParams::default(), &self.event(pod)?)).await?;
-        // Until the kubelet has seen the phase, its own updates can overwrite it.
+        // Until the kubelet has torn the pod down, its own updates can overwrite the phase and the reason.
+        let deadline = Instant::now() + REASSERT_TIMEOUT;
         while !self.is_critical && self.cgroup.exists() && Instant::now() < deadline {
             sleep(RETRY).await;
-            limited(pods.patch_status(&name, &options, &status)).await?;
+            if let Err(error) = limited(pods.patch_status(&name, &options, &status)).await {
+                tracing::debug!(pod = self.uid, %error, "cannot reassert an eviction");
+            }
         }
         Ok(())
     }
