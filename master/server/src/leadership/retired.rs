@@ -93,7 +93,7 @@ impl Retired {
 }
 
 /// Tells the caller of a command that was not carried out, or of one whose outcome is unknown.
-fn refuse(pending: Pending, is_certain: bool) {
+pub(super) fn refuse(pending: Pending, is_certain: bool) {
     match pending {
         Pending::Launch { reply, .. } if is_certain => reply.ask_leader(),
         Pending::Launch { reply, .. } => reply.fail(unknown_outcome()),

@@ -7,6 +7,7 @@ use master_core::Timestamp;
 use master_core::ids::{AgentId, FrameworkId, TaskId};
 use tokio::time::Instant;
 
+use crate::leadership::retired::refuse;
 use crate::leadership::subscribe::Subscription;
 use crate::leadership::{Pending, unknown_outcome};
 use crate::state_machine::ProposalId;
@@ -213,16 +214,7 @@ impl Proposals {
                 | Pending::Answered(..)
                 | Pending::Reconcile(..)
                 | Pending::ReconcileOperations(..)
-                | Pending::Subscribe(_) => match std::mem::replace(&mut waiting.pending, Pending::Nobody) {
-                    Pending::Call(reply)
-                    | Pending::Answered(reply, _)
-                    | Pending::Reconcile(_, _, reply)
-                    | Pending::ReconcileOperations(_, _, reply) => {
-                        reply.send(unknown_outcome());
-                    }
-                    Pending::Subscribe(subscription) => subscription.reply.send(unknown_outcome()),
-                    other => waiting.pending = other,
-                },
+                | Pending::Subscribe(_) => refuse(std::mem::replace(&mut waiting.pending, Pending::Nobody), false),
                 Pending::Register { .. }
                 | Pending::Admitted(..)
                 | Pending::Providers(_)
