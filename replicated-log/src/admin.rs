@@ -4,6 +4,7 @@
 //! once its fate is unknown. This module must never decide what the leader decides: it refuses by itself only what the
 //! leader would take without having the effect that was meant.
 
+mod control;
 mod error;
 
 use std::sync::Arc;
@@ -16,12 +17,13 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
+pub use self::control::Control;
 pub use self::error::AdminError;
 use crate::NodeId;
-use crate::founding::LAG_MAX;
 use crate::network::proto::admin_client::AdminClient;
 use crate::network::proto::{self, StatusReply};
 use crate::network::{LEADER_ADDRESS, reason};
+use crate::start::LAG_MAX;
 
 /// For how long opening a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -375,8 +377,12 @@ impl Admin {
         join_all(questions).await
     }
 
-    /// A connection of its own: a tool asks a few questions and goes.
     fn client(&self, address: &str) -> Result<AdminClient<Channel>, String> {
+        self.channel(address).map(AdminClient::new)
+    }
+
+    /// A connection of its own: a tool asks a few questions and goes.
+    fn channel(&self, address: &str) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("address '{address}': {error}"))?
             .connect_timeout(CONNECT_TIMEOUT);
@@ -385,6 +391,6 @@ impl Admin {
             let (network, address) = (Arc::clone(&network), address.clone());
             async move { Ok::<_, std::io::Error>(TokioIo::new(network.connect(&address).await?)) }
         });
-        Ok(AdminClient::new(endpoint.connect_with_connector_lazy(connector)))
+        Ok(endpoint.connect_with_connector_lazy(connector))
     }
 }

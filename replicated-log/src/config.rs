@@ -68,7 +68,8 @@ pub struct ReplicaConfig {
     /// What the members of a new cluster have to agree on besides themselves, in any words: a cluster is not founded while one
     /// of them says something else. Not looked at once the cluster exists.
     pub founding_terms: String,
-    /// `host:port` of members of an existing cluster, which this replica joins; one that answers is enough. Excludes `initial_members`.
+    /// `host:port` of members of an existing cluster, which this replica joins; one that answers is enough. With it, this
+    /// replica never bootstraps a cluster, and `initial_members` are only further addresses.
     pub join: Vec<String>,
     /// What this replica's program supports, for the others. Default: version 0, as programs that know nothing of versions.
     pub support: Support,
@@ -106,6 +107,8 @@ pub struct ReplicaConfig {
     pub description: Option<String>,
     /// Without it, a damaged or lost data directory is a [`crate::StartError`].
     pub repair: Option<Repair>,
+    /// Makes this member one of the [holders of the version](crate::ReplicatedLog::version_holders), until it starts without.
+    pub holds_version: bool,
 }
 
 impl ReplicaConfig {
@@ -148,6 +151,7 @@ impl ReplicaConfig {
             replace_voter_after: Self::REPLACE_VOTER_AFTER,
             description: None,
             repair: None,
+            holds_version: false,
         }
     }
 
@@ -161,9 +165,6 @@ impl ReplicaConfig {
             return Err(ConfigError(
                 "advertise is empty: the other members need an address".into(),
             ));
-        }
-        if !self.join.is_empty() && !self.initial_members.is_empty() {
-            return Err(ConfigError("join and initial_members are mutually exclusive".into()));
         }
         if self.join.is_empty() && !self.initial_members.contains_key(&self.node_id) {
             return Err(ConfigError(format!(
@@ -217,10 +218,9 @@ mod tests {
     #[test]
     fn a_wrong_value_is_refused_by_name() {
         type Break = fn(&mut ReplicaConfig);
-        let cases: [(Break, &str); 6] = [
+        let cases: [(Break, &str); 5] = [
             (|c| c.cluster_name.clear(), "cluster_name"),
             (|c| c.node_id = 9, "node_id 9"),
-            (|c| c.join = vec!["h:1".into()], "join and initial_members"),
             (|c| c.timers.election_min = c.timers.election_max, "election_min"),
             (|c| c.timers.heartbeat = c.timers.election_min, "heartbeat"),
             (|c| c.snapshot_every = 0, "snapshot_every"),

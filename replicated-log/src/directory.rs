@@ -166,6 +166,16 @@ impl Directory {
         self.sync()
     }
 
+    /// The same for a file that may exist. A crash leaves the old content or the new.
+    pub(crate) fn replace_durably(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let partial = format!("{name}.new");
+        self.ensure()?;
+        self.remove(&partial)?;
+        self.write_durably(&partial, content)?;
+        self.rename(&partial, self, name)?;
+        self.sync()
+    }
+
     /// Moves a file or directory on the same disk.
     pub(crate) fn rename(&self, name: &str, target: &Directory, new_name: &str) -> io::Result<()> {
         let (from, to) = (self.path.join(name), target.path.join(new_name));

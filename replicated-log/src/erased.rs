@@ -32,6 +32,7 @@ pub(crate) trait AnyMachine: Send + Sync {
 pub(crate) struct ViewFormat {
     pub(crate) write: fn(&View, &mut dyn io::Write) -> io::Result<()>,
     pub(crate) read: fn(&mut dyn io::Read) -> io::Result<View>,
+    pub(crate) verify: fn(&mut dyn io::Read) -> io::Result<()>,
 }
 
 struct Typed<S>(S);
@@ -70,6 +71,7 @@ impl<S: StateMachine> AnyMachine for Typed<S> {
         ViewFormat {
             write: |view, out| S::write_snapshot(view.downcast_ref().expect("a view of this state machine"), out),
             read: |input| Ok(Arc::new(S::read_snapshot(input)?)),
+            verify: S::verify_snapshot,
         }
     }
 }

@@ -1,12 +1,16 @@
 //! Finds out whether a running replica's data is wrong. `docs/internals/repair.md` explains the checks.
 //!
-//! `hashes` compares the state with the other members', `progress` notices an older disk image, `foreign` a directory of another
-//! cluster, and `scrub` damaged files. A replica that must not continue goes into `quarantine`.
+//! `hashes` compares the state with the other members', and `history` the writes that led to it. `incarnation` supersedes a
+//! directory, `progress` and `reverts` notice an older disk image, `scrub` damaged files, and `memory` a damaged state. A replica
+//! that must not continue goes into `quarantine`.
 
-pub(crate) mod foreign;
 pub(crate) mod hashes;
+pub(crate) mod history;
+pub(crate) mod incarnation;
+pub(crate) mod memory;
 mod progress;
 pub(crate) mod quarantine;
+pub(crate) mod reverts;
 pub(crate) mod scrub;
 
 use std::collections::BTreeMap;
@@ -17,14 +21,20 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use self::hashes::{Hashes, Verdict};
-pub(crate) use self::progress::Progress;
+use self::history::History;
+pub(crate) use self::progress::{Progress, trusts_older_images};
 use self::quarantine::Quarantine;
+use self::reverts::Reverts;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
 use crate::directory::Directory;
 use crate::network::proto;
-use crate::repair::staging::History;
+use crate::repair::Repair;
+use crate::repair::staging::PastRepairs;
 use crate::status::Status;
+
+/// Leaderships in a summary. The member that is ahead compares them with its whole history.
+const SUMMARY_SPANS: usize = 4;
 
 /// What a running member knows about its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +43,7 @@ use crate::status::Status;
 pub struct Integrity {
     /// Damage to its files that is not repaired yet, or why they could not be checked.
     pub damage: Option<String>,
-    /// How its state differs from another member's, while no state has a majority.
+    /// How its history differs from another member's, or its state while no state has a majority.
     pub dispute: Option<String>,
     /// The reasons of its repairs within the last day, oldest first.
     pub repairs: Vec<String>,
@@ -76,14 +86,19 @@ struct State {
     /// The latest of each other member.
     summaries: BTreeMap<NodeId, proto::Summary>,
     progress: BTreeMap<NodeId, Progress>,
+    /// Lasts until a restart.
+    memory_damage: Option<String>,
     damage: Option<String>,
     dispute: Option<String>,
-    history: History,
+    repairs: PastRepairs,
     is_snapshot_suspect: bool,
 }
 
 /// The shared state of the checks.
 pub(crate) struct Guard {
+    node_id: NodeId,
+    repair: Option<Repair>,
+    reverts: Reverts,
     data: Directory,
     /// Without hashes.
     summary: proto::Summary,
@@ -95,18 +110,21 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(config: &ReplicaConfig, data: Directory, history: History) -> Guard {
+    pub(crate) fn new(config: &ReplicaConfig, data: Directory, repairs: PastRepairs) -> Guard {
         Guard {
+            node_id: config.node_id,
+            repair: config.repair.clone(),
+            reverts: Reverts::default(),
             data,
             summary: proto::Summary {
                 release: format!("{} {}", config.support.program, config.support.version),
-                hashes: Vec::new(),
                 is_spare: config.is_spare,
                 zone: config.zone.clone(),
+                ..Default::default()
             },
             hashes: Hashes::default(),
             state: Mutex::new(State {
-                history,
+                repairs,
                 ..State::default()
             }),
             quarantine: watch::Sender::default(),
@@ -127,24 +145,50 @@ impl Guard {
         self.hashes.clone()
     }
 
+    pub(crate) fn reverts(&self) -> &Reverts {
+        &self.reverts
+    }
+
+    pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
+        let state = self.state();
+        let theirs = state
+            .summaries
+            .get(&member)
+            .and_then(|summary| summary.history.as_ref());
+        theirs.is_some_and(|theirs| self.hashes.history().diverges_from(&theirs.into()))
+    }
+
     pub(crate) fn integrity(&self, now_micros: u64) -> Integrity {
         let state = self.state();
         Integrity {
-            damage: state.damage.clone(),
+            damage: state.memory_damage.clone().or(state.damage.clone()),
             dispute: state.dispute.clone(),
-            repairs: state.history.recent(now_micros),
+            repairs: state.repairs.recent(now_micros),
         }
     }
 
     pub(crate) fn summary(&self) -> proto::Summary {
         proto::Summary {
             hashes: self.hashes.to_wire(),
+            history: Some(self.hashes.history().latest(SUMMARY_SPANS).into()),
             ..self.summary.clone()
         }
     }
 
     pub(crate) fn summary_of(&self, member: NodeId) -> Option<proto::Summary> {
         self.state().summaries.get(&member).cloned()
+    }
+
+    /// Whether a member was started as a spare, and its zone.
+    pub(crate) fn placement_of(&self, member: NodeId) -> (bool, Option<String>) {
+        let state = self.state();
+        let summary = state
+            .summaries
+            .get(&member)
+            .or((member == self.node_id).then_some(&self.summary));
+        summary.map_or((false, None), |it| {
+            (it.is_spare, Some(it.zone.clone()).filter(|zone| !zone.is_empty()))
+        })
     }
 
     pub(crate) fn progress_of(&self, member: NodeId) -> Option<Progress> {
@@ -161,22 +205,28 @@ impl Guard {
 
     /// The member may return with another state.
     pub(crate) fn disconnected(&self, member: NodeId) {
-        self.state()
-            .summaries
-            .entry(member)
-            .and_modify(|summary| summary.hashes.clear());
+        if let Some(summary) = self.state().summaries.get_mut(&member) {
+            (summary.hashes, summary.history) = (Vec::new(), None);
+        }
     }
 
     pub(crate) fn removed(&self, member: NodeId) {
         let mut state = self.state();
         state.summaries.remove(&member);
         state.progress.remove(&member);
+        self.reverts.remove(member);
     }
 
-    /// Ends this replica's run; the first cause counts.
+    /// Ends this replica's service at once, and then its run. The first cause counts.
     pub(crate) fn quarantine(&self, cause: Quarantine) {
-        self.quarantine
-            .send_modify(|current| *current = current.take().or(Some(cause)));
+        self.quarantine.send_modify(|current| {
+            let reason = current.get_or_insert(cause).reason();
+            self.repair.iter().for_each(|repair| repair.show(reason, "restarting"));
+        });
+    }
+
+    pub(crate) fn watch_quarantine(&self) -> watch::Receiver<Option<Quarantine>> {
+        self.quarantine.subscribe()
     }
 
     /// Why this replica must take part in nothing any more.
@@ -188,7 +238,16 @@ impl Guard {
     }
 
     fn verdict(&self, status: &Status) -> Verdict {
-        hashes::compare(&self.summary(), &self.state().summaries, status)
+        let (own, state) = (self.summary(), self.state());
+        let divergence = |(member, summary): (&NodeId, &proto::Summary)| {
+            self.hashes
+                .history()
+                .divergence(self.node_id, &summary.history.as_ref()?.into(), *member)
+        };
+        match state.summaries.iter().find_map(divergence) {
+            Some(divergence) => Verdict::Disputed(format!("{divergence}. {}", History::REMEDY)),
+            None => hashes::compare(&own, &state.summaries, status),
+        }
     }
 
     /// Why no other member may copy this one's data now.

@@ -4,10 +4,10 @@
 //! must never know what a command means. Start reading at [`ReplicatedLog`] (the handle), then `batcher` (proposals
 //! become entries), `log_store` (what is on disk and when it counts as durable), `state_machine` (committed entries
 //! become calls of [`StateMachine`], through `erased`), `read_index` (why reads are linearizable), `snapshot`,
-//! `network` (peers), `founding` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
+//! `network` (peers), `start` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
 //! other), `liveness` (when and by whom a leader is replaced), `versions` (members that run different
 //! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run. `integrity` finds
-//! damage, and `repair` removes it.
+//! damage, and `repair` removes it. `autopilot` moves the leadership and swaps voters, within the operator's `controls`.
 //!
 //! Promises:
 //! * A command acknowledged by [`ReplicatedLog::propose`] is durable on a quorum and applied on this replica.
@@ -19,11 +19,13 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod admin;
+mod autopilot;
 mod batcher;
 mod codec;
 mod compaction;
 mod compat;
 mod config;
+mod controls;
 mod counters;
 mod directory;
 mod durable;
@@ -31,7 +33,6 @@ mod erased;
 mod error;
 #[cfg(test)]
 mod fixture;
-mod founding;
 mod integrity;
 mod liveness;
 mod log;
@@ -48,6 +49,7 @@ mod repair;
 mod runtime;
 mod settings;
 mod snapshot;
+mod start;
 mod state_machine;
 mod status;
 mod stopped;
@@ -56,13 +58,15 @@ mod versions;
 mod waiting;
 mod whereabouts;
 
-pub use admin::{Admin, AdminError, Member, Members};
+pub use admin::{Admin, AdminError, Control, Member, Members};
+pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
 pub use batcher::COMMAND_BYTES_MAX;
 pub use compat::*;
 pub use config::{ReplicaConfig, Timers};
 pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;
+pub use integrity::history::History;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;

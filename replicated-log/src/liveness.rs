@@ -10,7 +10,7 @@
 //! | `contact` | how long the leader has been silent, and how long is too long |
 //! | `takeover` | notices at once that the leader's process is gone |
 //! | `election` | asks whether a majority wants a new leader, and picks the one candidate |
-//! | `handover` | a leader that is much slower than another member would be hands over |
+//! | `handover` | ends a leadership on purpose, even if the leader's disk hangs |
 //! | `standing` | what the application says about each member's ability to lead |
 //! | `endings` | why each leadership ended, for the failover history |
 //! | `heartbeats` | extra heartbeats for members of releases up to 0.2.0 |
@@ -30,6 +30,6 @@ pub(crate) mod standing;
 pub(crate) mod takeover;
 
 /// The smallest number of voters that is a majority.
-fn majority(voters: usize) -> usize {
+pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

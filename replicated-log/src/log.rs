@@ -1,14 +1,13 @@
 //! The handle of a replica: starting, proposing, reading, watching, changing the membership, stopping.
 
+mod automation;
 pub(crate) mod health;
 pub(crate) mod membership;
 pub(crate) mod opening;
 mod reading;
 mod replica;
 pub(crate) mod roll_call;
-pub(crate) mod spares;
 mod status_loop;
-mod unfinished;
 
 use std::marker::PhantomData;
 use std::sync::Arc;

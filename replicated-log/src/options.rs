@@ -56,9 +56,8 @@ pub(crate) fn raft_options(config: &ReplicaConfig) -> Result<Arc<openraft::Confi
         enable_pre_vote: Some(true),
         // A restarted leader campaigns as everybody else: it may have lost entries that were not yet durable.
         enable_leader_restore: Some(false),
-        // A learner may come back with an empty directory and is filled again. A voter may not, and is refused when it
-        // starts, where it can be told from a new one.
-        allow_log_reversion: Some(true),
+        // It is allowed for one member at a time; see `integrity::reverts`.
+        allow_log_reversion: Some(false),
         ..openraft::Config::default()
     };
     options

@@ -3,8 +3,8 @@
 
 use openraft::raft::AppendEntriesRequest;
 
-use crate::founding::Answer;
-use crate::log_store::{ClusterRecord, LogStore};
+use crate::log_store::ClusterId;
+use crate::start::decision::Responses;
 use crate::status::StoredVote;
 use crate::type_config::{LogId, TypeConfig};
 
@@ -20,11 +20,12 @@ pub(crate) fn as_of_leader(
     request
 }
 
-/// Makes an emptied replica a member of the cluster that the others name, if they name one.
-pub(crate) async fn adopt_cluster(store: &LogStore, answers: &[Answer]) -> Option<std::io::Result<()>> {
-    let mut replies = answers.iter().filter_map(|(_, reply)| reply.as_ref().ok());
-    let id = replies.find_map(|reply| reply.cluster_id.as_ref()?.parse().ok())?;
-    Some(store.save_cluster(ClusterRecord::adopted(id)).await)
+/// The cluster that the others name, of which an emptied replica then becomes a member.
+pub(crate) fn named_cluster(responses: &Responses) -> Option<ClusterId> {
+    responses
+        .values()
+        .flatten()
+        .find_map(|reply| reply.cluster_id.as_ref()?.parse().ok())
 }
 
 /// What the bugs of the state machine remember.

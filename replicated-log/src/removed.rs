@@ -4,13 +4,14 @@
 //! They are kept in the membership itself, as the address of a learner with an id that no replica can have. So they change
 //! in the very entry that removes the member, are in every snapshot, and releases that know nothing of them hand them on.
 //! The address is none, so that nobody ever connects to it.
-//! Voters that a spare has replaced are listed there too.
+//! Voters that a spare has replaced are listed there too, and so are the members' incarnations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::ChangeMembers;
 
 use crate::NodeId;
+use crate::integrity::incarnation::Incarnation;
 use crate::type_config::{Membership, Node};
 
 /// Ids of replicas begin with 1.
@@ -22,11 +23,22 @@ const PREFIX: &str = "removed ";
 /// Before the id of a replaced voter. Releases up to 0.4.0 skip such a word.
 const SPARE: &str = "spare=";
 
+/// Before `ID:TERM.INDEX`. Releases up to 0.5.0 skip such a word.
+const INCARNATION: &str = "incarnation=";
+
+fn parse_incarnation(word: &str) -> Option<(NodeId, Incarnation)> {
+    let (node_id, position) = word.strip_prefix(INCARNATION)?.split_once(':')?;
+    let (term, index) = position.split_once('.')?;
+    let (term, index) = (term.parse().ok()?, index.parse().ok()?);
+    Some((node_id.parse().ok()?, Incarnation { term, index }))
+}
+
 /// What the membership records besides its members.
 #[derive(PartialEq)]
 pub(crate) struct Annotations {
     removed: BTreeSet<NodeId>,
     pub(crate) spares: BTreeSet<NodeId>,
+    pub(crate) incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Annotations {
@@ -38,6 +50,7 @@ impl Annotations {
                 .filter_map(|id| id.parse().ok())
                 .filter(|id| membership.get_node(id).is_none())
                 .collect(),
+            incarnations: words().filter_map(parse_incarnation).collect(),
             spares: words()
                 .filter_map(|word| word.strip_prefix(SPARE)?.parse().ok())
                 .collect(),
@@ -46,7 +59,17 @@ impl Annotations {
 
     pub(crate) fn to_change(&self) -> ChangeMembers<NodeId, Node> {
         let spares = self.spares.iter().map(|id| format!("{SPARE}{id}"));
-        let words = Vec::from_iter(self.removed.iter().map(NodeId::to_string).chain(spares));
+        let incarnations = self
+            .incarnations
+            .iter()
+            .map(|(id, it)| format!("{INCARNATION}{id}:{it}"));
+        let words = Vec::from_iter(
+            self.removed
+                .iter()
+                .map(NodeId::to_string)
+                .chain(spares)
+                .chain(incarnations),
+        );
         let node = Node::new(format!("{PREFIX}{}", words.join(" ")));
         ChangeMembers::SetNodes(BTreeMap::from([(REMOVED, node)]))
     }
@@ -67,6 +90,7 @@ pub(crate) fn members(membership: &Membership) -> impl Iterator<Item = (NodeId, 
 pub(crate) fn remember(membership: &Membership, node_id: NodeId) -> ChangeMembers<NodeId, Node> {
     let mut annotations = Annotations::of(membership);
     annotations.removed.insert(node_id);
+    annotations.incarnations.remove(&node_id);
     // The removal of a voter takes the place of a pending demotion.
     let votes = |id| membership.voter_ids().any(|voter| voter == id);
     annotations

@@ -13,11 +13,13 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use planted::{Bug, is_planted};
+use tokio::sync::SetOnce;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::format::FRAME_BYTES;
 use crate::directory::{Directory, File, if_present};
 use crate::erased::{View, ViewFormat};
+use crate::integrity::history::History;
 use crate::type_config::SnapshotMeta;
 
 /// Ending of a snapshot that counts.
@@ -79,14 +81,18 @@ impl Image {
 
     /// Reads and checks the header only.
     pub(crate) fn read_meta(&self) -> io::Result<SnapshotMeta> {
-        format::read_header(&mut self.reader())
+        Ok(format::read_header(&mut self.reader())?.0)
+    }
+
+    pub(crate) fn read_history(&self) -> io::Result<History> {
+        Ok(format::read_header(&mut self.reader())?.1)
     }
 
     /// Reads, checks and decodes all of it.
     pub(crate) fn read_view<V>(&self, decode: fn(&mut dyn Read) -> io::Result<V>) -> io::Result<(SnapshotMeta, V)> {
         let read = || {
             let mut reader = self.reader();
-            let meta = format::read_header(&mut reader)?;
+            let (meta, _) = format::read_header(&mut reader)?;
             let mut frames = format::FrameReader::new(reader);
             let view = decode(&mut frames)?;
             frames.finish()?;
@@ -146,6 +152,8 @@ pub(crate) struct SnapshotStore {
     /// The blocking work under way.
     work: TaskTracker,
     closed: AtomicBool,
+    /// Why the state in memory gave a snapshot that cannot be loaded.
+    damaged_state: SetOnce<String>,
 }
 
 impl SnapshotStore {
@@ -168,6 +176,7 @@ impl SnapshotStore {
             temporary: AtomicU64::new(0),
             work: TaskTracker::new(),
             closed: AtomicBool::new(false),
+            damaged_state: SetOnce::new(),
         })
     }
 
@@ -184,13 +193,36 @@ impl SnapshotStore {
     }
 
     /// Checks the current snapshot as the next start would find it. Blocks.
-    pub(crate) fn verify(&self) -> io::Result<()> {
+    pub(crate) fn verify(&self, format: ViewFormat) -> io::Result<()> {
         let image = match &*self.current.lock().unwrap_or_else(PoisonError::into_inner) {
             None => return Ok(()),
             Some((_, current)) => if_present(Image::open(&self.place, &current.name))?
                 .ok_or_else(|| current.named(&io::Error::new(io::ErrorKind::InvalidData, "it is missing")))?,
         };
-        image.verify().map(drop)
+        image.read_view(format.verify).map(drop)
+    }
+
+    /// Checks an image that was just written, and removes it if it could not be loaded. Blocks.
+    pub(crate) fn verify_new(&self, image: Image, format: ViewFormat) -> io::Result<Image> {
+        let Err(error) = image.read_view(format.verify) else {
+            return Ok(image);
+        };
+        image.discard_if_partial()?;
+        // With correct checksums, the disk has returned what was written.
+        image.verify()?;
+        let reason = format!("its state is damaged in memory: {error}");
+        // The first reason stays.
+        drop(self.damaged_state.set(reason.clone()));
+        Err(io::Error::other(reason))
+    }
+
+    pub(crate) fn has_damaged_state(&self) -> bool {
+        self.damaged_state.initialized()
+    }
+
+    /// Waits until a new image shows that the state is damaged, and returns the reason.
+    pub(crate) async fn damaged_state(&self) -> String {
+        self.damaged_state.wait().await.clone()
     }
 
     /// [`Directory::unblock`] for work that [`SnapshotStore::close`] waits for.
@@ -244,11 +276,12 @@ impl SnapshotStore {
     pub(crate) fn write<V>(
         &self,
         meta: &SnapshotMeta,
+        history: &History,
         view: &V,
         encode: fn(&V, &mut dyn Write) -> io::Result<()>,
     ) -> io::Result<Image> {
         let mut writer = self.create()?;
-        format::write_header(&mut writer, meta)?;
+        format::write_header(&mut writer, meta, history)?;
         let mut frames = format::FrameWriter::new(writer);
         encode(view, &mut frames)?;
         frames.finish()?.finish()

@@ -16,8 +16,9 @@ use planted::{Bug, RepairBug, is_planted};
 use crate::counters::{Counters, Event};
 use crate::erased::{AnyMachine, Outcome, View, ViewFormat};
 use crate::integrity::hashes::Hashes;
+use crate::integrity::history::History;
 use crate::snapshot::{Image, SnapshotData, SnapshotStore};
-use crate::type_config::{CommandGroup, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
+use crate::type_config::{CommandGroup, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::versions::Versions;
 use crate::waiting::{Reply, Waiting};
 use crate::{Applied, LogPosition};
@@ -60,6 +61,15 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reads what [`StateMachine::write_snapshot`] wrote, all of it. Runs on a background thread; damage was already
     /// ruled out by checksums.
     fn read_snapshot(input: &mut dyn io::Read) -> io::Result<Self::View>;
+
+    /// Fails if [`StateMachine::read_snapshot`] would. No log is purged for a snapshot before this has accepted it, so it should
+    /// compute the state's hash again. Override it to do without a second copy of the state.
+    fn verify_snapshot(input: &mut dyn io::Read) -> io::Result<()>
+    where
+        Self: Sized,
+    {
+        Self::read_snapshot(input).map(drop)
+    }
 
     /// Replaces the whole state by `view`, which is the state after the entry `upto`.
     fn install(&mut self, upto: LogPosition, view: Self::View);
@@ -121,6 +131,30 @@ impl Machine {
         }
     }
 
+    pub(crate) fn builder(&self) -> Builder {
+        let before = self
+            .planted
+            .applied_before
+            .filter(|_| is_planted(Bug::SnapshotClaimsLess));
+        Builder {
+            view: Some(self.machine.view()),
+            history: self.hashes.history().clone(),
+            format: self.machine.format(),
+            meta: SnapshotMeta {
+                last_log_id: before.or(self.applied),
+                last_membership: self.membership.clone(),
+            },
+            snapshots: Arc::clone(&self.snapshots),
+            counters: self.counters.clone(),
+        }
+    }
+
+    fn record_history(&self, entry: &Entry) {
+        let mut history = self.hashes.history();
+        history.push(entry);
+        history.commit_before(u64::MAX);
+    }
+
     fn record_hash(&self) {
         if let Some((applied, hash)) = self.applied.zip(self.machine.state_hash()) {
             self.hashes.record(applied, hash);
@@ -136,6 +170,7 @@ impl Machine {
             self.applied = Some(entry.log_id);
             assert!(!(RepairBug::ApplyPanics.is_injected() && entry.log_id.index == 30));
             upto = Some(position(&entry.log_id));
+            self.record_history(&entry);
             if is_planted(Bug::ApplyTwice)
                 && self.planted.is_first_entry()
                 && let EntryPayload::Normal(group) = &entry.payload
@@ -201,20 +236,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
-        let before = self
-            .planted
-            .applied_before
-            .filter(|_| is_planted(Bug::SnapshotClaimsLess));
-        Builder {
-            view: Some(self.machine.view()),
-            format: self.machine.format(),
-            meta: SnapshotMeta {
-                last_log_id: before.or(self.applied),
-                last_membership: self.membership.clone(),
-            },
-            snapshots: Arc::clone(&self.snapshots),
-            counters: self.counters.clone(),
-        }
+        self.builder()
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Self::SnapshotData) -> Result<(), io::Error> {
@@ -229,16 +251,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 Some(view) => view,
                 None => snapshot.image.read_view(format.read)?.1,
             };
-            snapshots.keep(&kept_meta, snapshot.image)?;
-            Ok(view)
+            Ok((view, snapshots.keep(&kept_meta, snapshot.image)?.read_history()?))
         };
-        let view = self.snapshots.off_the_runtime(work).await?;
+        let (view, history) = self.snapshots.off_the_runtime(work).await?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let upto = meta.last_log_id.as_ref().map(position).unwrap_or_default();
         // Freeing the former state takes long.
         seams::block_in_place(|| self.machine.install(upto, view));
-        self.hashes.clear();
+        self.hashes.reset(history);
         self.record_hash();
         self.versions.reach(self.machine.version());
         tracing::info!(log_index = upto.index, term = upto.term, "installed a snapshot");
@@ -258,30 +279,45 @@ fn snapshot_of(meta: SnapshotMeta, image: Image) -> Snapshot<SnapshotData> {
 }
 
 /// Writes one snapshot from a frozen view.
+#[derive(Clone)]
 pub(crate) struct Builder {
     view: Option<View>,
+    history: History,
     format: ViewFormat,
     meta: SnapshotMeta,
     snapshots: Arc<SnapshotStore>,
     counters: Counters,
 }
 
+impl Builder {
+    /// An image that a start could load; it is not kept yet. Blocks.
+    pub(crate) fn write_verified(&self) -> io::Result<Image> {
+        let view = self
+            .view
+            .as_ref()
+            .ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        let image = self
+            .snapshots
+            .write(&self.meta, &self.history, view, self.format.write)?;
+        self.snapshots.verify_new(image, self.format)
+    }
+}
+
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<Self::SnapshotData>, io::Error> {
-        let view = self
-            .view
-            .take()
-            .ok_or_else(|| io::Error::other("a snapshot is built once"))?;
-        let (meta, format) = (self.meta.clone(), self.format);
         let snapshots = Arc::clone(&self.snapshots);
         let image = loop {
-            let (meta, view, store) = (meta.clone(), Arc::clone(&view), Arc::clone(&snapshots));
-            match snapshots
-                .off_the_runtime(move || store.write(&meta, &view, format.write))
-                .await
-            {
+            let builder = self.clone();
+            match snapshots.off_the_runtime(move || builder.write_verified()).await {
+                // The former snapshot and the log stay, and `integrity::memory` decides when this replica stops.
+                Err(error) if snapshots.has_damaged_state() => {
+                    while !snapshots.is_closed() {
+                        tokio::time::sleep(SPACE_POLL).await;
+                    }
+                    return Err(error);
+                }
                 // A snapshot that fails would stop the replica.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull && !snapshots.is_closed() => {
                     tracing::error!("the disk is full: the snapshot waits until there is space");
@@ -290,7 +326,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 other => break other?,
             }
         };
-        let store = Arc::clone(&snapshots);
+        let (store, meta, view) = (Arc::clone(&snapshots), self.meta.clone(), self.view.take());
         let work = move || {
             // Freeing the view takes long when the state has moved on, so it happens here and not on the apply path.
             drop(view);

@@ -14,6 +14,7 @@ use crate::directory::{Directory, LOG, SNAPSHOTS, if_present};
 use crate::integrity::quarantine::Quarantine;
 use crate::log::opening::check_snapshot;
 use crate::log_store::{self, NodeRecord, OpenError, TREES_FILE, sled};
+use crate::network::proto::Controls;
 use crate::repair::{Fragments, staging};
 use crate::snapshot::{self, Image};
 use crate::state_machine::StateMachine;
@@ -81,6 +82,7 @@ pub struct StoppedMember {
     entries: Vec<Entry>,
     damage: Option<String>,
     missing: Option<String>,
+    holds_version: bool,
 }
 
 impl StoppedMember {
@@ -145,9 +147,15 @@ impl StoppedMember {
             last: last.as_ref().map(position),
             damage: damage.or(quarantine),
             missing: missing(&log),
+            holds_version: !Controls::read(data).holders().is_empty(),
             snapshot: log.snapshot,
             entries,
         }))
+    }
+
+    /// Whether its cluster's version was [held](crate::ReplicatedLog::version_holders).
+    pub fn holds_version(&self) -> bool {
+        self.holds_version
     }
 
     /// The first damage that was found.

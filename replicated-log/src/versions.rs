@@ -18,7 +18,7 @@ use crate::config::ReplicaConfig;
 use crate::error::MembershipError;
 use crate::log_store::{Format, LogStore};
 use crate::network::Peers;
-use crate::network::proto::IdentifyReply;
+use crate::network::proto::{Controls, IdentifyReply};
 use crate::notices::Matter;
 use crate::settings;
 use crate::status::Status;
@@ -270,6 +270,14 @@ async fn ask(peers: &Peers, now: &Status, node_id: NodeId, address: &str) -> (No
         );
     }
     let mut reply = peers.identify_member(node_id, address, ASK_TIMEOUT).await.ok();
+    // A survey must not allow a higher version before this leader knows every member's holds.
+    let holds = reply.as_mut().map(|reply| std::mem::take(&mut reply.holds));
+    peers
+        .controls()
+        .merge(holds.filter(|it| !it.is_empty()).map(|holds| Controls {
+            holds,
+            ..Controls::default()
+        }));
     let description = reply.as_mut().and_then(|reply| reply.description.take());
     (node_id, reply.map(Support::from), description)
 }

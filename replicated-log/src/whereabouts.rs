@@ -74,7 +74,7 @@ impl Search {
             self.leaderless_since = None;
             notices.settle(Matter::Leaderless);
         }
-        // Before the first entry `founding` is at work, and a newcomer asks to be added at its address.
+        // Before the first entry `start` is at work, and a newcomer asks to be added at its address.
         let Some(listed) = status.address_of(config.node_id) else {
             if status.removed.contains(&config.node_id) {
                 self.tell_removed(status);

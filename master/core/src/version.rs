@@ -35,6 +35,7 @@ pub const FEATURES: &[Feature] = &[
     RESUMED_DRAINS,
     EXACT_OPERATIONS,
     RELAY_SESSIONS,
+    DURABLE_IDENTITY,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -119,6 +120,12 @@ pub const EXACT_OPERATIONS: Feature = Feature {
 pub const RELAY_SESSIONS: Feature = Feature {
     since: 14,
     name: "relay sessions in the log",
+};
+
+/// Excludes the releases that ignore incarnations, histories and a paused autopilot, and that drop them when they write.
+const DURABLE_IDENTITY: Feature = Feature {
+    since: 15,
+    name: "incarnations and histories",
 };
 
 /// The version up to which this program can do everything.

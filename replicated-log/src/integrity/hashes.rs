@@ -1,12 +1,13 @@
 //! Compares this replica's state hashes with the other members'.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use planted::RepairBug;
 use seams::Peek;
 
+use super::history::History;
 use super::quarantine::Quarantine;
 use crate::NodeId;
 use crate::network::server::Context;
@@ -21,13 +22,21 @@ const DISPUTE_ROUNDS: u32 = 6;
 const MULTIPLES_KEPT: u64 = 4;
 const EXPONENT_MAX: u32 = 14;
 
-/// This replica's hashes after recent entries, oldest first. Clones share them.
+/// What identifies this replica's applied entries. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Hashes(Arc<Mutex<Vec<(LogId, u128)>>>);
+pub(crate) struct Hashes {
+    /// After recent entries, oldest first.
+    states: Arc<Mutex<Vec<(LogId, u128)>>>,
+    history: Arc<Mutex<History>>,
+}
 
 impl Hashes {
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn record(&self, applied: LogId, hash: u128) {
-        let mut hashes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashes = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         hashes.retain(|(id, _)| {
             applied.index < id.index + (MULTIPLES_KEPT << id.index.trailing_zeros().min(EXPONENT_MAX))
         });
@@ -35,8 +44,9 @@ impl Hashes {
     }
 
     /// A snapshot has replaced the state.
-    pub(crate) fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    pub(crate) fn reset(&self, history: History) {
+        *self.history() = history;
+        self.states.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     pub(super) fn to_wire(&self) -> Vec<proto::StateHash> {
@@ -45,7 +55,7 @@ impl Hashes {
             high: (hash >> 64) as u64,
             low: *hash as u64,
         };
-        self.0
+        self.states
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
@@ -58,7 +68,7 @@ impl Hashes {
 pub(super) enum Verdict {
     /// Also if there is nothing to compare.
     Agreed,
-    /// Hashes differ, and none has a majority.
+    /// Hashes differ and none has a majority, or histories differ.
     Disputed(String),
     /// A majority of the voters shares another hash.
     Outvoted(String),

@@ -26,10 +26,21 @@ impl Progress {
 
     /// Whether a member with this term and last entry has gone back.
     pub(crate) fn exceeds(self, term: u64, last: Option<LogId>) -> bool {
-        // This check would also stop a member that votes with an empty log.
-        let is_off = RepairBug::OlderImageTrusted.is_injected() || RepairBug::RecoveringVotes.is_injected();
-        (term < self.term || last < self.committed) && !is_off
+        (term < self.term || last < self.committed) && !trusts_older_images()
     }
+
+    /// Of a member that has acknowledged this entry to the current leader.
+    pub(crate) fn up_to(entry: LogId) -> Progress {
+        Progress {
+            term: 0,
+            committed: Some(entry),
+        }
+    }
+}
+
+/// Only with an injected bug. These checks would also stop a member that votes with an empty log.
+pub(crate) fn trusts_older_images() -> bool {
+    RepairBug::OlderImageTrusted.is_injected() || RepairBug::RecoveringVotes.is_injected()
 }
 
 impl std::fmt::Display for Progress {

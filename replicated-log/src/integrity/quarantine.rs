@@ -9,10 +9,11 @@ use tokio::time::timeout;
 use crate::directory::{Directory, LOG};
 use crate::log_store::codec::{decode_value, encode_value};
 use crate::network::server::Context;
+use crate::repair::staging;
 
 /// In the log's directory, so that it moves aside with the log.
 const FILE: &str = "quarantine";
-/// The replica serves until the file is written.
+/// The replica has stopped serving by then, but the others may wait for its connections to break.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Each with its reason. Variants are stored by number.
@@ -24,11 +25,16 @@ pub(crate) enum Quarantine {
     Empty(String),
     /// It has a committed entry that the cluster has lost.
     Conflict(String),
+    /// Only the state in memory is wrong, so a restart is enough. It counts as a repair, and leaves no marker.
+    Memory(String),
 }
 
 impl Quarantine {
     pub(crate) fn reason(&self) -> &str {
-        let (Quarantine::Wrong(reason) | Quarantine::Empty(reason) | Quarantine::Conflict(reason)) = self;
+        let (Quarantine::Wrong(reason)
+        | Quarantine::Empty(reason)
+        | Quarantine::Conflict(reason)
+        | Quarantine::Memory(reason)) = self;
         reason
     }
 
@@ -45,26 +51,32 @@ impl Quarantine {
     }
 
     /// Asks for a restart once the cause is stored. Without automatic repair the replica only fails.
-    pub(crate) async fn store(self, context: &Context) {
+    async fn store(self, context: &Context) {
         let Some(repair) = &context.config.repair else { return };
-        let write = move |data: &Directory| {
-            let (log, partial) = (data.child(LOG), format!("{FILE}.new"));
-            log.ensure()?;
-            log.remove(&partial)?;
-            log.write_durably(&partial, &encode_value(&self).map_err(io::Error::other)?)?;
-            log.rename(&partial, &log, FILE)?;
-            log.sync()
+        let now = context.peers.seams().clock.now_micros();
+        if let Quarantine::Memory(reason) = &self {
+            context.peers.record_action("restart from its files", reason);
+        }
+        let write = move |data: &Directory| match self {
+            Quarantine::Memory(reason) => staging::record(data, now, &reason),
+            _ => data
+                .child(LOG)
+                .replace_durably(FILE, &encode_value(&self).map_err(io::Error::other)?),
         };
-        let written = timeout(WRITE_TIMEOUT, context.peers.guard().data().unblock(write)).await;
+        let both = futures_util::future::try_join(
+            context.peers.guard().data().unblock(write),
+            context.peers.controls().flush(),
+        );
+        let written = timeout(WRITE_TIMEOUT, both).await;
         match written.map_err(io::Error::from).flatten() {
-            Ok(()) => repair.request_restart(),
+            Ok(((), ())) => repair.request_restart(),
             Err(error) => tracing::error!(%error, "cannot mark the data directory for repair"),
         }
     }
 }
 
 pub(crate) async fn run(context: Context) {
-    let mut causes = context.peers.guard().quarantine.subscribe();
+    let mut causes = context.peers.guard().watch_quarantine();
     let cause = causes.wait_for(Option::is_some).await.map(|cause| cause.clone());
     if let Ok(Some(cause)) = cause {
         let reason = cause.reason().to_owned();

@@ -1,4 +1,4 @@
-//! Reads a running replica's files from the device, and rewrites damaged ones from memory.
+//! Reads a running replica's files from the device, and rewrites damaged ones from memory, which is checked first.
 
 use std::io;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::memory;
 use crate::counters::Event;
 use crate::directory::{Directory, LOG, SNAPSHOTS, if_present};
 use crate::log_store::{OpenError, checkpoint};
 use crate::network::server::Context;
-use crate::repair::staging::{self, History};
+use crate::repair::staging::{self, PastRepairs};
 
 /// A start reads everything too.
 const INTERVAL: Duration = Duration::from_secs(12 * 3600);
@@ -36,7 +37,10 @@ pub(crate) async fn run(context: Context) {
         drop(timeout(INTERVAL, context.peers.guard().scrub_requests.notified()).await);
         let mut pause = PAUSE_MIN;
         while scrub(&context).await.is_err() {
-            sleep(pause).await;
+            let was_paused = context.peers.controls().allows_repair().is_err();
+            let mut controls = context.peers.controls().watch();
+            // The autopilot may have been resumed. The timeout is a reason to retry too.
+            drop(timeout(pause, controls.wait_for(|controls| was_paused && !controls.is_paused())).await);
             pause = PAUSE_MAX.min(2 * pause);
         }
         sleep(PAUSE_MIN).await;
@@ -47,9 +51,14 @@ pub(crate) async fn run(context: Context) {
 pub(crate) async fn scrub(context: &Context) -> Result<Vec<String>, String> {
     let (guard, node_id) = (context.peers.guard(), context.config.node_id);
     let _alone = guard.scrubbing.lock().await;
+    let memory = match memory::verify(context).await {
+        Err(error) if context.snapshots.has_damaged_state() => return Err(error.to_string()),
+        Err(error) => Err(format!("cannot check the state: {error}")),
+        Ok(()) => Ok(None),
+    };
     let snapshot = scrub_part(context, Part::Snapshot).await;
     guard.state().is_snapshot_suspect = snapshot.is_err();
-    let outcomes = [snapshot, scrub_part(context, Part::Log).await];
+    let outcomes = [snapshot, scrub_part(context, Part::Log).await, memory];
     let outcome = outcomes
         .into_iter()
         .filter_map(Result::transpose)
@@ -58,8 +67,8 @@ pub(crate) async fn scrub(context: &Context) -> Result<Vec<String>, String> {
         Ok(repaired) => tracing::info!(node_id, repaired = repaired.len(), "scrubbed the data directory"),
         Err(reason) => tracing::error!(node_id, reason, "the scrub failed"),
     }
-    match guard.data().unblock(History::read).await {
-        Ok(history) => guard.state().history = history,
+    match guard.data().unblock(PastRepairs::read).await {
+        Ok(repairs) => guard.state().repairs = repairs,
         Err(error) => tracing::warn!(node_id, %error, "cannot list earlier repairs"),
     }
     guard.state().damage = outcome.clone().err();
@@ -84,7 +93,11 @@ async fn verify(context: &Context, part: Part) -> Result<(), OpenError> {
     let (data, snapshots) = (context.peers.guard().data(), Arc::clone(&context.snapshots));
     if let Part::Snapshot = part {
         read_from_device(&data.child(SNAPSHOTS)).await?;
-        return Ok(context.snapshots.off_the_runtime(move || snapshots.verify()).await?);
+        let format = context.format;
+        return Ok(context
+            .snapshots
+            .off_the_runtime(move || snapshots.verify(format))
+            .await?);
     }
     if !data.unblock(Directory::has_space).await? {
         return Err(io::Error::from(io::ErrorKind::StorageFull).into());
@@ -123,12 +136,15 @@ async fn read_from_device(directory: &Directory) -> io::Result<()> {
 }
 
 async fn rewrite(context: &Context, part: Part, reason: String) -> io::Result<()> {
+    context.peers.controls().allows_repair().map_err(io::Error::other)?;
+    let recorded = reason.clone();
     let (data, now) = (context.peers.guard().data(), context.peers.seams().clock.now_micros());
-    let record = move |data: &Directory| match History::read(data)?.limit(data, now) {
+    let record = move |data: &Directory| match PastRepairs::read(data)?.limit(data, now) {
         Some(limit) => Err(io::Error::other(limit)),
-        None => staging::record(data, now, &reason).and_then(|()| data.child(SNAPSHOTS).ensure()),
+        None => staging::record(data, now, &recorded).and_then(|()| data.child(SNAPSHOTS).ensure()),
     };
     data.unblock(record).await?;
+    context.peers.record_action("rewrite its damaged files", &reason);
     match part {
         Part::Log => context.store.rewrite(data.clone(), context.config.node()).await?,
         Part::Snapshot => timeout(SNAPSHOT_TIMEOUT, new_snapshot(context)).await??,

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::contact::election_time;
+use super::endings;
 use super::report::{Report, conditions};
-use super::{endings, majority};
 use crate::NodeId;
 use crate::counters::Cause;
 use crate::log::Raft;
@@ -86,16 +86,16 @@ fn term_of(vote: Option<Vote>) -> u64 {
 
 /// The voter that is to campaign, if there is to be an election. `answers` include that of the poller, which is in `term`. A leader
 /// whose process is gone needs no majority against it: the others may only not have noticed yet.
-fn nominee(answers: &[Answer], term: u64, voters: usize, is_dead: bool) -> Option<Answer> {
+fn nominee(answers: &[Answer], term: u64, is_quorum: impl Fn(Vec<&Answer>) -> bool, is_dead: bool) -> Option<Answer> {
     let is_ahead = |answer: &Answer| term_of(answer.vote) > term && answer.can_lead && !answer.wants_election;
     let agreeing = answers.iter().filter(|answer| is_dead || answer.wants_election);
-    if answers.iter().any(is_ahead) || agreeing.count() < majority(voters) {
+    if answers.iter().any(is_ahead) || !is_quorum(agreeing.collect()) {
         return None;
     }
     let candidates = answers.iter().filter(|answer| answer.can_lead);
     let best = candidates.max_by_key(|answer| (answer.last_log_id, !answer.is_unfit, answer.node_id))?;
     let supporters = answers.iter().filter(|answer| answer.last_log_id <= best.last_log_id);
-    (supporters.count() >= majority(voters)).then_some(*best)
+    is_quorum(supporters.collect()).then_some(*best)
 }
 
 /// The vote that a voter with the vote `own` may cast for a nominee with the vote `after` before it is asked.
@@ -205,6 +205,10 @@ impl Elector {
         silence.timeout.saturating_sub(silence.elapsed).max(backoff)
     }
 
+    fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        self.peers.links().is_quorum(&self.status.peek(), &includes)
+    }
+
     fn report(&self) -> Report {
         Report::own(&self.peers, &self.status.peek())
     }
@@ -235,7 +239,7 @@ impl Elector {
             awaited -= usize::from(Some(voter) != suspect);
             // The probes report a voter that does not answer.
             answers.extend(reply.ok().map(|reply| Answer::of(reply, own_vote)));
-            if answers.len() + 1 >= majority(voters.len()) {
+            if self.is_quorum(|voter| voter == self.peers.node_id() || answers.iter().any(|it| it.node_id == voter)) {
                 if awaited == 0 {
                     break;
                 }
@@ -252,8 +256,8 @@ impl Elector {
             return false;
         }
         answers.push(Answer::new(node_id, store.last_log_id(), &self.report()));
-        let voters = self.status.peek().voters.len();
-        let Some(nominee) = nominee(&answers, term_of(vote), voters, is_dead) else {
+        let is_quorum = |answers: Vec<&Answer>| self.is_quorum(|voter| answers.iter().any(|it| it.node_id == voter));
+        let Some(nominee) = nominee(&answers, term_of(vote), is_quorum, is_dead) else {
             return false;
         };
         let Some(after) = nominee.vote else {
@@ -365,7 +369,12 @@ mod tests {
                 is_unfit: true,
                 ..voter(3, last_index)
             };
-            assert_eq!(nominee(&[voter(2, 5), unfit], 1, 3, true).unwrap().node_id, expected);
+            assert_eq!(
+                nominee(&[voter(2, 5), unfit], 1, |it| it.len() > 1, true)
+                    .unwrap()
+                    .node_id,
+                expected
+            );
         }
     }
 
@@ -427,7 +436,7 @@ mod tests {
             (&[voter(2, 9), campaigning, voter(4, 9), voter(5, 9)], 5, false, None),
         ];
         for (answers, voters, is_dead, expected) in cases {
-            let chosen = nominee(answers, 1, voters, is_dead).map(|nominee| nominee.node_id);
+            let chosen = nominee(answers, 1, |it| 2 * it.len() > voters, is_dead).map(|nominee| nominee.node_id);
             assert_eq!(chosen, expected, "{answers:?}");
         }
     }

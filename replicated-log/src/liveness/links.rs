@@ -1,6 +1,6 @@
 //! What this replica knows about its link to each other member, from the replies to its probes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ const ROUND_TRIP_UNKNOWN: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Links {
     links: Mutex<BTreeMap<NodeId, Link>>,
+    /// The old and the new voters during a swap; otherwise empty.
+    joint: Mutex<Vec<BTreeSet<NodeId>>>,
     slow_interval: Duration,
     silence_max: Duration,
 }
@@ -51,6 +53,7 @@ impl Links {
         let slow_interval = timers.heartbeat.max(SLOW_INTERVAL);
         Links {
             links: Mutex::default(),
+            joint: Mutex::default(),
             slow_interval,
             silence_max: SILENCE_MIN.max(timers.election_max + slow_interval),
         }
@@ -199,11 +202,28 @@ impl Links {
         reasons.collect()
     }
 
+    pub(crate) fn set_voters(&self, sets: &[BTreeSet<NodeId>]) {
+        *self.joint.lock().unwrap_or_else(PoisonError::into_inner) =
+            if sets.len() > 1 { sets.to_vec() } else { Vec::new() };
+    }
+
+    /// During a swap, the voters that stay are a quorum, although they may be no majority of all.
+    pub(super) fn is_quorum(&self, status: &Status, includes: &dyn Fn(NodeId) -> bool) -> bool {
+        let is_majority = |voters: &mut dyn ExactSizeIterator<Item = &NodeId>| {
+            majority(voters.len()) <= voters.filter(|voter| includes(**voter)).count()
+        };
+        match &self.joint.lock().unwrap_or_else(PoisonError::into_inner)[..] {
+            [] => is_majority(&mut status.voters.keys()),
+            sets => sets.iter().all(|voters| is_majority(&mut voters.iter())),
+        }
+    }
+
     /// Whether this replica reaches a majority of the voters. A link that is only being opened counts as working.
     pub(crate) fn has_quorum(&self, status: &Status) -> bool {
         let links = self.links();
-        let is_up = |voter: &&NodeId| links.get(voter).is_none_or(|link| !self.is_down(link));
-        status.voters.keys().filter(is_up).count() >= majority(status.voters.len())
+        self.is_quorum(status, &|voter| {
+            links.get(&voter).is_none_or(|link| !self.is_down(link))
+        })
     }
 
     /// Whether a member runs a release that sends no reports, and so relies on openraft's heartbeats.

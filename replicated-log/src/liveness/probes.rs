@@ -229,6 +229,7 @@ impl Prober {
         if let Some(evidence) = reply.evidence {
             self.peers.links().set_evidence(self.member, evidence);
         }
+        self.peers.controls().merge(reply.controls);
         self.peers.guard().probed(self.member, reply.progress, reply.summary);
         let report = Report::from(reply.report.unwrap_or_default());
         let leads_in = report.vote.filter(|_| report.leads).map(|vote| vote.leader_id.term);

@@ -26,7 +26,7 @@ pub(crate) struct Report {
     pub(crate) disk: DiskSpeed,
     /// To each member that it reaches.
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
-    /// What a commit took when it last handed over, unless its successor was fast; see `handover`.
+    /// What a commit took when it last handed over, unless its successor was fast; see `autopilot::speed`.
     pub(crate) handicap: Duration,
 }
 

@@ -9,11 +9,15 @@ use seams::Peek;
 use super::ReplicatedLog;
 use crate::NodeId;
 use crate::integrity::Integrity;
+use crate::integrity::history::History;
 use crate::liveness::handover;
 use crate::liveness::report::Report;
 use crate::network::Peers;
 use crate::state_machine::StateMachine;
 use crate::status::Status;
+
+/// Leaderships in [`ReplicatedLog::history`].
+const HISTORY_SPANS: usize = 16;
 
 /// How one member sees its disk and the other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -115,10 +119,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
     }
 
     /// Ends this leadership in favour of the candidate that would commit fastest, and records the reason. Returns false if this
-    /// replica does not lead, or no candidate can.
+    /// replica does not lead, or no candidate can. This bypasses the autopilot; prefer [`ReplicatedLog::set_defects`].
     pub async fn hand_over_to(&self, candidates: &[NodeId], reason: &str) -> bool {
         let (peers, status) = (&self.0.peers, self.0.status.peek().clone());
-        let Some(successor) = handover::fastest_of(candidates, peers, &status).filter(|_| status.is_leader()) else {
+        let Some(successor) = crate::autopilot::fastest_of(candidates, peers, &status).filter(|_| status.is_leader())
+        else {
             return false;
         };
         let Status { node_id, term, .. } = status;
@@ -131,6 +136,11 @@ impl<S: StateMachine> ReplicatedLog<S> {
         );
         handover::transfer(&self.0.raft, &self.0.pause, peers, &status, successor, reason).await;
         true
+    }
+
+    /// Of the last applied entries, for a comparison with other members.
+    pub fn history(&self) -> History {
+        self.0.peers.guard().hashes().history().latest(HISTORY_SPANS)
     }
 
     /// Why the latest leaderships ended, by term, as far as a member has seen it.

@@ -1,4 +1,5 @@
-//! Changing who is a member. Each change is committed by the log itself; voters change one at a time, in one entry.
+//! Changing who is a member. Each change is committed by the log itself; voters change one at a time in one entry, or are
+//! swapped by joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use crate::NodeId;
 use crate::batcher::Pause;
 use crate::counters::Event;
 use crate::error::MembershipError;
-use crate::founding::LAG_MAX;
+use crate::integrity::incarnation::Incarnation;
 use crate::liveness::{endings, handover};
 use crate::network::Peers;
 use crate::removed::{self, Annotations, REMOVED, members, removed_ids};
+use crate::start::LAG_MAX;
 use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::type_config::{Membership, Node, StoredMembership, TypeConfig};
@@ -31,6 +33,13 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
 const READY_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two tries.
 const READY_RETRY: Duration = Duration::from_millis(10);
+
+/// What becomes of a member that a change takes out of the voters.
+#[derive(PartialEq)]
+enum Leaver {
+    Learner,
+    Removed,
+}
 
 impl<S: StateMachine> ReplicatedLog<S> {
     /// Adds a node that receives the log without voting. `address` is its `host:port`. Adding it again does nothing; an id that
@@ -105,17 +114,44 @@ pub(crate) async fn set_addresses(raft: &Raft, addresses: &BTreeMap<NodeId, Stri
     .await
 }
 
+/// Supersedes the member's former directories.
+pub(crate) async fn set_incarnation(
+    raft: &Raft,
+    node_id: NodeId,
+    incarnation: Incarnation,
+) -> Result<(), MembershipError> {
+    change(raft, |now| {
+        let mut annotations = Annotations::of(now);
+        if annotations.incarnations.insert(node_id, incarnation) >= Some(incarnation) {
+            let reason = format!("another directory of node {node_id} was admitted meanwhile");
+            return Err(MembershipError::Rejected { reason });
+        }
+        Ok(Some(annotations.to_change()))
+    })
+    .await
+}
+
 pub(crate) async fn promote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
     promote_in_place_of(raft, peers, node_id, None).await
 }
 
-/// Also marks the voter that is to be demoted next; see `spares`.
-pub(super) async fn promote_in_place_of(
+/// The voter becomes a spare.
+pub(crate) async fn swap(raft: &Raft, peers: &Peers, voter: NodeId, spare: NodeId) -> Result<(), MembershipError> {
+    promote_in_place_of(raft, peers, spare, Some(voter)).await
+}
+
+async fn promote_in_place_of(
     raft: &Raft,
     peers: &Peers,
     node_id: NodeId,
     replaced: Option<NodeId>,
 ) -> Result<(), MembershipError> {
+    let voters = |now: &Membership| {
+        now.voter_ids()
+            .filter(|id| Some(*id) != replaced)
+            .chain([node_id])
+            .collect()
+    };
     let is_learner =
         |now: &Membership| now.get_node(&node_id).is_some() && now.voter_ids().all(|voter| voter != node_id);
     let works = |now: &Membership, since| {
@@ -127,13 +163,14 @@ pub(super) async fn promote_in_place_of(
             return Err(MembershipError::Rejected { reason });
         }
         can_vote(raft, peers, node_id)?;
-        quorum_answered(raft, peers, &now.voter_ids().chain([node_id]).collect(), since)
+        quorum_answered(raft, peers, &voters(now), since)
     };
     let plan = |now: &Membership| {
         if replaced.is_some_and(|replaced| !is_learner(now) || now.voter_ids().all(|voter| voter != replaced)) {
-            return Ok(None);
+            let reason = "the voters have changed meanwhile".into();
+            return Err(MembershipError::Rejected { reason });
         }
-        let mut changes = vec![ChangeMembers::AddVoterIds(BTreeSet::from([node_id]))];
+        let mut changes = vec![ChangeMembers::ReplaceAllVoters(voters(now))];
         let mut annotations = Annotations::of(now);
         annotations.spares.remove(&node_id);
         annotations.spares.extend(replaced);
@@ -143,8 +180,8 @@ pub(super) async fn promote_in_place_of(
     change_if(raft, works, plan).await
 }
 
-/// Makes a voter that is marked as a spare a learner.
-pub(super) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
+/// Makes a voter a spare, if release 0.5.0 has promoted a spare and marked a voter for its demotion.
+pub(crate) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
     let works = |now: &Membership, since| {
         quorum_answered(
             raft,
@@ -154,14 +191,20 @@ pub(super) async fn demote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
         )
     };
     let plan = |now: &Membership| {
-        let is_marked = Annotations::of(now).spares.contains(&node_id);
-        Ok(is_marked.then(|| ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))))
+        let mut annotations = Annotations::of(now);
+        let is_pending = now.voter_ids().any(|voter| annotations.spares.remove(&voter));
+        annotations.spares.insert(node_id);
+        let changes = vec![
+            ChangeMembers::RemoveVoters(BTreeSet::from([node_id])),
+            annotations.to_change(),
+        ];
+        Ok(is_pending.then_some(ChangeMembers::Batch(changes)))
     };
     change_if(raft, works, plan).await
 }
 
 /// Rejects a learner that would hold up commits.
-pub(super) fn can_vote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
+pub(crate) fn can_vote(raft: &Raft, peers: &Peers, node_id: NodeId) -> Result<(), MembershipError> {
     let metrics = raft.metrics().borrow_watched().clone();
     // Without progress this replica does not lead, which the change will say.
     let Some(progress) = metrics.replication else {
@@ -185,7 +228,7 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
                 tries.again_or(raft, error).await?;
                 continue;
             }
-            // Without `retain` the node leaves the membership as a whole with the voters' change.
+
             ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))
         } else if members(now.membership()).any(|(member, _)| member == node_id) {
             ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))
@@ -198,7 +241,7 @@ pub(crate) async fn remove(raft: &Raft, peers: &Peers, node_id: NodeId) -> Resul
             });
         };
         let changes = ChangeMembers::Batch(vec![changes, removed::remember(now.membership(), node_id)]);
-        match change_from(raft, &now, changes).await {
+        match change_from(raft, &now, changes, Leaver::Removed).await {
             Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(raft, error).await?,
             done => return done,
         }
@@ -291,7 +334,7 @@ async fn change_if(
             tries.again_or(raft, error).await?;
             continue;
         }
-        match change_from(raft, &now, changes).await {
+        match change_from(raft, &now, changes, Leaver::Learner).await {
             Err(error @ MembershipError::Unavailable { .. }) => tries.again_or(raft, error).await?,
             done => return done,
         }
@@ -299,13 +342,17 @@ async fn change_if(
 }
 
 /// Takes the second step of a change of the voters whose first was left behind; returns whether there was one.
-pub(super) async fn finish_change(raft: &Raft) -> Result<bool, MembershipError> {
+pub(crate) async fn finish_change(raft: &Raft) -> Result<bool, MembershipError> {
     let now = current(raft).await?;
     if !is_between_steps(&now) {
         return Ok(false);
     }
+    // A swap marks its voter. Otherwise this is a change by a release up to 0.4.0.
+    let spares = Annotations::of(now.membership()).spares;
+    let is_swap = now.membership().voter_ids().any(|voter| spares.contains(&voter));
+    let leaver = if is_swap { Leaver::Learner } else { Leaver::Removed };
     // No voter is added: of two sets of voters the newer one stays.
-    step_from(raft, &now, ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
+    step_from(raft, &now, ChangeMembers::AddVoterIds(BTreeSet::new()), leaver).await?;
     Ok(true)
 }
 
@@ -320,13 +367,14 @@ async fn change_from(
     raft: &Raft,
     now: &StoredMembership,
     changes: ChangeMembers<NodeId, Node>,
+    leaver: Leaver,
 ) -> Result<(), MembershipError> {
     if is_between_steps(now) {
         return Err(MembershipError::Unavailable {
             reason: format!("another membership change is in progress: {}", now.membership()),
         });
     }
-    step_from(raft, now, changes).await
+    step_from(raft, now, changes, leaver).await
 }
 
 /// Changes the membership if it is still what the caller has looked at: another change may come in between, of all things the
@@ -335,6 +383,7 @@ async fn step_from(
     raft: &Raft,
     now: &StoredMembership,
     changes: ChangeMembers<NodeId, Node>,
+    leaver: Leaver,
 ) -> Result<(), MembershipError> {
     // A leader that has removed itself leads until that is committed; the core takes no further change from it.
     if !now.membership().voter_ids().any(|voter| voter == *raft.node_id()) {
@@ -343,9 +392,7 @@ async fn step_from(
     let unchanged = Precondition::LastMembershipLogId {
         last_membership_log_id: *now.log_id(),
     };
-    // A removal is a batch that also records the id. By itself, this is a demotion.
-    let retain = matches!(changes, ChangeMembers::RemoveVoters(_));
-    let changed = raft.change_membership_if(changes, retain, [unchanged]);
+    let changed = raft.change_membership_if(changes, leaver == Leaver::Learner, [unchanged]);
     match tokio::time::timeout(CHANGE_PATIENCE, changed).await {
         Err(_) => Err(MembershipError::Unknown),
         Ok(changed) => changed.map(drop).map_err(membership_error),
@@ -461,4 +508,32 @@ fn most_up_to_date(status: &Status, peers: &Peers) -> Option<NodeId> {
             std::cmp::Reverse(*id),
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::fixture;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_removal_that_an_earlier_release_began_is_completed() {
+        let (raft, _) = fixture::replica(&Default::default()).await;
+        let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, Node::new(id.to_string()))));
+        let joint = Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])], nodes).unwrap();
+        let entries = vec![fixture::members(), fixture::entry(1, EntryPayload::Membership(joint))];
+        raft.append_entries(fixture::append(entries, None))
+            .await
+            .unwrap()
+            .unwrap();
+        raft.trigger().elect(false).await.unwrap();
+        let wait = raft.wait(Some(Duration::from_secs(30)));
+        wait.applied_index(Some(2), "it leads").await.unwrap();
+
+        assert!(finish_change(&raft).await.unwrap());
+        let metrics = wait.voter_ids([2, 3], "the new voters remain").await.unwrap();
+        assert!(metrics.membership_config.membership().get_node(&1).is_none());
+        assert!(!finish_change(&raft).await.unwrap());
+    }
 }

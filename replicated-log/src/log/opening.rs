@@ -9,15 +9,19 @@ use openraft::errors::{Fatal, RaftError};
 use seams::Seams;
 
 use crate::config::ReplicaConfig;
+use crate::controls::ControlStore;
 use crate::directory::{Directory, LOG, SNAPSHOTS};
 use crate::erased::ViewFormat;
 use crate::error::StartError;
 use crate::integrity::quarantine::Quarantine;
 use crate::log_store::memory::ModelTrees;
 use crate::log_store::{self, LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
+use crate::network::proto::Controls;
+use crate::repair::Repair;
 use crate::repair::recovery::{self, Damage};
-use crate::repair::staging::{self, History};
+use crate::repair::staging::{self, PastRepairs};
 use crate::snapshot::{self, SnapshotStore};
+use crate::start::decision::{Decision, Situation, Stored};
 use crate::state_machine::APPLY_PANICKED;
 use crate::type_config::{LogId, TypeConfig};
 
@@ -31,30 +35,46 @@ pub(super) struct Opened {
     pub(super) data: Directory,
     pub(super) store: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
-    pub(super) history: History,
+    pub(super) repairs: PastRepairs,
 }
 
 /// Opens the data directory, after repairing it if that is needed and allowed.
-pub(super) async fn open(config: &ReplicaConfig, seams: &Seams, format: ViewFormat) -> Result<Opened, StartError> {
+pub(super) async fn open(
+    config: &ReplicaConfig,
+    seams: &Seams,
+    format: ViewFormat,
+) -> Result<(Opened, ControlStore), StartError> {
     let data = match &config.data_dir {
         Some(path) => Directory::from(path.as_path()),
         None => Directory::from(config.memory_store.clone().unwrap_or_default().mount()),
     };
     let failed = |error| start_error(&data, &config.node(), error);
-    let _lock = data.unblock(lock).await.map_err(failed)?;
+    let locked = data.unblock(|data| Ok((lock(data)?, Controls::read(data))));
+    let (_lock, controls) = locked.await.map_err(failed)?;
+    let controls = ControlStore::new(config, data.clone(), controls);
     loop {
+        config.repair.iter().for_each(Repair::clear);
         let node = config.node();
         let opened = data.unblock(move |data| open_directory(data, &node, format)).await;
-        let (error, repair) = match (opened, &config.repair) {
-            (Err(error), Some(repair)) if error.is_damage() => (error, repair),
-            (opened, _) => return opened.map_err(failed),
+        let reason = match opened {
+            Err(error) if error.is_damage() => io::Error::from(error).to_string(),
+            opened => return Ok((opened.map_err(failed)?, controls)),
         };
-        let (node, reason) = (config.node(), io::Error::from(error).to_string());
+        let situation = Situation {
+            config,
+            directory: data.to_string(),
+            stored: Stored::Damaged(reason.clone()),
+            responses: Default::default(),
+        };
+        if let Decision::Reject(error) = situation.decide() {
+            return Err(error);
+        }
+        let node = config.node();
         let damage = data
             .unblock(move |data| assess(data, &node, format, reason))
             .await
             .map_err(failed)?;
-        recovery::run(config, seams, &data, repair, damage).await?;
+        recovery::run(config, seams, &data, &controls, format, damage).await?;
     }
 }
 
@@ -86,9 +106,9 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         check_snapshot(recovered, snapshots.current().and_then(|(meta, _)| meta.last_log_id))?;
         snapshots.load(format)?;
         staging::discard(data)?;
-        Ok((Arc::new(snapshots), History::read(data)?))
+        Ok((Arc::new(snapshots), PastRepairs::read(data)?))
     };
-    let ((snapshots, history), store) = if data.mount().is_some() {
+    let ((snapshots, repairs), store) = if data.mount().is_some() {
         let (disk, recovered) = LogDisk::<ModelTrees>::open(&log, node)?;
         (check(&recovered)?, LogStore::in_task(recovered, disk))
     } else {
@@ -99,7 +119,7 @@ fn open_directory(data: &Directory, node: &NodeRecord, format: ViewFormat) -> Re
         data: data.clone(),
         store,
         snapshots,
-        history,
+        repairs,
     })
 }
 
@@ -112,6 +132,13 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         salvaged => salvaged?,
     };
     owner.map_or(Ok(()), |owner| log_store::check_node(&owner, node))?;
+    let header = snapshot::newest_if_intact(&data.child(SNAPSHOTS), |_| Ok(()))?;
+    let history = log.extend_history(
+        header
+            .map(|(_, image)| image.read_history())
+            .transpose()?
+            .unwrap_or_default(),
+    );
     let quarantine = Quarantine::read(&directory)?;
     if let Some(Quarantine::Empty(_)) = quarantine {
         // The next start asks the members again, in case the operator has decided to begin a new cluster.
@@ -126,6 +153,7 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
     }
     Ok(Damage {
         reason,
+        history,
         log,
         needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
     })

@@ -9,14 +9,14 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Raft, opening, spares, status_loop, unfinished};
+use super::{Raft, opening, status_loop};
 use crate::batcher::{Pause, Proposer, batcher};
 use crate::config::ReplicaConfig;
 use crate::erased::AnyMachine;
 use crate::error::StartError;
-use crate::integrity::{Guard, foreign, hashes, quarantine, scrub};
+use crate::integrity::{Guard, hashes, memory, quarantine, scrub};
 use crate::liveness::election::Elector;
-use crate::liveness::{handover, heartbeats, probes, takeover};
+use crate::liveness::{heartbeats, probes, takeover};
 use crate::log_store::{Format, LogStore};
 use crate::network::{Peers, server};
 use crate::options::raft_options;
@@ -24,8 +24,9 @@ use crate::read_index::{ReadIndex, read_index};
 use crate::snapshot::SnapshotStore;
 use crate::state_machine::Machine;
 use crate::status::{Role, Status};
+use crate::type_config::Vote;
 use crate::waiting::Waiting;
-use crate::{compaction, founding, runtime, versions, whereabouts};
+use crate::{autopilot, compaction, runtime, start, versions, whereabouts};
 
 /// For how long a stop waits for what still runs.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -67,7 +68,7 @@ impl Replica {
         let core_options = raft_options(&config)?;
         runtime::seed(seams.random_u64());
         let format = state_machine.format();
-        let opened = opening::open(&config, &seams, format).await?;
+        let (opened, controls) = opening::open(&config, &seams, format).await?;
         let listener = server::listen(&config, &seams).await?;
         let raft_address = listener.local_addr().map_err(|source| StartError::Listen {
             address: config.listen,
@@ -76,8 +77,15 @@ impl Replica {
 
         let stop = CancellationToken::new();
         let running = TaskTracker::new();
-        let guard = Guard::new(&config, opened.data, opened.history);
-        let peers = Peers::new(&config, seams.clone(), opened.store.clone(), guard, stop.clone());
+        let guard = Guard::new(&config, opened.data, opened.repairs);
+        let peers = Peers::new(
+            &config,
+            seams.clone(),
+            opened.store.clone(),
+            guard,
+            controls,
+            stop.clone(),
+        );
         config
             .description
             .iter()
@@ -102,19 +110,13 @@ impl Replica {
         )
         .await
         .map_err(|error| opening::core_error(&config, peers.guard().data(), &error))?;
-        // Its first report, before which it would seem to have forgotten its term.
         let stored = opened.store.vote();
-        let core = raft.wait(None);
-        let reported = core.metrics(
-            |metrics| stored.is_none_or(|stored| metrics.vote >= stored),
-            "the core has begun",
-        );
-        reported.await.map_err(|error| StartError::Core(error.to_string()))?;
+        first_report(&raft, stored).await?;
 
         let (status_sender, status_loop) =
             status_loop::status_loop(&config, raft.clone(), opened.store.clone(), &peers, stop.clone());
         let status = status_sender.subscribe();
-        peers.watch_status(status.clone());
+        peers.watch_replica(&raft, status.clone());
         running.spawn(stop.clone().run_until_cancelled_owned(status_loop));
         let pause = Pause::default();
         let timeout = config.propose_timeout;
@@ -164,8 +166,8 @@ impl Replica {
     }
 
     async fn take_part(&self, context: server::Context, has_voted: bool) -> Result<(), StartError> {
-        if let Err(error) = founding::settle(&context, &self.running, &self.stop).await {
-            founding::prepare_recovery(&context, &error).await;
+        self.keep(quarantine::run(context.clone()));
+        if let Err(error) = start::begin(&context).await {
             self.shutdown().await;
             return Err(error);
         }
@@ -198,26 +200,18 @@ impl Replica {
         if self.config.takeover_on_disconnect {
             self.keep(takeover::run(context.elector.clone(), peers.clone(), status.clone()));
         }
-        self.keep(handover::run(context.clone()));
+        self.keep(start::run(context.clone()));
+        self.keep(autopilot::run(context.clone()));
+        self.keep(peers.controls().clone().persist());
         if let Some(data_dir) = self.config.data_dir.clone() {
             let peers = peers.clone();
             self.keep(async move { peers.endings().persist(data_dir).await });
         }
-        self.keep(quarantine::run(context.clone()));
+        self.keep(memory::run(context.clone()));
         self.keep(hashes::run(context.clone()));
         self.keep(scrub::run(context.clone()));
-        if context.config.repair.is_some() {
-            self.keep(foreign::run(context.clone()));
-        }
-        self.keep(spares::run(context.clone()));
         self.keep(compaction::run(context.clone()));
         self.keep(whereabouts::run(context));
-        let counters = self.store.counters().clone();
-        self.keep(unfinished::finish_changes(
-            self.raft.clone(),
-            self.status.clone(),
-            counters,
-        ));
         self.keep(versions::ask_members(self.peers.clone(), self.status.clone()));
         if let Some(since) = self.config.large_files_since {
             self.raise_format(since, Format::LargeAside);
@@ -251,4 +245,17 @@ impl Replica {
         status_loop::stopped(&self.status_sender);
         tracing::info!(node_id = self.config.node_id, "replica stopped");
     }
+}
+
+/// Before its first report, the core would seem to have forgotten its term.
+async fn first_report(raft: &Raft, stored: Option<Vote>) -> Result<(), StartError> {
+    let core = raft.wait(None);
+    let reported = core.metrics(
+        |metrics| stored.is_none_or(|stored| metrics.vote >= stored),
+        "the core has begun",
+    );
+    reported
+        .await
+        .map(drop)
+        .map_err(|error| StartError::Core(error.to_string()))
 }

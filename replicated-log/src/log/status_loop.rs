@@ -31,11 +31,13 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Says that the replica does nothing any more.
 pub(super) fn stopped(status: &watch::Sender<Status>) {
-    status.send_modify(|published| {
-        published.running = false;
-        published.role = Role::Learner;
-        published.leader = published.leader.filter(|leader| *leader != published.node_id);
-    });
+    status.send_modify(withdraw);
+}
+
+fn withdraw(status: &mut Status) {
+    status.running = false;
+    status.role = Role::Learner;
+    status.leader = status.leader.filter(|leader| *leader != status.node_id);
 }
 
 /// The status, and the loop that keeps it up to date until the core stops. When the replica is broken it cancels
@@ -50,6 +52,7 @@ pub(super) fn status_loop(
     let mut metrics = raft.metrics();
     let mut health = store.health();
     let mut cluster = store.watch_cluster();
+    let mut quarantine = peers.guard().watch_quarantine();
     let first = status_of(&metrics.borrow_watched(), &store, &health.peek());
     let sender = Arc::new(watch::channel(first).0);
     let published = Arc::clone(&sender);
@@ -81,6 +84,7 @@ pub(super) fn status_loop(
                 }
                 changed = health.changed() => if changed.is_err() { break },
                 changed = cluster.changed() => if changed.is_err() { break },
+                changed = quarantine.changed() => if changed.is_err() { break },
                 () = &mut look => {}
             }
             let (mut status, course) = {
@@ -90,6 +94,9 @@ pub(super) fn status_loop(
                     Course::of(&metrics),
                 )
             };
+            if quarantine.peek().is_some() {
+                withdraw(&mut status);
+            }
             leads_since = leads_since.filter(|_| status.is_leader());
             let led_for = status
                 .is_leader()
@@ -136,6 +143,7 @@ pub(super) fn status_loop(
 /// Corrects openraft's view by what is heard of the other members.
 fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &Peers, led_for: Option<Duration>) {
     let (contact, links) = (peers.contact(), peers.links());
+    links.set_voters(metrics.membership_config.membership().get_joint_config());
     let Some(led_for) = led_for else {
         // openraft itself goes on naming it.
         status.leader = status

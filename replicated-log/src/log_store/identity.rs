@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
+use crate::integrity::incarnation::Incarnation;
 
 /// Names one cluster among all that ever were: minted at its founding, carried by every message between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,15 +33,22 @@ pub(crate) struct ClusterRecord {
     pub(crate) founder: bool,
     /// Whether this replica is on its way from learner to voter.
     pub(crate) joining: bool,
+    /// Of this directory. Releases up to 0.5.0 neither write it nor mind it.
+    #[serde(deserialize_with = "zero_if_absent")]
+    pub(crate) incarnation: Incarnation,
+}
+
+/// The record has a checksum, so the only error is that it ends here.
+fn zero_if_absent<'de, D: serde::Deserializer<'de>>(rest: D) -> Result<Incarnation, D::Error> {
+    Ok(Incarnation::deserialize(rest).unwrap_or_default())
 }
 
 impl ClusterRecord {
     /// Of the replica that founds the cluster.
     pub(crate) fn founded(id: ClusterId) -> Self {
         ClusterRecord {
-            id,
             founder: true,
-            joining: false,
+            ..Self::adopted(id)
         }
     }
 
@@ -50,15 +58,7 @@ impl ClusterRecord {
             id,
             founder: false,
             joining: false,
-        }
-    }
-
-    /// Of a replica that shall become a member.
-    pub(crate) fn joining(id: ClusterId) -> Self {
-        ClusterRecord {
-            id,
-            founder: false,
-            joining: true,
+            incarnation: Incarnation::default(),
         }
     }
 }

@@ -11,8 +11,10 @@ use super::sled::SledTrees;
 use super::writer::{Done, Job, closed};
 use super::{Change, LogStore, NodeRecord, OpenError, Recovered};
 use crate::directory::{Directory, LOG};
+use crate::integrity::history::History;
+use crate::integrity::incarnation::Incarnation;
 use crate::repair::staging;
-use crate::type_config::LogId;
+use crate::type_config::{LogId, position};
 
 /// Writes a whole log into a new directory, durably. Blocks.
 pub(crate) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) -> Result<(), OpenError> {
@@ -43,6 +45,24 @@ impl LogStore {
             entries: state.entries.iter().cloned().collect(),
             torn: false,
         }
+    }
+
+    /// Continues the history of the applied entries to the end of the log.
+    pub(crate) fn extend_history(&self, mut history: History) -> History {
+        let state = self.state();
+        let offset = state.first_index().and_then(|first| history.end().checked_sub(first));
+        let rest = state
+            .entries
+            .iter()
+            .skip(offset.map_or(usize::MAX, |offset| offset as usize));
+        rest.for_each(|entry| history.push(entry));
+        history
+    }
+
+    /// Whether this incarnation belongs to a later directory than this one.
+    pub(crate) fn is_superseded_by(&self, named: Incarnation) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.incarnation < named)
+            && self.last_log_id().as_ref().map(position) < Some(named)
     }
 
     /// The first of a leader's ids that differs from what is committed here.

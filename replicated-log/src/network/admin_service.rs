@@ -10,9 +10,11 @@ use super::proto::admin_server::Admin;
 use super::server::Context;
 use super::{LEADER_ADDRESS, identity, proto};
 use crate::NodeId;
+use crate::autopilot::spares;
+use crate::controls::OPERATOR;
 use crate::error::MembershipError;
 use crate::integrity::scrub::scrub;
-use crate::log::{membership, spares};
+use crate::log::membership;
 use crate::status::Role;
 use crate::versions::{self, Survey};
 
@@ -74,7 +76,7 @@ impl Admin for AdminService {
         let answers = others.map(|(member, _)| (member, !status.silent.contains(&member)));
         Ok(Response::new(proto::StatusReply {
             answers: answers.filter(|_| status.is_leader()).collect(),
-            spares: spares::spares(&self.0, &status),
+            spares: spares(&self.0, &status),
             removed: status.removed.iter().copied().collect(),
             notices: status.notices.clone(),
             node_id: status.node_id,
@@ -152,15 +154,14 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
         let status = self.0.status.peek().clone();
-        self.reply(
-            membership::transfer_leadership(
-                &self.0.raft,
-                &self.0.pause,
-                &self.0.peers,
-                &status,
-                request.get_ref().to,
-            )
-            .await,
-        )
+        let (Context { raft, pause, peers, .. }, to) = (&self.0, request.get_ref().to);
+        if let Some(to) = to.filter(|to| status.is_leader() && status.voters.contains_key(to)) {
+            let now = peers.seams().clock.now_micros();
+            peers.controls().update(|controls| {
+                controls.transfer = Some(proto::Transfer { term: status.term, to });
+                controls.record(now, OPERATOR, &format!("transfer the leadership to node {to}"), "");
+            });
+        }
+        self.reply(membership::transfer_leadership(raft, pause, peers, &status, to).await)
     }
 }

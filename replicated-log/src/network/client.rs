@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use super::connections::Lane;
 use super::peers::Peers;
-use super::{commits, proto, wire};
+use super::{commits, proto, screening, wire};
 use crate::NodeId;
 use crate::counters::Event;
 use crate::removed::REMOVED;
@@ -159,10 +159,11 @@ impl Client {
                 .sending(target, request.entries.iter().map(payload_bytes).sum())
         });
         let awaited = self.peers.awaited_commits().of(target);
+        let mut encode = screening::append_encoder(self.peers.clone(), target);
         // An entry that cannot be encoded was damaged in memory. A restart reads it from the disk.
         let store = self.peers.store().clone();
         let messages = commits::piggybacked(requests, awaited, |request| request.entries.is_empty())
-            .map(move |request| wire::append_request(&request).inspect_err(|error| store.fail(error.message().into())))
+            .map(move |request| encode(&request).inspect_err(|error| store.fail(error.message().into())))
             .take_while(|message| std::future::ready(message.is_ok()));
         let messages = messages.filter_map(|message| std::future::ready(message.ok()));
         let call = async {
@@ -176,9 +177,10 @@ impl Client {
             .bounded(RPCTypes::AppendEntries, OPEN_TIMEOUT, call)
             .await?
             .into_inner();
-        Ok(Box::pin(replies.map(|reply| {
+        let peers = self.peers.clone();
+        Ok(Box::pin(replies.map(move |reply| {
             reply
-                .and_then(wire::parse_append_reply)
+                .and_then(|reply| screening::append_reply(&peers, target, reply))
                 .map_err(|status| rpc_error(&status))
         })))
     }
@@ -206,9 +208,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = async {
-            let message = self.peers.sign(wire::append_request(&request)?, self.target)?;
+            let mut encode = screening::append_encoder(self.peers.clone(), self.target);
+            let message = self.peers.sign(encode(&request)?, self.target)?;
             let reply = self.peers.client(&self.address(), self.lane)?.append(message).await?;
-            wire::parse_append_reply(reply.into_inner())
+            screening::append_reply(&self.peers, self.target, reply.into_inner())
         };
         self.bounded(RPCTypes::AppendEntries, option.hard_ttl(), call).await
     }
@@ -273,6 +276,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.target == REMOVED {
+            // The open file would keep its disk space for the whole leadership.
+            drop(snapshot);
             return Err(cancel.await.into());
         }
         let mut cancel = std::pin::pin!(cancel);
@@ -335,6 +340,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 to_node: *request.to_node_id(),
                 last_log_id: request.last_log_id().map(wire::log_id),
                 nomination: None,
+                chosen: self.peers.controls().read(|controls| controls.transfer),
             };
             let message = self.peers.sign(message, self.target)?;
             self.peers

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use crate::NodeId;
-use crate::integrity::Progress;
 use crate::log_store::codec::{decode_value, encode_value};
 use crate::log_store::{ClusterId, LogStore};
 
@@ -15,7 +16,10 @@ pub(super) const CLUSTER_ID: &str = "cluster-id";
 pub(super) const FROM_NODE: &str = "from-node";
 pub(super) const FROM_ADDRESS: &str = "from-address";
 pub(super) const TO_NODE: &str = "to-node";
-const PROGRESS: &str = "progress-bin";
+/// What the callee had reported to the caller.
+pub(super) const PROGRESS: &str = "progress-bin";
+/// The callee's, according to the caller's log.
+pub(super) const INCARNATION: &str = "incarnation-bin";
 
 /// How many calls were refused. Clones count together.
 #[derive(Clone, Debug, Default)]
@@ -56,15 +60,14 @@ pub(super) fn sign<T>(
     Ok(request)
 }
 
-/// Tells the callee what it had reported to the caller.
-pub(super) fn attach_progress(metadata: &mut MetadataMap, progress: Progress) -> Result<(), Status> {
-    let bytes = encode_value(&progress).map_err(|error| Status::internal(error.to_string()))?;
-    metadata.insert_bin(PROGRESS, MetadataValue::from_bytes(&bytes));
+pub(super) fn attach(metadata: &mut MetadataMap, key: &'static str, value: &impl Serialize) -> Result<(), Status> {
+    let bytes = encode_value(value).map_err(|error| Status::internal(error.to_string()))?;
+    metadata.insert_bin(key, MetadataValue::from_bytes(&bytes));
     Ok(())
 }
 
-pub(super) fn progress(metadata: &MetadataMap) -> Option<Progress> {
-    decode_value(&metadata.get_bin(PROGRESS)?.to_bytes().ok()?).ok()
+pub(super) fn attached<T: DeserializeOwned>(metadata: &MetadataMap, key: &'static str) -> Option<T> {
+    decode_value(&metadata.get_bin(key)?.to_bytes().ok()?).ok()
 }
 
 /// Checks a call; refused calls are counted.

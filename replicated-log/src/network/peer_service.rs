@@ -13,8 +13,10 @@ use super::proto::peer_server::Peer;
 use super::server::Context;
 use super::snapshot_receiver::SnapshotReceiver;
 use super::{identity, proto, screening, wire};
+use crate::NodeId;
 use crate::counters::{Cause, Event};
 use crate::error::ReadError;
+use crate::integrity::incarnation::{self, Incarnation};
 use crate::liveness::election::vote_despite_lease;
 use crate::liveness::report::Report;
 use crate::log::health::heard_leader;
@@ -45,9 +47,10 @@ impl PeerService {
         } = &self.context;
         let checked = identity::check(request.metadata(), store, config.node_id, peers.refusals());
         if let Some((node_id, address)) = identity::caller(request.metadata()) {
-            if store.cluster().is_none() {
-                peers.called_by(address);
-            } else if checked.is_ok() || identity::check_cluster(request.metadata(), store).is_ok() {
+            let is_same_cluster = checked.is_ok() || identity::check_cluster(request.metadata(), store).is_ok();
+            if !is_same_cluster || peers.listed(node_id).is_none() {
+                peers.callers().record(address);
+            } else {
                 // Also if it has moved, and takes this replica for one that has moved as well.
                 peers.told_address(node_id, address);
             }
@@ -55,6 +58,25 @@ impl PeerService {
         checked?;
         screening::call(peers, request.metadata())?;
         Ok(request.into_inner())
+    }
+
+    /// Supersedes any former directory of a node that joins. Releases up to 0.5.0 do not name their run.
+    async fn admit_directory(&self, node_id: NodeId, run: Option<u64>) -> Result<Incarnation, Status> {
+        let Context { raft, peers, .. } = &self.context;
+        if let Some((address, run)) = peers.address_of(node_id).zip(run)
+            && incarnation::run_at(&self.context, node_id, &address)
+                .await
+                .is_some_and(|found| found != run)
+        {
+            return Err(incarnation::duplicate(node_id, &address));
+        }
+        let (incarnation, _) = incarnation::issue(&self.context, node_id).await?;
+        if let Some(acknowledged) = peers.acknowledged(node_id) {
+            let allowed = raft.trigger().allow_next_revert(&node_id, true).await;
+            allowed.map_err(unavailable)?.map_err(unavailable)?;
+            peers.guard().reverts().allow(node_id, acknowledged);
+        }
+        Ok(incarnation)
     }
 }
 
@@ -120,6 +142,8 @@ impl Peer for PeerService {
             disk_full: Some(status.disk_full),
             obstacle: peers.book().obstacle(request.node_id),
             integrity: Some(peers.integrity().into()),
+            joins: !config.join.is_empty(),
+            holds: peers.controls().read(|controls| controls.holds.clone()),
         }))
     }
 
@@ -139,8 +163,16 @@ impl Peer for PeerService {
         endings.mark_changed();
         let mut evidence = peers.standing().watch_evidence();
         evidence.mark_changed();
+        let mut controls = peers.controls().watch();
+        controls.mark_changed();
         let replies = requests.map(move |request| {
-            let summary = (!request?.padding.is_empty()).then(|| peers.guard().summary());
+            let summary = (!request?.padding.is_empty()).then(|| proto::Summary {
+                plan: peers.autopilot().plan(),
+                ..peers.guard().summary()
+            });
+            let controls = Some(controls.peek_and_update())
+                .filter(|it| it.has_changed())
+                .map(|it| it.clone());
             let status = status.peek();
             let mut report = Report::own(&peers, &status);
             // A replica that was removed while it was down has to miss its leader, or it never finds that out.
@@ -160,6 +192,7 @@ impl Peer for PeerService {
                 endings,
                 evidence,
                 summary,
+                controls,
                 progress: Some(peers.store().durable_progress().into()),
             })
         });
@@ -207,6 +240,7 @@ impl Peer for PeerService {
             supported_version: version,
             program,
             settings,
+            run,
         } = request.into_inner();
         let support = Support {
             version,
@@ -230,7 +264,12 @@ impl Peer for PeerService {
         }
         let cluster = self.context.store.cluster();
         let cluster = cluster.ok_or_else(|| Status::unavailable("this replica is not in a cluster yet"))?;
+        let incarnation = match is_voter {
+            true => None,
+            false => Some(wire::incarnation(self.admit_directory(node_id, run).await?)),
+        };
         Ok(Response::new(proto::AdmitReply {
+            incarnation,
             cluster_id: cluster.id.to_string(),
             is_voter,
         }))
@@ -344,6 +383,11 @@ impl Peer for PeerService {
             self.context.elector.campaign(from_leader, leader_is_dead).await;
             return Ok(Response::new(proto::TransferLeaderReply { refused: None }));
         }
+        let chosen = request.chosen.map(|it| proto::Controls {
+            transfer: Some(it),
+            ..Default::default()
+        });
+        self.context.peers.controls().merge(chosen);
         let (counters, term) = (self.context.store.counters(), from_leader.leader_id.term);
         // The request also reaches those who shall not campaign.
         if request.to_node == self.context.config.node_id {

@@ -1,5 +1,7 @@
 //! The way to the other replicas, and what is known about them.
 
+mod local;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::VoteRequest;
 use recurring::RecurringBy;
-use seams::{Peek, Seams};
+use seams::Seams;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -21,9 +23,11 @@ use super::proto::admin_client::AdminClient;
 use super::proto::peer_client::PeerClient;
 use super::proto::repair_client::RepairClient;
 use super::tunnel::Backlog;
-use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, wire};
+use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, screening, wire};
 use crate::NodeId;
+use crate::autopilot::Autopilot;
 use crate::config::ReplicaConfig;
+use crate::controls::ControlStore;
 use crate::error::ReadError;
 use crate::integrity::{Guard, Integrity};
 use crate::liveness::contact::LeaderContact;
@@ -33,7 +37,7 @@ use crate::liveness::links::Links;
 use crate::liveness::standing::Standing;
 use crate::log_store::{ClusterId, LogStore};
 use crate::notices::Notices;
-use crate::status::Status as ReplicaStatus;
+use crate::start::callers::Callers;
 use crate::type_config::{LogId, Vote};
 use crate::versions::{Support, Versions};
 
@@ -71,9 +75,10 @@ struct Shared {
     awaited_commits: AwaitedCommits,
     /// Each snapshot in flight holds a clone.
     snapshots: Arc<()>,
-    status: std::sync::OnceLock<tokio::sync::watch::Receiver<ReplicaStatus>>,
-    /// Who last called this replica as a member of its cluster while it belonged to none.
-    caller: Mutex<Option<String>>,
+    local: std::sync::OnceLock<local::Watches>,
+    controls: ControlStore,
+    autopilot: Autopilot,
+    callers: Callers,
     /// Members that do not answer.
     silent: Mutex<RecurringBy<NodeId>>,
     book: AddressBook,
@@ -89,6 +94,7 @@ impl Peers {
         seams: Seams,
         store: LogStore,
         guard: Guard,
+        controls: ControlStore,
         stop: CancellationToken,
     ) -> Self {
         Peers(Arc::new(Shared {
@@ -111,8 +117,10 @@ impl Peers {
             head_start: HeadStart::default(),
             awaited_commits: AwaitedCommits::default(),
             snapshots: Arc::default(),
-            status: std::sync::OnceLock::new(),
-            caller: Mutex::new(None),
+            local: std::sync::OnceLock::new(),
+            controls,
+            autopilot: Autopilot::default(),
+            callers: Callers::default(),
             silent: Mutex::default(),
             book: AddressBook::default(),
             notices: Notices::default(),
@@ -135,6 +143,18 @@ impl Peers {
 
     pub(crate) fn guard(&self) -> &Guard {
         &self.0.guard
+    }
+
+    pub(crate) fn controls(&self) -> &ControlStore {
+        &self.0.controls
+    }
+
+    pub(crate) fn autopilot(&self) -> &Autopilot {
+        &self.0.autopilot
+    }
+
+    pub(crate) fn callers(&self) -> &Callers {
+        &self.0.callers
     }
 
     pub(crate) fn integrity(&self) -> Integrity {
@@ -263,15 +283,7 @@ impl Peers {
     pub(super) fn sign<T>(&self, message: T, to: NodeId) -> Result<Request<T>, Status> {
         self.0.guard.check().map_err(Status::unavailable)?;
         let mut request = identity::sign(message, &self.0.store, (self.0.node_id, &self.0.advertise), to)?;
-        // A learner may go back: it has promised nothing, and is filled again.
-        let votes = self
-            .0
-            .status
-            .get()
-            .is_some_and(|status| status.peek().voters.contains_key(&to));
-        if let Some(progress) = self.0.guard.progress_of(to).filter(|_| votes) {
-            identity::attach_progress(request.metadata_mut(), progress)?;
-        }
+        screening::attach_expectations(self, to, request.metadata_mut())?;
         Ok(request)
     }
 
@@ -358,6 +370,7 @@ impl Peers {
             to_node: nominee,
             last_log_id: None,
             nomination: Some(proto::Nomination { leader_is_dead }),
+            chosen: None,
         };
         let reply = bounded(&address, timeout, async {
             let request = self.sign(request, nominee)?;
@@ -401,16 +414,6 @@ impl Peers {
         adopted.await.map(|proto::AdoptReply {}| ())
     }
 
-    /// The replica at this address takes this one, which belongs to no cluster, for a member of its own.
-    pub(super) fn called_by(&self, address: &str) {
-        *self.0.caller.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.to_owned());
-    }
-
-    /// The address of the last replica that did so.
-    pub(crate) fn caller(&self) -> Option<String> {
-        self.0.caller.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
     /// Asks the leader whether this replica votes already, for a replica that joins.
     pub(crate) async fn ask_to_be_admitted(
         &self,
@@ -425,6 +428,7 @@ impl Peers {
         let request = proto::AdmitRequest {
             node_id: self.0.node_id,
             supported_version: version,
+            run: Some(self.0.run),
             program,
             settings,
         };
@@ -462,17 +466,6 @@ impl Peers {
         let request = proto::PromoteRequest { node_id };
         let promoted = bounded(leader, timeout, async { self.admin(leader)?.promote(request).await });
         promoted.await.map(|proto::MembershipReply {}| ())
-    }
-
-    /// Where the members are, once the status is known.
-    pub(crate) fn watch_status(&self, status: tokio::sync::watch::Receiver<ReplicaStatus>) {
-        // Set once, at the start.
-        drop(self.0.status.set(status));
-    }
-
-    /// Where the membership has a member.
-    fn listed(&self, node_id: NodeId) -> Option<String> {
-        self.0.status.get()?.peek().address_of(node_id).map(str::to_owned)
     }
 
     /// Where to reach a member now.

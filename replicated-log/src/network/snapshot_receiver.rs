@@ -112,10 +112,10 @@ impl SnapshotReceiver {
         let read = self
             .context
             .snapshots
-            .off_the_runtime(move || read.read_view(format.read))
+            .off_the_runtime(move || Ok((read.read_view(format.read)?, read.read_history()?)))
             .await;
-        let (meta, view) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
-        screening::leader(&self.context.peers, vote, meta.last_log_id.into_iter())?;
+        let ((meta, view), history) = read.map_err(|error| Status::data_loss(format!("the snapshot: {error}")))?;
+        screening::leader(&self.context.peers, vote, Some(history), meta.last_log_id.into_iter())?;
         let snapshot = openraft::Snapshot {
             meta,
             snapshot: SnapshotData {

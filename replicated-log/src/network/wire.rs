@@ -6,6 +6,7 @@ use tonic::Status;
 
 use super::proto;
 use crate::codec::{decode_entry, encode_entry};
+use crate::integrity::incarnation::Incarnation;
 use crate::type_config::{self, LogId, TypeConfig, Vote, checksum, payload_bytes};
 
 pub(crate) fn log_id(log_id: &LogId) -> proto::LogId {
@@ -17,6 +18,15 @@ pub(crate) fn log_id(log_id: &LogId) -> proto::LogId {
 
 pub(crate) fn parse_log_id(log_id: proto::LogId) -> LogId {
     type_config::log_id(log_id.term, log_id.index)
+}
+
+pub(crate) fn incarnation(Incarnation { term, index }: Incarnation) -> proto::LogId {
+    proto::LogId { term, index }
+}
+
+pub(crate) fn parse_incarnation(incarnation: Option<proto::LogId>) -> Incarnation {
+    let proto::LogId { term, index } = incarnation.unwrap_or_default();
+    Incarnation { term, index }
 }
 
 pub(crate) fn vote(vote: &Vote) -> proto::Vote {
@@ -79,6 +89,7 @@ pub(super) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> Resu
         entries: entries.collect::<Result<_, Status>>()?,
         checksums: request.entries.iter().map(checksum).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id),
+        history: None,
     })
 }
 

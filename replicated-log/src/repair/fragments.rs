@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use openraft::LogIdOptionExt;
 use planted::RepairBug;
 
+use crate::integrity::history::History;
 use crate::log_store::{ClusterRecord, Format, Recovered};
 use crate::network::{parse_log_id, proto, wire};
 use crate::snapshot::Image;
@@ -105,6 +106,15 @@ impl Fragments {
             entries: self.readable().cloned().collect(),
             torn: false,
         }
+    }
+
+    /// Continues the history of a snapshot with the readable entries.
+    pub(crate) fn extend_history(&self, mut history: History) -> History {
+        self.entries
+            .range(history.end()..)
+            .for_each(|(_, entry)| history.push(entry));
+        history.commit_before(self.committed().next_index());
+        history
     }
 
     /// The highest known index of each term.

@@ -17,12 +17,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use self::transfer::Peer;
+use super::Fragments;
 use super::source::Damaged;
-use super::staging::{self, History};
-use super::{Fragments, Repair};
+use super::staging::{self, PastRepairs};
 use crate::config::ReplicaConfig;
+use crate::controls::ControlStore;
 use crate::directory::{Directory, LOG, SNAPSHOTS};
+use crate::erased::ViewFormat;
 use crate::error::StartError;
+use crate::integrity::history::History;
 use crate::log_store::{self, ClusterRecord};
 use crate::network::{Connections, reason, server};
 use crate::notices::{Matter, Notices};
@@ -31,7 +34,7 @@ use crate::{removed, type_config};
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// After an error of the local disk. Each attempt may cost the leader a whole transfer.
+/// After an error of the local disk, or a divergence. Each attempt may cost the leader a whole transfer.
 const DISK_RETRY_MAX: Duration = Duration::from_secs(300);
 /// How long a replica that knows no other member waits for one to call.
 const CALLER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,6 +43,8 @@ const CALLER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Damage {
     pub(crate) reason: String,
     pub(crate) log: Fragments,
+    /// Of all that is readable, also if `log` must not be built on.
+    pub(crate) history: History,
     /// The files may be the last copy of a committed write, so an operator must decide.
     pub(crate) needs_operator: bool,
 }
@@ -49,6 +54,8 @@ pub(crate) struct Damage {
 enum Failure {
     #[error("{0}")]
     Waiting(String),
+    #[error("{0}; its files are kept. {remedy}", remedy = History::REMEDY)]
+    Diverged(String),
     #[error("the transfer failed: {}", reason(.0))]
     Peer(#[from] Status),
     #[error("cannot write the new files: {0}")]
@@ -59,6 +66,7 @@ struct Recovery<'a> {
     config: &'a ReplicaConfig,
     seams: &'a Seams,
     own: Damaged,
+    format: ViewFormat,
     reason: String,
     connections: Connections,
     notices: Notices,
@@ -69,19 +77,24 @@ pub(crate) async fn run(
     config: &ReplicaConfig,
     seams: &Seams,
     data: &Directory,
-    repair: &Repair,
+    controls: &ControlStore,
+    format: ViewFormat,
     damage: Damage,
 ) -> Result<(), StartError> {
+    let repair = config.repair.clone().unwrap_or_default();
     let listener = server::listen(config, seams).await?;
     let stop = CancellationToken::new();
     let recovery = Recovery {
         config,
         seams,
+        format,
         own: Damaged {
+            controls: controls.clone(),
+            history: damage.history,
             node: config.node(),
             run: seams.random_u64(),
             data: data.clone(),
-            repair: repair.clone(),
+            repair,
             addresses: watch::Sender::new(known_addresses(config, &damage.log)),
             log: watch::Sender::new(damage.log),
         },
@@ -99,13 +112,12 @@ pub(crate) async fn run(
     let repairing = async {
         let _stops_serving = stop.drop_guard();
         if damage.needs_operator {
-            recovery.warn("its files are kept: save them with `mesoraft snapshot save --work_dir`, then restart it with an empty directory");
+            recovery.warn(&format!("its files are kept. {}", History::REMEDY));
             std::future::pending::<()>().await;
         }
         recovery.retry().await
     };
     let (repaired, ()) = tokio::join!(repairing, serving);
-    repair.progress.send_replace(None);
     repaired
 }
 
@@ -131,10 +143,7 @@ fn known_addresses(config: &ReplicaConfig, log: &Fragments) -> BTreeSet<String> 
 
 impl Recovery<'_> {
     fn show(&self, step: &str) {
-        self.own
-            .repair
-            .progress
-            .send_replace(Some(format!("{}{}; {step}", Repair::PREFIX, self.reason)));
+        self.own.repair.show(&self.reason, step);
     }
 
     fn warn(&self, step: &str) {
@@ -163,13 +172,17 @@ impl Recovery<'_> {
                     return Err(give_up(status.message()));
                 }
                 _ if is_alone && began.elapsed() > CALLER_TIMEOUT => return Err(give_up("no other member is known")),
-                Failure::Disk(_) => DISK_RETRY_MAX,
+                Failure::Disk(_) | Failure::Diverged(_) => DISK_RETRY_MAX,
                 Failure::Waiting(_) | Failure::Peer(_) => RETRY_MAX,
             });
             self.warn(&failure.to_string());
             sleep(pause).await;
             pause *= 2;
         }
+        let (now, node_id) = (self.seams.clock.now_micros(), self.config.node_id);
+        self.own
+            .controls
+            .update(|controls| controls.record(now, node_id, "repair its data directory", &self.reason));
         tracing::warn!(node_id = self.config.node_id, took = ?began.elapsed(), "repaired the data directory");
         Ok(())
     }
@@ -177,7 +190,7 @@ impl Recovery<'_> {
     async fn attempt(&self) -> Result<(), Failure> {
         let (data, now) = (&self.own.data, self.seams.clock.now_micros());
         let prepare = move |data: &Directory| {
-            if let Some(limit) = History::read(data)?.limit(data, now) {
+            if let Some(limit) = PastRepairs::read(data)?.limit(data, now) {
                 return Err(Failure::Waiting(limit));
             }
             if !data.has_space()? {
@@ -206,10 +219,21 @@ impl Recovery<'_> {
     /// A whole log. A snapshot that it has received is still partial in `snapshots`.
     async fn complete(&self, snapshots: &Arc<SnapshotStore>) -> Result<Fragments, Failure> {
         let mut log = self.own.log.peek().clone();
+        let mut peers = self.find_peers(&log).await;
+        for peer in peers.iter_mut().filter(|peer| log.cluster.is_some() || peer.leads) {
+            self.own.controls.merge(peer.controls.take());
+        }
+        self.own
+            .controls
+            .allows_repair()
+            .map_err(|paused| Failure::Waiting(paused.into()))?;
         if log.is_complete() {
             return Ok(log);
         }
-        let peers = self.find_peers(&log).await;
+        let divergence = peers
+            .iter()
+            .find_map(|peer| self.check_history(&peer.history, peer).err());
+        peers.retain(|peer| !self.own.history.diverges_from(&peer.history));
         if RepairBug::RecoveringVotes.is_injected()
             && let Some(peer) = peers.first()
         {
@@ -223,11 +247,10 @@ impl Recovery<'_> {
                 return Ok(log);
             }
         }
-        let mut failure = Failure::Waiting(format!(
+        let mut failure = divergence.unwrap_or(Failure::Waiting(format!(
             "waiting for a leader of release 0.5.0 or later ({} other members respond). If no majority is left, restore a \
              backup or use `mesoraft snapshot save --work_dir --salvage`",
-            peers.len()
-        ));
+            peers.len())));
         // A deposed leader may not know that yet.
         for leader in peers.iter().filter(|peer| peer.leads) {
             match self.copy_leader(&log, leader, snapshots).await {
@@ -240,6 +263,11 @@ impl Recovery<'_> {
             }
         }
         Err(failure)
+    }
+
+    fn check_history(&self, theirs: &History, peer: &Peer) -> Result<(), Failure> {
+        let divergence = self.own.history.divergence(self.config.node_id, theirs, peer.node_id);
+        divergence.map_or(Ok(()), |divergence| Err(Failure::Diverged(divergence)))
     }
 
     async fn find_peers(&self, log: &Fragments) -> Vec<Peer> {
@@ -296,10 +324,13 @@ impl Recovery<'_> {
         if own.is_exact && own.vote > copy.vote {
             copy.vote = own.vote;
         }
-        copy.cluster = Some(match self.config.join.is_empty() {
-            true => ClusterRecord::adopted(leader.cluster_id),
-            false => ClusterRecord::joining(leader.cluster_id),
-        });
+        // The leader may have described only a part of its history, or none. This copy has everything that is committed.
+        let image = copy.snapshot.clone().map(|(_, image)| image);
+        let before = snapshots.off_the_runtime(move || image.map(|image| image.read_history()).transpose());
+        self.check_history(
+            &copy.extend_history(before.await?.unwrap_or_default()).complete(),
+            leader,
+        )?;
         Ok(copy)
     }
 }

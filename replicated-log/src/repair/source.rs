@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use planted::RepairBug;
 use seams::Peek;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{Fragments, Repair};
 use crate::codec::encode_entry;
+use crate::controls::ControlStore;
 use crate::directory::Directory;
+use crate::integrity::history::History;
+use crate::integrity::incarnation::{self, Incarnation, duplicate};
 use crate::log_store::NodeRecord;
 use crate::network::proto::{self, repair_server};
 use crate::network::server::Context;
@@ -23,8 +24,6 @@ use crate::snapshot::{FRAME_BYTES, Image};
 use crate::type_config::{Entry, LogId};
 use crate::{NodeId, removed};
 
-/// Time for a reply that needs no disk.
-pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Addresses that a damaged replica remembers.
 const ADDRESSES_MAX: usize = 64;
 
@@ -35,6 +34,8 @@ pub(crate) struct Damaged {
     pub(super) run: u64,
     pub(super) data: Directory,
     pub(super) repair: Repair,
+    pub(super) controls: ControlStore,
+    pub(super) history: History,
     pub(super) log: watch::Sender<Fragments>,
     /// Where other members may be.
     pub(super) addresses: watch::Sender<BTreeSet<String>>,
@@ -61,6 +62,13 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    fn controls(&self) -> &ControlStore {
+        match self {
+            Source::Running(it) => it.peers.controls(),
+            Source::Damaged(it) => &it.controls,
+        }
+    }
+
     fn description(&self) -> proto::DescribeReply {
         let (node, cluster, run, leads) = match self {
             Source::Running(it) => (
@@ -71,7 +79,13 @@ impl Source {
             ),
             Source::Damaged(it) => (it.node.clone(), it.log.peek().cluster.clone(), it.run, false),
         };
+        let history = match self {
+            Source::Running(it) => it.peers.history_since(0),
+            Source::Damaged(it) => it.history.clone(),
+        };
         proto::DescribeReply {
+            history: Some(history.into()),
+            controls: Some(self.controls().get()),
             node_id: node.node_id,
             cluster_name: node.cluster_name,
             cluster_id: cluster.map(|cluster| cluster.id.to_string()),
@@ -87,6 +101,46 @@ impl repair_server::Repair for Source {
         Ok(Response::new(self.description()))
     }
 
+    async fn control(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlReply>, Status> {
+        if let changed @ Some(_) = request.into_inner().controls {
+            self.controls().merge(changed);
+            self.controls().flush().await.map_err(unavailable)?;
+        }
+        let proto::DescribeReply {
+            node_id,
+            cluster_id,
+            controls,
+            leads,
+            ..
+        } = self.description();
+        let (addresses, plan) = match self {
+            Source::Running(it) => {
+                let addresses = it
+                    .peers
+                    .status()
+                    .members()
+                    .map(|(_, address)| address.to_owned())
+                    .collect();
+                (addresses, it.peers.autopilot().plan())
+            }
+            Source::Damaged(it) => {
+                let plan = it
+                    .repair
+                    .progress()
+                    .map(|progress| format!("node {node_id} {progress}"));
+                (Vec::from_iter(it.addresses.peek().clone()), Vec::from_iter(plan))
+            }
+        };
+        Ok(Response::new(proto::ControlReply {
+            node_id,
+            cluster_id,
+            controls,
+            addresses,
+            plan,
+            leads,
+        }))
+    }
+
     type FetchStream = BoxStream<'static, Result<proto::FetchReply, Status>>;
 
     async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
@@ -94,21 +148,21 @@ impl repair_server::Repair for Source {
         if self.description().cluster_id.as_ref() != Some(&request.cluster_id) {
             return Err(Status::unavailable("this replica belongs to another cluster"));
         }
-        let (log, data) = match (self, &request.gaps) {
+        let ((log, incarnation), data) = match (self, &request.gaps) {
             (Source::Running(context), _) => (select(context, &request).await?, context.peers.guard().data()),
             (Source::Damaged(damaged), Some(gaps)) => {
                 let mut log = damaged.log.peek().clone();
                 log.restrict_to(gaps);
-                (log, &damaged.data)
+                ((log, None), &damaged.data)
             }
             (Source::Damaged(damaged), None) => return Err(damaged.reject(None)),
         };
-        Ok(Response::new(replies(log, data.clone())))
+        Ok(Response::new(replies(log, incarnation, data.clone())))
     }
 }
 
 /// What a running replica sends.
-async fn select(context: &Context, request: &proto::FetchRequest) -> Result<Fragments, Status> {
+async fn select(context: &Context, request: &proto::FetchRequest) -> Result<(Fragments, Option<Incarnation>), Status> {
     let guard = context.peers.guard();
     guard.vouch(&context.status.peek()).map_err(unavailable)?;
     let contents = || {
@@ -118,13 +172,13 @@ async fn select(context: &Context, request: &proto::FetchRequest) -> Result<Frag
         log.set_snapshot(snapshot);
         log
     };
-    let mut log;
+    let (mut log, incarnation);
     if let Some(gaps) = &request.gaps {
-        log = contents();
+        (log, incarnation) = (contents(), None);
         log.restrict_to(gaps);
     } else {
-        let fence = fence(context, request).await?;
-        log = contents();
+        let (issued, fence) = fence(context, request).await?;
+        (log, incarnation) = (contents(), Some(issued));
         if log.vote.is_none_or(|vote| vote.leader_id.term != fence.leader_id.term) {
             return Err(Status::unavailable("the leader has changed"));
         }
@@ -134,47 +188,39 @@ async fn select(context: &Context, request: &proto::FetchRequest) -> Result<Frag
             .retain(|_, entry| Some(entry.log_id) > covered && entry.log_id <= fence);
     }
     if let Some((_, image)) = log.snapshot.clone() {
-        let verified = context.snapshots.off_the_runtime(move || image.verify()).await;
+        let verify = context.format.verify;
+        let verified = context.snapshots.off_the_runtime(move || image.read_view(verify)).await;
         verified
             .inspect_err(|_| guard.suspect_snapshot())
             .map_err(unavailable)?;
     }
-    Ok(log)
+    Ok((log, incarnation))
 }
 
-/// Commits an entry without the requesting member, after which nothing that it has forgotten matters.
-async fn fence(context: &Context, request: &proto::FetchRequest) -> Result<LogId, Status> {
+/// Commits a new incarnation without the requesting member, after which nothing that it has forgotten matters.
+async fn fence(context: &Context, request: &proto::FetchRequest) -> Result<(Incarnation, LogId), Status> {
     let member = request.node_id;
     if RepairBug::NoFence.is_injected() {
-        return context
-            .store
-            .contents()
-            .committed
-            .ok_or_else(|| unavailable("nothing is committed"));
+        let committed = context.store.contents().committed;
+        return Ok((
+            Incarnation::default(),
+            committed.ok_or_else(|| unavailable("nothing is committed"))?,
+        ));
     }
-    // Also keeps a leader without a quorum from appending an entry for each request.
+    // A deposed leader must not say who is a member.
     context.read_index.get().await.map_err(unavailable)?;
     let address = address_of(context, member)?;
-    let described = async {
-        context
-            .peers
-            .repair_client(&address)?
-            .describe(proto::DescribeRequest {})
-            .await
-    };
-    let duplicate = || Status::failed_precondition(format!("another process runs as node {member} at {address}"));
-    match timeout(DESCRIBE_TIMEOUT, described).await {
-        Ok(Ok(found)) if found.get_ref().run == request.run => {}
-        Ok(Ok(found)) if found.get_ref().node_id == member => return Err(duplicate()),
-        _ => {
+    match incarnation::run_at(context, member, &address).await {
+        Some(run) if run == request.run => {}
+        Some(_) => return Err(duplicate(member, &address)),
+        None => {
             return Err(Status::unavailable(format!(
                 "the leader does not reach this process at {address}, the address of node {member}; at another address it \
                  must join under a new id"
             )));
         }
     }
-    let written = timeout(context.config.propose_timeout, context.raft.write_blank()).await;
-    let fence = written.map_err(unavailable)?.map_err(unavailable)?.log_id;
+    let (incarnation, fence) = incarnation::issue(context, member).await?;
     // If a DNS name has moved, the former process may still acknowledge on an old connection.
     let wait = context.raft.wait(Some(context.config.propose_timeout));
     let metrics = wait
@@ -182,10 +228,10 @@ async fn fence(context: &Context, request: &proto::FetchRequest) -> Result<LogId
         .await
         .map_err(unavailable)?;
     let matched = metrics.replication.and_then(|matched| *matched.get(&member)?);
-    if matched >= Some(fence) {
-        Err(duplicate())
+    if matched.is_some_and(|matched| matched.index >= incarnation.index) {
+        Err(duplicate(member, &address))
     } else {
-        Ok(fence)
+        Ok((incarnation, fence))
     }
 }
 
@@ -199,11 +245,16 @@ fn address_of(context: &Context, member: NodeId) -> Result<String, Status> {
         .ok_or_else(|| Status::not_found(format!("node {member} is not a member")))
 }
 
-fn replies(log: Fragments, data: Directory) -> BoxStream<'static, Result<proto::FetchReply, Status>> {
+fn replies(
+    log: Fragments,
+    incarnation: Option<Incarnation>,
+    data: Directory,
+) -> BoxStream<'static, Result<proto::FetchReply, Status>> {
     let head = proto::FetchReply {
         vote: log.vote.as_ref().map(wire::vote),
         last_log_id: log.last.as_ref().map(wire::log_id),
         format: log.format as u32,
+        incarnation: incarnation.map(wire::incarnation),
         ..Default::default()
     };
     let mut entries = log.entries.into_values();

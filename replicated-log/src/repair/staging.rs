@@ -21,10 +21,10 @@ const WINDOW_SECONDS: u64 = 24 * 3600;
 
 /// The reasons of the latest repairs, by their time in seconds since the Unix epoch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct History(BTreeMap<u64, String>);
+pub(crate) struct PastRepairs(BTreeMap<u64, String>);
 
-impl History {
-    pub(crate) fn read(data: &Directory) -> io::Result<History> {
+impl PastRepairs {
+    pub(crate) fn read(data: &Directory) -> io::Result<PastRepairs> {
         let damaged = data.child(DAMAGED);
         let repair = |name: &String| {
             let reason = match damaged.child(name).read(REASON) {
@@ -33,7 +33,7 @@ impl History {
             };
             Some((name.parse().ok()?, reason))
         };
-        Ok(History(damaged.names()?.iter().filter_map(repair).collect()))
+        Ok(PastRepairs(damaged.names()?.iter().filter_map(repair).collect()))
     }
 
     /// The reasons of the last day, oldest first.
@@ -56,7 +56,7 @@ impl History {
 
 /// Adds a repair to the history, and deletes the files of the oldest.
 pub(crate) fn record(data: &Directory, now_micros: u64, reason: &str) -> io::Result<()> {
-    let (damaged, History(earlier)) = (data.child(DAMAGED), History::read(data)?);
+    let (damaged, PastRepairs(earlier)) = (data.child(DAMAGED), PastRepairs::read(data)?);
     for old in earlier.keys().rev().skip(REPAIRS_MAX - 1) {
         damaged.remove(&old.to_string())?;
     }
@@ -94,7 +94,7 @@ pub(crate) fn finish(data: &Directory) -> io::Result<()> {
         return Ok(());
     }
     data.sync()?;
-    let latest = History::read(data)?.0.into_keys().last().unwrap_or_default();
+    let latest = PastRepairs::read(data)?.0.into_keys().last().unwrap_or_default();
     let (new, old) = (data.child(COMMITTED), data.child(DAMAGED).child(&latest.to_string()));
     old.ensure()?;
     for name in [SNAPSHOTS, LOG] {

@@ -29,7 +29,9 @@ fn snapshot(snapshots: &SnapshotStore, last: u64) -> Snapshot<SnapshotData> {
         last_membership: StoredMembership::new(Some(members.log_id), members.get_membership().unwrap()),
     };
     let snapshot = SnapshotData {
-        image: snapshots.write(&meta, &(), |(), _| Ok(())).unwrap(),
+        image: snapshots
+            .write(&meta, &Default::default(), &(), |(), _| Ok(()))
+            .unwrap(),
         view: Some(Arc::new(())),
     };
     openraft::Snapshot { meta, snapshot }

@@ -1,14 +1,15 @@
 //! The bytes of a snapshot.
 //!
 //! ```text
-//! "RLOGSNAP" | version u32 | length u32 | crc32 u32 | meta, postcard
+//! "RLOGSNAP" | version u32 | length u32 | crc32 u32 | meta and history, postcard
 //! frames     length u32 above 0 | crc32 u32 | bytes
 //! end        0 u32 | crc32 u32 | bytes of all frames u64
 //! ```
-//! All integers are little-endian.
+//! All integers are little-endian. Releases up to 0.5.0 write no history, and ignore it.
 
 use std::io::{self, Read, Write};
 
+use crate::integrity::history::History;
 use crate::type_config::SnapshotMeta;
 
 const MAGIC: [u8; 8] = *b"RLOGSNAP";
@@ -24,8 +25,8 @@ fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
-pub(super) fn write_header(out: &mut impl Write, meta: &SnapshotMeta) -> io::Result<()> {
-    let meta = postcard::to_allocvec(meta).map_err(|error| invalid(error.to_string()))?;
+pub(super) fn write_header(out: &mut impl Write, meta: &SnapshotMeta, history: &History) -> io::Result<()> {
+    let meta = postcard::to_allocvec(&(meta, history)).map_err(|error| invalid(error.to_string()))?;
     let length = u32::try_from(meta.len()).map_err(|_| invalid("the membership is too large"))?;
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;
@@ -34,7 +35,7 @@ pub(super) fn write_header(out: &mut impl Write, meta: &SnapshotMeta) -> io::Res
     out.write_all(&meta)
 }
 
-pub(super) fn read_header(input: &mut impl Read) -> io::Result<SnapshotMeta> {
+pub(super) fn read_header(input: &mut impl Read) -> io::Result<(SnapshotMeta, History)> {
     let mut magic = [0; 8];
     input.read_exact(&mut magic)?;
     if magic != MAGIC {
@@ -56,7 +57,13 @@ pub(super) fn read_header(input: &mut impl Read) -> io::Result<SnapshotMeta> {
     if crc32fast::hash(&meta) != checksum {
         return Err(invalid("the checksum of the header is wrong"));
     }
-    postcard::from_bytes(&meta).map_err(|error| invalid(format!("header: {error}")))
+    let malformed = |error| invalid(format!("header: {error}"));
+    let (meta, rest): (SnapshotMeta, _) = postcard::take_from_bytes(&meta).map_err(malformed)?;
+    let history = match rest {
+        [] => History::after(meta.last_log_id),
+        _ => postcard::from_bytes(rest).map_err(malformed)?,
+    };
+    Ok((meta, history))
 }
 
 fn read_u32(input: &mut impl Read) -> io::Result<u32> {
@@ -211,7 +218,7 @@ mod tests {
 
     fn image(content: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        write_header(&mut bytes, &SnapshotMeta::default()).unwrap();
+        write_header(&mut bytes, &SnapshotMeta::default(), &History::default()).unwrap();
         let mut frames = FrameWriter::new(bytes);
         frames.write_all(content).unwrap();
         frames.finish().unwrap()

@@ -5,10 +5,12 @@
 #![allow(clippy::unwrap_used)]
 
 mod admin;
+mod autopilot;
 mod compat;
 mod conditions;
 mod counters;
 mod disk_errors;
+mod identity;
 mod kills;
 mod membership;
 mod moved;

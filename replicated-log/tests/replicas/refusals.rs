@@ -172,6 +172,9 @@ async fn a_member_whose_directory_is_empty_cannot_join_again_through_one_that_ne
         cluster.replica(1).config.advertise.clone(),
         cluster.replica(5).config.advertise.clone(),
     );
+    // Otherwise their calls would reveal the truth.
+    let block = |blocked| [3, 5].map(|member| network.block(member, 4, blocked));
+    block(true);
     let emptied = cluster.replica_mut(4);
     emptied.config.memory_store.clone().unwrap().wipe();
     emptied.config.join = vec![former];
@@ -180,6 +183,7 @@ async fn a_member_whose_directory_is_empty_cannot_join_again_through_one_that_ne
         matches!(error, StartError::Join { .. }) && error.to_string().contains("reports no leader"),
         "{error}"
     );
+    block(false);
     emptied.config.join = vec![today];
     let error = refusal(emptied).await;
     assert!(matches!(error, StartError::LostDirectory { node_id: 4, .. }), "{error}");

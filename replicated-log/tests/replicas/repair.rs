@@ -49,7 +49,11 @@ async fn the_directory_of_another_cluster_of_the_same_name_is_neither_served_nor
     cluster.replica_mut(1).kill().await;
     disk(&cluster, 1).copy_from(&disk(&other, 1));
     let repair = Repair::default();
-    let reason = failure_of(&start_with(cluster.replica(1), &repair).await.unwrap()).await;
+    // The others may still be electing a leader.
+    let reason = match start_with(cluster.replica(1), &repair).await {
+        Ok(log) => failure_of(&log).await,
+        Err(error) => error.to_string(),
+    };
     assert!(
         reason.contains("belongs to cluster id") && !repair.needs_restart(),
         "{reason}"

@@ -10,10 +10,11 @@ use tonic::{Status, Streaming};
 use super::{Failure, Recovery};
 use crate::NodeId;
 use crate::codec::decode_entry;
-use crate::log_store::{ClusterId, Format};
+use crate::integrity::history::History;
+use crate::integrity::incarnation::DESCRIBE_TIMEOUT;
+use crate::log_store::{ClusterId, ClusterRecord, Format};
 use crate::network::{Lane, parse_log_id, proto, unavailable, wire};
 use crate::repair::Fragments;
-use crate::repair::source::DESCRIBE_TIMEOUT;
 use crate::snapshot::SnapshotStore;
 
 /// Time for the next message: the largest entry on the slowest link. A peer that is gone is noticed much sooner.
@@ -30,6 +31,8 @@ pub(super) struct Peer {
     pub(super) node_id: NodeId,
     pub(super) cluster_id: ClusterId,
     pub(super) leads: bool,
+    pub(super) history: History,
+    pub(super) controls: Option<proto::Controls>,
 }
 
 async fn next(replies: &mut Streaming<proto::FetchReply>) -> Result<Option<proto::FetchReply>, Status> {
@@ -55,6 +58,8 @@ impl Recovery<'_> {
             node_id: reply.node_id,
             cluster_id: reply.cluster_id?.parse().ok()?,
             leads: reply.leads,
+            history: reply.history.as_ref().map(History::from).unwrap_or_default(),
+            controls: reply.controls,
         };
         (reply.cluster_name == self.config.cluster_name && reply.run != self.own.run).then_some(peer)
     }
@@ -107,6 +112,11 @@ impl Recovery<'_> {
             .await?
             .ok_or_else(|| unavailable("the response is empty"))?;
         let mut log = Fragments::default();
+        log.cluster = Some(ClusterRecord {
+            joining: !self.config.join.is_empty(),
+            incarnation: wire::parse_incarnation(head.incarnation),
+            ..ClusterRecord::adopted(peer.cluster_id)
+        });
         log.vote = Some(wire::parse_vote(head.vote)?);
         log.last = head.last_log_id.map(parse_log_id);
         log.format = u8::try_from(head.format)
@@ -131,10 +141,11 @@ impl Recovery<'_> {
                 .await?;
         }
         if received > 0 {
+            let verify = self.format.verify;
             let finish = move || {
                 writer
                     .finish()
-                    .and_then(|image| io::Result::Ok((image.verify()?, image)))
+                    .and_then(|image| io::Result::Ok((image.read_view(verify)?.0, image)))
             };
             log.snapshot = Some(snapshots.off_the_runtime(finish).await?);
         }

@@ -7,6 +7,7 @@
 )]
 
 pub(crate) mod gated;
+pub(crate) mod supervised;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +31,9 @@ pub(crate) const CALM: Timers = Timers {
     election_min: Duration::from_millis(400),
     election_max: Duration::from_millis(800),
 };
+
+/// A snapshot with this command cannot be read, as after a flipped bit in memory.
+pub(crate) const UNREADABLE: &[u8] = b"unreadable";
 
 /// What a replica has applied, in order; shared with the test.
 pub(crate) type Journal = Arc<Mutex<Vec<(LogPosition, Vec<u8>)>>>;
@@ -92,6 +96,9 @@ impl StateMachine for Recorder {
                 index: number(&mut rest),
             };
             let length = number(&mut rest) as usize;
+            if rest[..length] == *UNREADABLE {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
             view.push((position, rest[..length].to_vec()));
             rest = &rest[length..];
         }

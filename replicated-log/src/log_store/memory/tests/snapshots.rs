@@ -15,7 +15,9 @@ pub(super) fn keep(store: &SnapshotStore, index: u64, content: &str) -> std::io:
         last_log_id: Some(log_id(index)),
         ..SnapshotMeta::default()
     };
-    let image = store.write(&meta, &content, |text, out| out.write_all(text.as_bytes()))?;
+    let image = store.write(&meta, &Default::default(), &content, |text, out| {
+        out.write_all(text.as_bytes())
+    })?;
     store.keep(&meta, image).map(drop)
 }
 

@@ -1,0 +1,55 @@
+//! Makes a new directory the only valid one of its member. `docs/internals/repair.md` has the argument.
+
+use std::time::Duration;
+
+use openraft::LogIdOptionExt;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::log::membership;
+use crate::network::server::Context;
+use crate::network::{Lane, proto, unavailable};
+use crate::type_config::LogId;
+use crate::{LogPosition, NodeId};
+
+/// The leader's term and next index when it issued the incarnation, so that later ones are greater.
+pub(crate) type Incarnation = LogPosition;
+
+/// Time for a reply that needs no disk.
+pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The run of the process that responds as this member at its address, if one does.
+pub(crate) async fn run_at(context: &Context, member: NodeId, address: &str) -> Option<u64> {
+    let call = async {
+        context
+            .peers
+            .repair_client(address)?
+            .describe(proto::DescribeRequest {})
+            .await
+    };
+    let reply = timeout(DESCRIBE_TIMEOUT, call).await.ok()?.ok()?.into_inner();
+    (reply.node_id == member).then_some(reply.run)
+}
+
+pub(crate) fn duplicate(member: NodeId, address: &str) -> Status {
+    Status::failed_precondition(format!("another process runs as node {member} at {address}"))
+}
+
+/// Commits a new incarnation. Returns it with a committed entry at or after the one that names it.
+pub(crate) async fn issue(context: &Context, member: NodeId) -> Result<(Incarnation, LogId), Status> {
+    // Also keeps a leader without a quorum from appending an entry for each request.
+    let term = context.read_index.get().await.map_err(unavailable)?.leader_id.term;
+    let index = context.store.last_log_id().next_index();
+    let incarnation = Incarnation { term, index };
+    let committed = membership::set_incarnation(&context.raft, member, incarnation).await;
+    committed.map_err(unavailable)?;
+    // A stream that is still being opened names the former incarnation.
+    if let Some(address) = context.peers.address_of(member) {
+        context.peers.close(&address, Lane::Entries);
+    }
+    let fence = context.read_index.get().await.map_err(unavailable)?;
+    match fence.leader_id.term == term {
+        true => Ok((incarnation, fence)),
+        false => Err(Status::unavailable("the leader has changed")),
+    }
+}
