@@ -57,7 +57,7 @@ pub enum Kind {
     Damaged,
     /// A member's data was repaired within the last day.
     Repaired,
-    /// The members' states differ, and none has a majority.
+    /// The members' histories differ, or their states do and none has a majority.
     StateDisputed,
 }
 

@@ -40,8 +40,12 @@ pub(crate) struct Evidence {
     /// Faults that do not keep it from leading, a sentence each.
     pub(crate) warnings: Vec<String>,
     pub(super) stuck: bool,
-    /// It has handed over lately, and is no successor yet.
+    /// It has handed over lately, and may get its defect again if it leads.
     pub(super) resting: bool,
+    /// The rank of that defect. Release 0.5.0 leaves it out.
+    pub(super) suspected: Option<u8>,
+    /// It leads, and asks the others to probe agents and drivers. Release 0.5.0 leaves it out, and ignores the request.
+    pub(super) seeks_successor: Option<bool>,
 }
 
 /// The responses of a sample of the agents or drivers. All 0 while a member does not probe them.
@@ -58,6 +62,10 @@ pub(super) struct Reach {
 impl Reach {
     pub(super) fn is_poor(self) -> bool {
         self.silent > self.sampled / 2
+    }
+
+    fn is_good(self) -> bool {
+        self.sampled > 0 && self.responding >= self.sampled.div_ceil(2)
     }
 
     fn is_better_than(self, other: Reach, gained_min: u8) -> bool {
@@ -78,9 +86,10 @@ impl Evidence {
         self.drivers.is_better_than(other.drivers, 1)
     }
 
-    /// Whether most agents are silent, and whether most drivers are.
-    pub(super) fn misses(&self) -> (bool, bool) {
-        (self.agents.is_poor(), self.drivers.is_poor())
+    /// Whether the followers of this leader should probe the agents, and whether the drivers.
+    pub(super) fn requests(&self) -> (bool, bool) {
+        let both = self.seeks_successor == Some(true);
+        (both || self.agents.is_poor(), both || self.drivers.is_poor())
     }
 
     pub(crate) fn reaches_no_agent(&self) -> bool {
@@ -89,7 +98,7 @@ impl Evidence {
 }
 
 /// Why a member cannot do a leader's job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Defect {
     Stuck,
     Port(ClientPort),
@@ -99,13 +108,39 @@ pub(crate) enum Defect {
 
 impl fmt::Display for Defect {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
+        formatter.write_str(self.reason())
+    }
+}
+
+impl Defect {
+    /// The worst first.
+    const ALL: [Defect; 5] = [
+        Defect::Stuck,
+        Defect::Port(ClientPort::Http),
+        Defect::Agents,
+        Defect::Drivers,
+        Defect::Port(ClientPort::ZooKeeper),
+    ];
+
+    /// By how much of the service it stops. ZooKeeper clients can use any master. Members exchange these numbers.
+    pub(super) fn rank(self) -> u8 {
+        match self {
+            Defect::Stuck => replicated_log::Defect::FATAL,
+            Defect::Port(ClientPort::Http) => 40,
+            Defect::Agents => 30,
+            Defect::Drivers => 20,
+            Defect::Port(ClientPort::ZooKeeper) => 10,
+        }
+    }
+
+    pub(super) fn reason(self) -> &'static str {
+        match self {
             Defect::Stuck => "its event loop is stuck",
             Defect::Port(ClientPort::Http) => "the other masters cannot connect to its HTTP port",
             Defect::Port(ClientPort::ZooKeeper) => "the other masters cannot connect to its ZooKeeper port",
             Defect::Agents => "it cannot exchange messages with most agents, and another master can",
             Defect::Drivers => "it cannot connect to most scheduler drivers, and another master can",
-        })
+        }
     }
 }
 
@@ -114,30 +149,48 @@ impl fmt::Display for Defect {
 pub(crate) struct Voters(pub(crate) BTreeMap<u64, Evidence>);
 
 impl Voters {
-    /// Only the first is named: the later ones may follow from it.
+    /// The worst: the others may follow from it.
     pub(crate) fn defect(&self, member: u64) -> Option<Defect> {
-        let own = self.0.get(&member)?;
-        let port = || own.addresses.keys().find(|port| self.is_closed(member, **port));
-        let another = |is_better: fn(&Evidence, &Evidence) -> bool| self.0.values().any(|other| is_better(other, own));
-        (own.stuck.then_some(Defect::Stuck))
-            .or_else(|| port().copied().map(Defect::Port))
-            .or(another(Evidence::reaches_more_agents).then_some(Defect::Agents))
-            .or(another(Evidence::reaches_more_drivers).then_some(Defect::Drivers))
+        self.defects(member).next()
     }
 
-    /// The voters that are known to do better than a leader with this defect.
-    pub(super) fn successors(&self, leader: u64, defect: Defect) -> Vec<u64> {
-        let is_better = |id: u64, it: &Evidence| match defect {
-            Defect::Stuck => true,
-            Defect::Port(port) => self.observers(id, port, true).next().is_some(),
-            Defect::Agents => it.reaches_more_agents(&self.0[&leader]),
-            Defect::Drivers => it.reaches_more_drivers(&self.0[&leader]),
-        };
-        let able = self
-            .0
-            .iter()
-            .filter(|(id, it)| !it.resting && self.defect(**id).is_none());
-        able.filter(|(id, it)| is_better(**id, it)).map(|(id, _)| *id).collect()
+    pub(super) fn defects(&self, member: u64) -> impl Iterator<Item = Defect> {
+        Defect::ALL.into_iter().filter(move |defect| self.has(member, *defect))
+    }
+
+    fn has(&self, member: u64, defect: Defect) -> bool {
+        self.0.get(&member).is_some_and(|own| match defect {
+            Defect::Stuck => own.stuck,
+            Defect::Port(port) => own.addresses.contains_key(&port) && self.is_closed(member, port),
+            Defect::Agents => self.0.values().any(|other| other.reaches_more_agents(own)),
+            Defect::Drivers => self.0.values().any(|other| other.reaches_more_drivers(own)),
+        })
+    }
+
+    /// The defects that are not ruled out for `member` in the place of `leader`, which may be the same.
+    pub(super) fn doubts(&self, leader: u64, member: u64) -> impl Iterator<Item = Defect> {
+        Defect::ALL.into_iter().filter(move |defect| {
+            let (current, is_shared) = (&self.0[&leader], self.has(leader, *defect));
+            let Some(it) = self.0.get(&member) else {
+                return is_shared;
+            };
+            // It has to show that it reaches what the leader reaches.
+            let may_lose = |current: Reach, own: Reach| {
+                !own.is_good()
+                    && (member == leader || (current.sampled > 0 && !current.is_poor() && it.seeks_successor.is_some()))
+            };
+            match *defect {
+                _ if member != leader && it.resting && it.suspected.map_or(is_shared, |rank| rank == defect.rank()) => {
+                    true
+                }
+                Defect::Stuck => false,
+                Defect::Port(port) => is_shared && self.observers(member, port, true).next().is_none(),
+                Defect::Agents if is_shared => !it.reaches_more_agents(current),
+                Defect::Drivers if is_shared => !it.reaches_more_drivers(current),
+                Defect::Agents => may_lose(current.agents, it.agents),
+                Defect::Drivers => may_lose(current.drivers, it.drivers),
+            }
+        })
     }
 
     fn observers(&self, member: u64, port: ClientPort, accepts: bool) -> impl Iterator<Item = &Evidence> {
@@ -164,6 +217,7 @@ mod tests {
                 .filter(|other| *other != id)
                 .map(|other| (other, [(ClientPort::Http, !closed.contains(&(id, other)))].into()))
                 .collect(),
+            seeks_successor: Some(false),
             ..Evidence::default()
         };
         Voters((1..=3).map(|id| (id, voter(id))).collect())
@@ -182,9 +236,10 @@ mod tests {
         voters
     }
 
-    /// Member 1 leads.
+    /// Member 1 leads. Returns its defect, and the voters that are known to have none.
     fn verdict(voters: &Voters) -> Option<(Defect, Vec<u64>)> {
-        voters.defect(1).map(|defect| (defect, voters.successors(1, defect)))
+        let flawless = (2..=3).filter(|id| voters.defects(*id).chain(voters.doubts(1, *id)).next().is_none());
+        voters.defect(1).map(|defect| (defect, flawless.collect()))
     }
 
     #[test]
@@ -217,7 +272,17 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_has_no_defect_and_has_not_just_handed_over() {
+    fn a_successor_has_to_reach_even_a_single_agent_of_the_leader() {
+        let mut voters = reaching(1, [1, 0, 1]);
+        let doubts = |voters: &Voters| [2, 3].map(|id| voters.doubts(1, id).next());
+        assert_eq!(doubts(&voters), [Some(Defect::Agents), None]);
+        voters.0.get_mut(&3).unwrap().agents = Reach::default();
+        assert_eq!(doubts(&voters), [Some(Defect::Agents); 2]);
+        assert_eq!(doubts(&reaching(1, [0; 3])), [None; 2]);
+    }
+
+    #[test]
+    fn a_defect_and_a_recent_handover_count_against_a_successor() {
         let mut voters = voters(&[(1, 2), (3, 2)]);
         voters.0.get_mut(&1).unwrap().stuck = true;
         assert_eq!(verdict(&voters), Some((Defect::Stuck, vec![3])));

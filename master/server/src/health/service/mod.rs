@@ -1,7 +1,7 @@
-//! Whether the leader does its job, and a handover to a voter that would do it better.
+//! How well each voter would do the leader's job. The log's autopilot decides about handovers.
 //!
 //! Each voter checks its own actor and probes the others' ports. The leader also probes some agents and drivers, and so do the
-//! followers while it misses most of them. They exchange that [`Evidence`] over their Raft links.
+//! followers while it misses most of them or seeks a successor. They exchange that [`Evidence`] over their Raft links.
 //!
 //! This runs on the log's runtime, so it continues while the HTTP runtime is stuck. Times are counted in ticks, so a pause of
 //! the observer is held against nobody.
@@ -9,8 +9,8 @@
 mod agents;
 mod drivers;
 mod evidence;
-mod handover;
 mod load;
+mod persistence;
 mod ports;
 mod sample;
 #[cfg(test)]
@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use planted::PartialBug;
+use replicated_log::Certainty;
 use seams::{Peek, Seams, stalls};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep_until};
@@ -31,7 +32,7 @@ use self::agents::AgentProbes;
 use self::drivers::DriverProbes;
 use self::evidence::ClientPort;
 pub(super) use self::evidence::{Defect, Evidence, Voters};
-use self::handover::{Action, Handover};
+use self::persistence::Persistence;
 use self::ports::PortProbes;
 use crate::actor::Context;
 use crate::http::detours::Detours;
@@ -104,7 +105,7 @@ pub(crate) async fn run(context: Arc<Context>) {
         if checks.ticks_without_progress == 0 {
             progress.renew();
         }
-        if checks.act(&context, voters).await == Some(Action::Exit) {
+        if checks.report(&context, voters).await {
             let reason = "the event loop is still stuck after the leadership transfer";
             return context.service.failure.set(reason.to_owned()).unwrap_or(());
         }
@@ -134,16 +135,14 @@ fn warnings(context: &Context) -> Vec<String> {
 struct Checks {
     /// Until the next round.
     ticks_left: u32,
-    /// See [`Evidence::misses`].
-    leader_misses: (bool, bool),
+    /// See [`Evidence::requests`].
+    leader_requests: (bool, bool),
     drivers: DriverProbes,
     warnings: Vec<String>,
     ports: PortProbes,
     ticks_without_progress: u32,
-    handover: Handover,
+    persistence: Persistence,
     defect: Option<Defect>,
-    /// Why it has handed over. It keeps probing, to report that until it is repaired.
-    unrepaired: Option<Defect>,
 }
 
 impl Checks {
@@ -152,8 +151,8 @@ impl Checks {
         let (service, mut voters) = (&context.service, others(context));
         let leader_id = context.log.status().peek().leader;
         let leader = leader_id.and_then(|id| voters.0.get(&id));
-        let (misses, follows) = (leader.map(Evidence::misses).unwrap_or_default(), leader.is_some());
-        if std::mem::replace(&mut self.leader_misses, misses) != misses || self.ticks_left == 0 {
+        let (requests, follows) = (leader.map(Evidence::requests).unwrap_or_default(), leader.is_some());
+        if std::mem::replace(&mut self.leader_requests, requests) != requests || self.ticks_left == 0 {
             self.ticks_left = ROUND_TICKS;
             self.warnings = warnings(context);
             self.drivers.choose(context, leader.map(|it| &it.driver_addresses));
@@ -178,11 +177,13 @@ impl Checks {
             all_agents_impaired: context.impaired_agents.load().len() >= registry.agent_count().max(1),
             warnings: self.warnings.clone(),
             stuck: self.ticks_without_progress >= SILENT_TICKS,
-            resting: self.handover.is_resting(),
+            resting: self.persistence.suspected().is_some(),
+            suspected: self.persistence.suspected().map(Defect::rank),
+            seeks_successor: Some(context.log.seeks_successor()),
         };
         voters.0.insert(context.config.node_id, own);
         let is_well = follows && leader_id.and_then(|id| voters.defect(id)).is_none();
-        self.handover.observe_leader(is_well);
+        self.persistence.observe_leader(is_well);
         voters
     }
 
@@ -195,18 +196,20 @@ impl Checks {
         }
         let limit = SILENT_TICKS * tick_length(context);
         self.ports.start_round(others, &context.seams, limit);
-        let probes = |defect, is_poor| status.is_leader() || (is_poor && self.unrepaired == Some(defect));
-        match self.leader_misses.0 || probes(Defect::Agents, agents.reach().is_poor()) {
+        // A former leader keeps probing, to report its defect until it is repaired.
+        let probes = |defect, is_poor| status.is_leader() || (is_poor && self.persistence.last() == Some(defect));
+        match self.leader_requests.0 || probes(Defect::Agents, agents.reach().is_poor()) {
             true => agents.start_round(context, status.is_leader()),
             false => agents.stop(),
         }
-        match self.leader_misses.1 || probes(Defect::Drivers, self.drivers.reach().is_poor()) {
+        match self.leader_requests.1 || probes(Defect::Drivers, self.drivers.reach().is_poor()) {
             true => self.drivers.start_round(context, limit),
             false => self.drivers.stop(),
         }
     }
 
-    async fn act(&mut self, context: &Context, voters: Voters) -> Option<Action> {
+    /// To the other voters and the autopilot. Returns whether this master has to exit.
+    async fn report(&mut self, context: &Context, voters: Voters) -> bool {
         let node_id = context.config.node_id;
         let (own, defect) = (&voters.0[&node_id], voters.defect(node_id));
         if self.defect != defect || context.service.evidence.load().as_deref() != Some(own) {
@@ -228,15 +231,31 @@ impl Checks {
             let all = Vec::from_iter(voters.0.keys().copied());
             context.log.hand_over_to(&all, &Defect::Agents.to_string()).await;
         }
-        let defect = defect.filter(|_| !PartialBug::LeaderStays.is_injected());
-        let action = self.handover.tick(leads, defect, is_busy)?;
-        if let Action::HandOver(defect) = action {
-            let successors = voters.successors(node_id, defect);
-            if context.log.hand_over_to(&successors, &defect.to_string()).await {
-                self.handover.handed_over();
-                self.unrepaired = Some(defect);
-            }
-        }
-        Some(action)
+        let defects = Vec::from_iter(
+            voters
+                .defects(node_id)
+                .filter(|_| !PartialBug::LeaderStays.is_injected()),
+        );
+        let has_to_exit = self.persistence.tick(leads, &defects, is_busy);
+        let ranked = |member| {
+            let certainty = |defect| match leads && member == node_id && self.persistence.is_confirmed(defect) {
+                true => Certainty::Confirmed,
+                false => Certainty::Observed,
+            };
+            let doubts = voters.doubts(node_id, member).map(|it| (it, Certainty::Possible));
+            let all = voters.defects(member).map(|it| (it, certainty(it))).chain(doubts);
+            all.map(|(it, certainty)| replicated_log::Defect::new(it.rank(), certainty, it.reason()))
+                .collect()
+        };
+        let defects = context
+            .log
+            .status()
+            .peek()
+            .voters
+            .keys()
+            .map(|id| (*id, ranked(*id)))
+            .collect();
+        context.log.set_defects(defects);
+        has_to_exit
     }
 }
