@@ -81,6 +81,8 @@ enum Command {
     Events(commands::events::Args),
     /// Manage Raft membership and transfer leadership
     Members(commands::members::Args),
+    /// Show, pause or resume automatic handovers, voter swaps and repairs
+    Autopilot(commands::autopilot::Args),
     /// Create certificate authorities and issue TLS certificates
     Certs(commands::certs::Args),
     /// List, inspect, drain, deactivate and reactivate agents, or mark them gone
@@ -171,6 +173,7 @@ fn main() -> ExitCode {
         Command::Debug(args) => commands::debug::main(args),
         Command::Events(args) => commands::events::main(args),
         Command::Members(args) => commands::members::main(args),
+        Command::Autopilot(args) => commands::autopilot::main(args),
         Command::Certs(args) => commands::certs::main(args),
         Command::Agents(args) => commands::agents::main(args),
         Command::Storage(args) => commands::storage::main(args),

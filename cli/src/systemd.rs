@@ -5,6 +5,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Once;
 use std::time::Duration;
 
 use recurring::Recurring;
@@ -13,7 +14,13 @@ use tokio::time::{Instant, sleep};
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Reports that this service is ready, and feeds the watchdog while this runtime and every event loop make progress.
+/// Only the first call counts.
 pub(crate) fn notify_ready() {
+    static STARTED: Once = Once::new();
+    STARTED.call_once(start);
+}
+
+fn start() {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };
@@ -27,17 +34,6 @@ pub(crate) fn notify_ready() {
             watchdog.map(Duration::from_micros),
         ))),
         Err(error) => tracing::error!(%error, socket = ?name, "cannot notify systemd"),
-    }
-}
-
-/// Asks for another minute to start. After a restart in place it is the watchdog that needs this.
-pub(crate) fn notify_busy() {
-    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
-        return;
-    };
-    let message = "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000";
-    if let Err(error) = open(&name).and_then(|(socket, address)| socket.send_to_addr(message.as_bytes(), &address)) {
-        tracing::debug!(%error, "cannot notify systemd");
     }
 }
 

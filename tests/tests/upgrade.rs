@@ -2,6 +2,7 @@
 //!
 //! A build with assertions pretends to be the first release or the next one. `previous` runs the real last release.
 
+mod hold;
 mod previous;
 
 use std::collections::BTreeMap;

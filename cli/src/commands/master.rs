@@ -107,8 +107,8 @@ pub(crate) struct Args {
     #[arg(long, setting = "FILE")]
     initial_state: Option<PathBuf>,
 
-    /// Join a running cluster through these Raft addresses, instead of --initial_cluster; one reachable member is
-    /// enough
+    /// Join a running cluster through these Raft addresses; one reachable member is enough. Beside --initial_cluster,
+    /// it keeps a master with an empty directory from bootstrapping
     #[arg(long, setting = "HOST:PORT,…", value_delimiter = ',')]
     join: Vec<String>,
 

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::Command;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-const COMMANDS: [&str; 17] = [
+const COMMANDS: [&str; 18] = [
     "agents",
+    "autopilot",
     "debug",
     "drill",
     "events",

@@ -69,13 +69,13 @@ fn voters(context: &Context) -> (BTreeMap<u64, Description>, usize) {
     (answers.filter_map(read).collect(), voters.len())
 }
 
-/// The members with `--hold_cluster_version`.
-pub(crate) fn version_holders(descriptions: &BTreeMap<u64, String>) -> Vec<u64> {
+/// Present and former members with `--hold_cluster_version`, and 0 for the command. Release 0.5.0 only describes its flag.
+pub(crate) fn version_holders(context: &Context, descriptions: &BTreeMap<u64, String>) -> BTreeSet<u64> {
     let holds = |text: &str| serde_json::from_str::<Description>(text).is_ok_and(|it| it.holds_version);
-    descriptions
+    let described = descriptions
         .iter()
-        .filter_map(|(node_id, text)| holds(text).then_some(*node_id))
-        .collect()
+        .filter_map(|(node_id, text)| holds(text).then_some(*node_id));
+    described.chain(context.log.version_holders()).collect()
 }
 
 fn all_voters(context: &Context) -> Option<Vec<Description>> {

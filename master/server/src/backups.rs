@@ -13,7 +13,7 @@ use seams::{Seams, stalls};
 
 use crate::actor::Context;
 use crate::config::ConfigError;
-use crate::snapshot_file::{SnapshotHead, current_snapshot, inspect_snapshot, write_snapshot};
+use crate::snapshot_file::{self, Head, current_snapshot, inspect_snapshot};
 
 const EXTENSION: &str = ".snapshot";
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -106,7 +106,7 @@ impl Backups {
             };
             // The backups of another cluster are never deleted: they may be all that is left of it.
             let cluster = registry.cluster().id.as_deref().unwrap_or_default();
-            let prefix = format!("mesoraft-{cluster:.8}-node{}-", head.node_id);
+            let prefix = format!("mesoraft-{cluster:.8}-node{}-", head.origin.node_id);
             let this = self.clone();
             let saving = context
                 .seams
@@ -130,7 +130,7 @@ impl Backups {
     }
 
     /// Returns the time until the next one. The schedule follows the files, so restarts neither delay nor add any.
-    fn save_if_due(&self, prefix: &str, head: &SnapshotHead, registry: &Registry) -> io::Result<Duration> {
+    fn save_if_due(&self, prefix: &str, head: &Head, registry: &Registry) -> io::Result<Duration> {
         let BackupSettings {
             directory, interval, ..
         } = &self.settings;
@@ -139,16 +139,18 @@ impl Backups {
         let mut files = list(directory, prefix)?;
         drop(listing);
         let _writing = stalls::long_wait(STALLED, WRITE_TIME_MAX);
-        let now = UNIX_EPOCH + Duration::from_micros(head.taken_at);
+        let now = UNIX_EPOCH + Duration::from_micros(head.origin.taken_at);
         if let Some(newest) = files.last()
             && let Ok(age) = now.duration_since(newest.metadata()?.modified()?)
         {
-            self.state().newest = head.taken_at.saturating_sub(age.as_micros() as u64);
+            self.state().newest = head.origin.taken_at.saturating_sub(age.as_micros() as u64);
             if age < *interval {
                 return Ok(*interval - age);
             }
         }
-        let time = pages::text::date(head.taken_at).replace(" UTC", "Z").replace(' ', "T");
+        let time = pages::text::date(head.origin.taken_at)
+            .replace(" UTC", "Z")
+            .replace(' ', "T");
         let path = directory.join(format!("{prefix}{}{EXTENSION}", time.replace(':', "")));
         let part = directory.join(format!(".{prefix}part"));
         loop {
@@ -165,8 +167,8 @@ impl Backups {
             }
         }
         File::open(directory)?.sync_all()?;
-        self.state().newest = head.taken_at;
-        tracing::info!(path = %path.display(), index = head.index, "wrote a backup");
+        self.state().newest = head.origin.taken_at;
+        tracing::info!(path = %path.display(), index = head.origin.index, "wrote a backup");
         files.retain(|file| *file != path);
         let surplus = (files.len() + 1).saturating_sub(self.settings.kept);
         files.iter().take(surplus).try_for_each(fs::remove_file)?;
@@ -216,7 +218,7 @@ fn list(directory: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn write_verified(path: &Path, head: &SnapshotHead, registry: &Registry) -> io::Result<File> {
+fn write_verified(path: &Path, head: &Head, registry: &Registry) -> io::Result<File> {
     let mut options = File::options();
     let mut file = options
         .read(true)
@@ -226,7 +228,7 @@ fn write_verified(path: &Path, head: &SnapshotHead, registry: &Registry) -> io::
         .mode(0o600)
         .open(path)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparingWriter(&file));
-    write_snapshot(head, registry, &mut out).and_then(|()| out.flush())?;
+    snapshot_file::write(head, registry, &mut out).and_then(|()| out.flush())?;
     drop(out);
     file.sync_all()?;
     file.rewind()?;

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detection::{Announcement, Limits, Serving, Statistics, Tree, ZnodePath};
+use futures_util::FutureExt;
+use futures_util::future::FusedFuture;
 use libprocess::Upid;
 use master_core::Registry;
 use master_core::registry::LeaderRecord;
@@ -160,9 +162,13 @@ async fn keep(
     let mut record = None;
     let mut good_until: Option<Instant> = None;
     let mut proof = prove(&context, Duration::ZERO);
+    let mut status = context.log.status();
+    let mut stopped = std::pin::pin!(async { drop(status.wait_for(|status| !status.running).await) }.fuse());
     loop {
         tokio::select! {
             biased;
+            // A quarantined master's state may be wrong, so its last proof no longer counts.
+            () = &mut stopped => {}
             until = &mut proof => {
                 good_until = until.or(good_until);
                 let is_settled = until.is_some() && store.as_ref().is_none_or(StoreService::is_settled);
@@ -182,7 +188,7 @@ async fn keep(
             .as_ref()
             .and_then(|record| tree_of(&directory, record, &context.published.load().registry));
         let next = Serving {
-            tree: tree.filter(|_| good_until.is_some_and(|until| until > Instant::now())),
+            tree: tree.filter(|_| !stopped.is_terminated() && good_until.is_some_and(|until| until > Instant::now())),
             leads,
         };
         let registry = &context.published.load().registry;

@@ -179,6 +179,14 @@ impl InitialState {
         })))
     }
 
+    /// Whether the former cluster's version was held; `None` unless this is a snapshot.
+    pub(crate) fn holds_version(&self) -> Option<bool> {
+        match &self.0 {
+            Content::Imported(_) => None,
+            Content::Snapshot(snapshot) => Some(snapshot.holds_version),
+        }
+    }
+
     /// The version that a cluster must have to begin with this.
     pub(crate) fn needed_version(&self) -> u32 {
         match &self.0 {

@@ -56,7 +56,8 @@ pub use rate_limits::RateLimits;
 pub use relay::RelaySettings;
 pub use secrets::SecretsKeys;
 pub use snapshot_file::{
-    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, replay_stopped, write_snapshot,
+    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, replay_stopped, save_stopped,
+    write_snapshot,
 };
 pub use version::{MESOS_VERSION, VERSION};
 pub use zookeeper_server::Settings as StoreSettings;

@@ -89,10 +89,19 @@ pub struct Master {
 }
 
 /// The port opens before the log is up, so that the advertised address is known; until then every answer is 503.
+/// So it is again from the moment the log finds its data wrong.
 #[derive(Debug)]
 struct Starting {
     edge: OnceLock<Edge>,
     repair: Option<Repair>,
+}
+
+impl Starting {
+    fn serving(&self) -> Option<&Edge> {
+        self.edge
+            .get()
+            .filter(|_| self.repair.as_ref().and_then(Repair::progress).is_none())
+    }
 }
 
 impl Service for Starting {
@@ -105,7 +114,7 @@ impl Service for Starting {
     }
 
     fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
-        match self.edge.get() {
+        match self.serving() {
             Some(edge) => edge.deliver_with_token(message, token),
             // Peers repeat what matters.
             None => Box::pin(std::future::ready(())),
@@ -113,7 +122,7 @@ impl Service for Starting {
     }
 
     fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {
-        match self.edge.get() {
+        match self.serving() {
             Some(edge) => edge.handle(request),
             None => {
                 let mut text = "Master has not finished recovery".to_owned();
@@ -374,6 +383,7 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     tasks.spawn(relay::upstream::serve(context.clone()));
     let log_runtime = context.config.log_runtime.clone().unwrap_or_else(Handle::current);
     tasks.spawn_on(service::run(context.clone()), &log_runtime);
+    tasks.spawn(crate::audited::autopilot(context.clone()));
     if let Some(file) = context.config.whitelist.clone() {
         tasks.spawn(Whitelist::follow(context.clone(), file));
     }
@@ -490,5 +500,6 @@ fn log_config(config: &MasterConfig) -> ReplicaConfig {
     log.replace_voter_after = config.replace_voter_after;
     log.description = Some(Description::of(config).to_json());
     log.repair = config.repair.clone();
+    log.holds_version = config.hold_cluster_version;
     log
 }

@@ -34,7 +34,7 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
     }
     let published = context.published.load();
     let registry = &published.registry;
-    if let Some(kind) = raise(registry, survey).filter(|_| !is_held(context, survey)) {
+    if let Some(kind) = raise(registry, survey, u32::MAX).filter(|_| !is_held(context, survey)) {
         propose(context, kind);
     }
     crate::agreement::consider(context);
@@ -51,11 +51,14 @@ fn is_held(context: &Context, survey: &Survey) -> bool {
     let has_description =
         |support: &Option<Support>| support.as_ref().is_some_and(|it| it.version >= CLUSTER_SETTINGS.since);
     let is_unknown = |(id, support)| has_description(support) && !descriptions.contains_key(id);
-    survey.members.iter().any(is_unknown) || !version_holders(&descriptions).is_empty()
+    survey.members.iter().any(is_unknown) || !version_holders(context, &descriptions).is_empty()
 }
 
-fn raise(registry: &Registry, survey: &Survey) -> Option<CommandKind> {
-    let number = survey.supported_by_all().filter(|all| *all > registry.version())?;
+fn raise(registry: &Registry, survey: &Survey, limit: u32) -> Option<CommandKind> {
+    let number = survey
+        .supported_by_all()
+        .min(Some(limit))
+        .filter(|all| *all > registry.version())?;
     let raised_by = VERSION.into();
     Some(
         RaiseVersion {
@@ -122,12 +125,30 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
         }
         let survey = context.log.survey().peek().clone();
         if survey.term == term {
-            if let Some(kind) = raise(registry, &survey) {
-                // A hold does not apply to a new cluster, but one may look new until its log is replayed.
-                if is_held(context, &survey) && status.applied.is_none_or(|applied| applied.term < term) {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    continue;
-                }
+            let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
+            let is_held = is_held(context, &survey);
+            if (is_held || backup_holds == Some(true)) && status.applied.is_none_or(|applied| applied.term < term) {
+                // The cluster may only look new until its log is replayed.
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            // A member's flag takes the place of the backup's hold, so that removing the flag still ends it.
+            if backup_holds == Some(true)
+                && survey.supported_by_all().is_some()
+                && context.log.version_holders().is_empty()
+            {
+                let held = context.log.hold_version().await;
+                held.map_err(|error| ProposeError::Unavailable {
+                    reason: format!("cannot store the hold on the cluster version: {error}"),
+                })?;
+            }
+            // A hold does not apply to a cluster without a past.
+            let limit = if backup_holds.is_some_and(|holds| holds || is_held) {
+                needed
+            } else {
+                u32::MAX
+            };
+            if let Some(kind) = raise(registry, &survey, limit) {
                 context.log.propose(entry(context, kind)).await?;
                 continue;
             }

@@ -18,7 +18,7 @@ use master_core::version::TooOld;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::stopped::{ReadStoppedError, read_stopped, replay_stopped};
+pub use self::stopped::{ReadStoppedError, read_stopped, replay_stopped, save_stopped};
 use crate::actor::Context;
 
 const MAGIC: [u8; 8] = *b"MESORAFT";
@@ -45,6 +45,16 @@ pub struct SnapshotHead {
     pub known_committed: Option<u64>,
     /// Version of the program that wrote it.
     pub version: String,
+}
+
+/// The head as it is stored. [`SnapshotHead`] is released, and cannot grow.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Head {
+    #[serde(flatten)]
+    pub(crate) origin: SnapshotHead,
+    /// A restore keeps the cluster version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) holds_version: bool,
 }
 
 /// Why a file cannot be used as a snapshot.
@@ -92,7 +102,7 @@ impl From<SnapshotError> for SnapshotFileError {
 }
 
 /// This master's state, once it has applied all that was committed before the call. Errors: why that is not known.
-pub(crate) async fn current_snapshot(context: &Context) -> Result<(SnapshotHead, Registry), &'static str> {
+pub(crate) async fn current_snapshot(context: &Context) -> Result<(Head, Registry), &'static str> {
     if let Err(error) = context.log.read_barrier().await {
         tracing::debug!(%error, "a snapshot could not be confirmed");
         return Err("No quorum of masters responds, so this master's state may be stale");
@@ -101,7 +111,7 @@ pub(crate) async fn current_snapshot(context: &Context) -> Result<(SnapshotHead,
     if published.registry.cluster().leader.is_none() {
         return Err("No leader elected");
     }
-    let head = SnapshotHead {
+    let origin = SnapshotHead {
         cluster: context.config.cluster.clone(),
         node_id: context.config.node_id,
         term: published.applied.term,
@@ -110,11 +120,20 @@ pub(crate) async fn current_snapshot(context: &Context) -> Result<(SnapshotHead,
         known_committed: None,
         version: crate::version::VERSION.to_owned(),
     };
-    Ok((head, published.registry.clone()))
+    let holds_version = !context.log.version_holders().is_empty();
+    Ok((Head { origin, holds_version }, published.registry.clone()))
 }
 
 /// Writes a snapshot. Errors: those of `out`.
 pub fn write_snapshot(head: &SnapshotHead, registry: &Registry, out: &mut dyn Write) -> io::Result<()> {
+    let head = Head {
+        origin: head.clone(),
+        holds_version: false,
+    };
+    write(&head, registry, out)
+}
+
+pub(crate) fn write(head: &Head, registry: &Registry, out: &mut dyn Write) -> io::Result<()> {
     let head = serde_json::to_vec(head)?;
     let length = u32::try_from(head.len()).map_err(io::Error::other)?;
     out.write_all(&MAGIC)?;
@@ -127,7 +146,7 @@ pub fn write_snapshot(head: &SnapshotHead, registry: &Registry, out: &mut dyn Wr
 
 /// Reads a snapshot to its end, checks it, and says what is in it. Takes little memory, however large it is.
 pub fn inspect_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Contents), SnapshotFileError> {
-    let head = read_head(input)?;
+    let head = read_head(input)?.origin;
     let contents = Contents::read_from(input)?;
     if input.read(&mut [0])? != 0 {
         return Err(SnapshotFileError::Damaged("it has trailing data".to_owned()));
@@ -136,7 +155,7 @@ pub fn inspect_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Contents)
 }
 
 /// Reads what stands before the registry.
-pub(crate) fn read_head(input: &mut dyn Read) -> Result<SnapshotHead, SnapshotFileError> {
+pub(crate) fn read_head(input: &mut dyn Read) -> Result<Head, SnapshotFileError> {
     let mut magic = Vec::new();
     input.take(MAGIC.len() as u64).read_to_end(&mut magic)?;
     if magic != MAGIC {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use master_core::machine::{Applied, Command, CommandKind, Outcome};
-use master_core::registry::{Position, SnapshotError};
+use master_core::registry::{Contents, Position, SnapshotError};
 use master_core::version::{ClusterVersion, TooOld};
 use master_core::{Event, Registry, Rejection};
 use planted::{Bug, is_planted};
@@ -272,6 +272,13 @@ fn stop_as_too_old(too_old: &TooOld) -> ! {
     std::process::exit(70);
 }
 
+fn snapshot_error(error: SnapshotError) -> io::Error {
+    match error {
+        SnapshotError::TooOld(too_old) => stop_as_too_old(&too_old),
+        error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
+    }
+}
+
 /// Why a command is refused that an earlier leadership had proposed and that came into the log behind the announcement of
 /// the next: a replica that leads again writes what was still queued. Who decided it did not know what happened since; the
 /// framework it removes may have come back. Commands of nobody (term 0) and announcements are looked at by the registry alone.
@@ -374,10 +381,11 @@ impl StateMachine for ReplicatedRegistry {
     }
 
     fn read_snapshot(input: &mut dyn Read) -> io::Result<Registry> {
-        Registry::read_from(input).map_err(|error| match error {
-            SnapshotError::TooOld(too_old) => stop_as_too_old(&too_old),
-            error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
-        })
+        Registry::read_from(input).map_err(snapshot_error)
+    }
+
+    fn verify_snapshot(input: &mut dyn Read) -> io::Result<()> {
+        Contents::read_from(input).map(drop).map_err(snapshot_error)
     }
 
     fn state_hash(&self) -> Option<u128> {

@@ -136,6 +136,56 @@ pub struct ExplanationPage<E = Explanation> {
     pub requests: StuckRequests,
 }
 
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MastersPage {
+    #[serde(flatten)]
+    pub masters: MastersWithHealth,
+    #[serde(default)]
+    pub autopilot: Autopilot,
+}
+
+/// What `mesoraft autopilot` shows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Autopilot {
+    pub paused: bool,
+    /// The next actions, or why there are none despite a fault.
+    pub plan: Vec<String>,
+    /// Oldest first.
+    pub events: Vec<AutopilotEvent>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AutopilotEvent {
+    pub at: Time,
+    /// `None` for an operator.
+    pub node_id: Option<u64>,
+    pub action: String,
+    pub reason: String,
+}
+
+impl MastersPage {
+    pub fn new(masters: MastersWithHealth) -> Self {
+        MastersPage {
+            masters,
+            autopilot: Autopilot::default(),
+        }
+    }
+}
+
+impl AutopilotEvent {
+    pub fn new(at: Time, node_id: Option<u64>, action: String, reason: String) -> Self {
+        AutopilotEvent {
+            at,
+            node_id,
+            action,
+            reason,
+        }
+    }
+}
+
 impl TaskPage {
     /// Whether the task ended abnormally. Its page then opens on the cause and stderr.
     pub fn has_failed(&self) -> bool {

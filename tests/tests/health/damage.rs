@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -17,6 +18,7 @@ use crate::procedures::page::{edit, section};
 /// Together more than the journal holds, so the first values are in `large.*` and the last ones in the journal.
 const VALUES: u8 = 80;
 const SEQUENTIAL: i32 = 2;
+const PAGE: usize = 4096;
 const BUG: &str = "MESORAFT_PLANTED_BUG";
 
 fn value(number: u8) -> Vec<u8> {
@@ -24,20 +26,20 @@ fn value(number: u8) -> Vec<u8> {
 }
 
 /// Retries the connection, but not the writes.
-fn session(cluster: &Cluster, index: usize) -> Result<Session> {
+pub(super) fn session(cluster: &Cluster, index: usize) -> Result<Session> {
     wait_for("a session opens", PATIENCE, || {
         Session::open(cluster.zk_port(index)).map(Some)
     })
 }
 
-fn write(cluster: &Cluster, index: usize, numbers: std::ops::Range<u8>) -> Result<()> {
+pub(super) fn write(cluster: &Cluster, index: usize, numbers: std::ops::Range<u8>) -> Result<()> {
     let mut session = session(cluster, index)?;
     numbers
         .into_iter()
         .try_for_each(|it| session.create(&format!("/{it}"), &value(it), 0).map(drop))
 }
 
-fn serves(cluster: &Cluster, index: usize, count: u8) -> Result<()> {
+pub(super) fn serves(cluster: &Cluster, index: usize, count: u8) -> Result<()> {
     wait_until("the master serves all values", PATIENCE, || {
         let mut session = Session::open(cluster.zk_port(index))?;
         (0..count).try_fold(true, |all, it| Ok(all && session.get(&format!("/{it}"))? == value(it)))
@@ -55,7 +57,7 @@ fn filled(masters: usize, flags: &[&str]) -> Result<Cluster> {
     Ok(cluster)
 }
 
-fn data(cluster: &Cluster, index: usize) -> PathBuf {
+pub(super) fn data(cluster: &Cluster, index: usize) -> PathBuf {
     cluster.master_folder(index).join("replicated_log")
 }
 
@@ -77,8 +79,40 @@ fn flip(cluster: &Cluster, index: usize, directory: &str, number: u8) -> Result<
     Ok(())
 }
 
+/// Flips a bit of a value wherever the first master has it in memory.
+fn flip_in_memory(cluster: &mut Cluster, number: u8) -> Result<()> {
+    let (master, marker) = (&mut cluster.masters[0], &value(number)[..11]);
+    let process = PathBuf::from(format!("/proc/{}", master.pid().context("it does not run")?));
+    master.pause()?;
+    let memory = fs::File::options().read(true).write(true).open(process.join("mem"))?;
+    let pages = fs::File::open(process.join("pagemap"))?;
+    for line in fs::read_to_string(process.join("maps"))?
+        .lines()
+        .filter(|it| it.contains(" rw-p "))
+    {
+        let mut bounds = line.split(['-', ' ']).map(|it| u64::from_str_radix(it, 16));
+        let (start, end) = bounds.next().zip(bounds.next()).context("no range")?;
+        for page in (start?..end?).step_by(PAGE) {
+            // Most of the address space is only reserved.
+            let (mut flags, mut content) = ([0; 8], [0; PAGE + 10]);
+            pages.read_exact_at(&mut flags, page / PAGE as u64 * 8)?;
+            let read = if flags[7] & 0x80 == 0 {
+                0
+            } else {
+                memory.read_at(&mut content, page)?
+            };
+            if content[..read].contains(&b'<') {
+                for at in (0..read).filter(|at| content[*at] == b'<' && content[*at..].starts_with(marker)) {
+                    memory.write_all_at(b"=", page + at as u64)?;
+                }
+            }
+        }
+    }
+    master.resume()
+}
+
 /// Runs a command line as the manual writes it, against the first master.
-fn run(cluster: &Cluster, line: &str, succeeds: bool, message: &str) -> Result<()> {
+pub(super) fn run(cluster: &Cluster, line: &str, succeeds: bool, message: &str) -> Result<()> {
     let line = line.replace("/var/lib/mesoraft", &cluster.master_folder(0).to_string_lossy());
     let output = Command::new(binary()?)
         .args(line.split_whitespace().skip(1))
@@ -104,7 +138,7 @@ fn exits_with(cluster: &mut Cluster, index: usize, message: &str) -> Result<()> 
 }
 
 /// Starts all masters with empty directories and the file `last.snapshot`.
-fn restore(cluster: &mut Cluster) -> Result<()> {
+pub(super) fn restore(cluster: &mut Cluster) -> Result<()> {
     let file = cluster.folder().join("last.snapshot");
     for index in 0..cluster.masters.len() {
         fs::remove_dir_all(data(cluster, index))?;
@@ -120,7 +154,14 @@ fn two_damaged_masters_repair_each_other_without_the_third() -> Result<()> {
     for (index, number) in [(0, 10), (1, 11), (0, VALUES - 3)] {
         flip(&cluster, index, "log", number)?;
     }
+    // A script may start the others only when this one has started.
+    let (socket, mut message) = (cluster.folder().join("notify"), [0; 7]);
+    let systemd = UnixDatagram::bind(&socket)?;
+    systemd.set_read_timeout(Some(PATIENCE))?;
+    cluster.masters[0].set_env("NOTIFY_SOCKET", &socket.to_string_lossy());
     cluster.masters[0].start()?;
+    systemd.recv(&mut message)?;
+    ensure!(message == *b"READY=1");
     shows(
         &cluster,
         0,
@@ -200,6 +241,18 @@ fn a_scrub_rewrites_the_files_of_a_single_master_three_times_a_day() -> Result<(
     serves(&cluster, 0, VALUES + 1)?;
     cluster.masters[0].kill9()?;
     run(&cluster, &stopped, true, "no damage")?;
+    cluster.passed()
+}
+
+#[test]
+fn a_scrub_finds_a_flipped_bit_in_memory_and_even_a_single_master_recovers() -> Result<()> {
+    let mut cluster = filled(1, &["--snapshot_every=60"])?;
+    flip_in_memory(&mut cluster, 3)?;
+    ensure!(session(&cluster, 0)?.get("/3")? != value(3));
+    run(&cluster, "mesoraft members scrub", false, "node 1: failed")?;
+    serves(&cluster, 0, VALUES)?;
+    status_becomes(&cluster, &[0], 0, &["its state is damaged in memory"])?;
+    run(&cluster, "mesoraft members scrub", true, "node 1: no damage")?;
     cluster.passed()
 }
 

@@ -1,9 +1,11 @@
 //! "Healthy" means that the cluster would survive losing its leader now: in `mesoraft status`, the web UI and the metrics alike.
 //! All masters run on default timers.
 
+mod autopilot;
 mod certificates;
 mod conditions;
 mod damage;
+mod histories;
 mod links;
 
 use std::process::Command;

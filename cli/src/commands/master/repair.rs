@@ -10,12 +10,13 @@ use crate::shutdown::StopSignals;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A repair may wait for other members indefinitely. Meanwhile a stop signal ends the start, and systemd's timeouts do not.
+/// A repair may wait for other members indefinitely. Meanwhile a stop signal ends the start. The service counts as started,
+/// because a script may start the other members only after this one.
 pub(super) async fn until_stopped(repair: &Repair, stop: &mut StopSignals) -> &'static str {
     loop {
         let is_repairing = repair.progress().is_some();
         if is_repairing {
-            crate::systemd::notify_busy();
+            crate::systemd::notify_ready();
         }
         tokio::select! {
             signal = stop.next(), if is_repairing => return signal,

@@ -6,17 +6,17 @@ mod table;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use replicated_log::{Admin, AdminError, Members};
+use replicated_log::{Admin, AdminError, Control, Members};
 use seams::Seams;
 
 use crate::flags::Declaration;
-use crate::output::{Form, say, say_json};
+use crate::output::{Form, complain, say, say_json};
 use crate::ports::{self, Found, Port};
 use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 
-/// Flags of `members`.
+/// How a command reaches the Raft ports.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(super) struct RaftFlags {
     /// Raft addresses of members, preferably all: host:raft_port[,host:raft_port…]. One reachable member is enough to
     /// find the leader
     #[arg(long, setting = "MEMBERS", default_value = "127.0.0.1:5150", value_delimiter = ',', value_parser = super::raft_address, global = true)]
@@ -27,6 +27,13 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     tls: RaftTlsFlags,
+}
+
+/// Flags of `members`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    members: RaftFlags,
 
     #[command(subcommand)]
     action: Action,
@@ -66,6 +73,10 @@ enum Action {
         /// Node id [default: the most up-to-date voter]
         id: Option<u64>,
     },
+    /// Keep the cluster version during an upgrade, so that a rollback stays possible
+    HoldVersion,
+    /// End that hold, and those of removed members; the version then rises for good
+    ReleaseVersion,
 }
 
 #[derive(serde::Serialize)]
@@ -77,19 +88,35 @@ struct Listing {
 
 /// Does what is asked; exit code 0 when it is done.
 pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
-    super::run_command(async {
-        let seams = tls_flags::secured(Seams::real(), args.tls.settings(&args.folder)?)?;
-        let admin = Admin::new(args.raft.clone(), seams.clone());
-        match run(&admin, args.action).await {
-            Ok(()) => Ok(ExitCode::SUCCESS),
-            Err(error) => Err(with_port(error, &args.raft, &seams).await),
-        }
-    })
+    args.members.run(async |admin| run(admin, args.action).await)
+}
+
+impl RaftFlags {
+    pub(super) fn run(self, command: impl AsyncFnOnce(&Admin) -> anyhow::Result<()>) -> anyhow::Result<ExitCode> {
+        super::run_command(async {
+            let seams = tls_flags::secured(Seams::real(), self.tls.settings(&self.folder)?)?;
+            match command(&Admin::new(self.raft.clone(), seams.clone())).await {
+                Ok(()) => Ok(ExitCode::SUCCESS),
+                Err(error) => Err(with_port(error, &self.raft, &seams).await),
+            }
+        })
+    }
+}
+
+/// Stores an operator's decision, and prints `done`.
+pub(super) async fn control(admin: &Admin, control: Control, done: &str) -> anyhow::Result<()> {
+    for failure in admin.control(control).await.map_err(anyhow::Error::msg)? {
+        complain(&format!("warning: not stored yet on {failure}"));
+    }
+    say(done);
+    Ok(())
 }
 
 /// Says so if somebody was asked at the port for something else, or if TLS is in the way.
 async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) -> anyhow::Error {
-    if !matches!(error.downcast_ref(), Some(AdminError::NoLeader { .. })) {
+    if !matches!(error.downcast_ref(), Some(AdminError::NoLeader { .. }))
+        && !error.to_string().starts_with("no member responds")
+    {
         return error;
     }
     for address in addresses {
@@ -125,6 +152,8 @@ async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {
             admin.remove(id).await?;
             say(&format!("node {id} is no longer a member; never reuse its id"));
         }
+        Action::HoldVersion => control(admin, Control::HoldVersion, "the cluster version is held").await?,
+        Action::ReleaseVersion => control(admin, Control::ReleaseVersion, "the cluster version is released").await?,
         Action::Scrub(args) => scrub::run(admin, args).await?,
         Action::TransferLeader { id } => {
             let leader = admin.transfer_leadership(id).await?;
@@ -156,11 +185,11 @@ mod tests {
     fn members_are_named_before_or_after_the_action() {
         for text in ["--raft=a:1,b:2 remove 3", "remove 3 --raft=a:1,b:2"] {
             let args = parse(text).unwrap();
-            assert_eq!(args.raft, ["a:1", "b:2"], "{text}");
+            assert_eq!(args.members.raft, ["a:1", "b:2"], "{text}");
             assert!(matches!(args.action, Action::Remove { id: 3 }), "{text}");
         }
         let args = parse("transfer-leader").unwrap();
-        assert_eq!(args.raft, ["127.0.0.1:5150"]);
+        assert_eq!(args.members.raft, ["127.0.0.1:5150"]);
         assert!(matches!(args.action, Action::TransferLeader { id: None }));
         let args = parse("add 4 host:5150").unwrap();
         assert!(matches!(args.action, Action::Add { id: 4, address } if address == "host:5150"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use client::{Operator, OperatorError};
-use master_server::{inspect_snapshot, replay_stopped, write_snapshot};
+use master_server::{inspect_snapshot, save_stopped};
 use replicated_log::{StoppedError, StoppedMember};
 
 use super::report::Report;
@@ -125,8 +125,7 @@ fn read(work_dir: &Path, args: &Args, target: &mut Target) -> anyhow::Result<()>
         member.truncate(index).context("--before_index is too early")?;
         complain(&format!("warning: the snapshot lacks log entries {index} to {last}"));
     }
-    let (head, registry) = replay_stopped(member)?;
     let mut out = BufWriter::new(target.file());
-    let written = write_snapshot(&head, &registry, &mut out).and_then(|()| out.flush());
+    let written = save_stopped(member, &mut out)?.and_then(|()| out.flush());
     written.context("cannot write the snapshot")
 }

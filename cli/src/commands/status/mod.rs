@@ -5,6 +5,7 @@ mod members;
 mod quorum;
 mod replica;
 mod report;
+mod split;
 mod upgrade;
 mod warnings;
 

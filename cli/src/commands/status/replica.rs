@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Operator, OperatorError};
 use master_server::health::{self, Member};
+use replicated_log::History;
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ use crate::ports::{self, Found, Port};
 #[serde(default)]
 pub(super) struct RaftStatus {
     node_id: u64,
+    cluster_id: Option<String>,
+    history: Option<History>,
     term: u64,
     role: String,
     leader: Option<u64>,
@@ -52,9 +55,12 @@ pub(super) struct Versions {
     /// On the leader: what each member has answered.
     #[serde(skip_serializing)]
     pub(super) members: BTreeMap<u64, Option<Support>>,
-    /// On the leader: the members with `--hold_cluster_version`.
+    /// The members with `--hold_cluster_version`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) held_by: Vec<u64>,
+    /// Whether the command or a former member holds the version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) held_until_released: bool,
 }
 
 /// What one member has answered to the leader.
@@ -119,6 +125,10 @@ pub(super) struct Replica {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) local_region: Option<String>,
     #[serde(skip)]
+    pub(super) cluster_id: Option<String>,
+    #[serde(skip)]
+    pub(super) history: Option<History>,
+    #[serde(skip)]
     pub(super) disk_full: bool,
     #[serde(skip)]
     pub(super) voters: BTreeMap<u64, String>,
@@ -164,6 +174,8 @@ impl Replica {
         Replica {
             address,
             node_id: status.node_id,
+            cluster_id: status.cluster_id,
+            history: status.history,
             role: status.role,
             leader_id: status.leader,
             term: status.term,

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
-use super::{began_with, members, upgrade, warnings};
+use super::{began_with, members, split, upgrade, warnings};
 use crate::output::{shown, table};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
@@ -136,6 +136,7 @@ impl Report {
         relayed: Result<Vec<Member>, String>,
     ) -> Report {
         let leader = leader(&replicas).cloned();
+        let mut problems = split::problems(&replicas);
         let mut notes = warnings::notes(&replicas);
         let others = relayed.as_deref().unwrap_or_default();
         if let Some(leader) = &leader {
@@ -147,7 +148,7 @@ impl Report {
         // One that lost its majority goes on calling itself leader, but has nothing left to decide.
         let leader = leader.filter(|_| fleet.is_ok() || quorum.is_there());
         let assessment = assess(leader.as_ref().map(|leader| leader.node_id), &members);
-        let mut problems = problems(&replicas);
+        problems.extend(reported_problems(&replicas));
         for finding in (assessment.findings.iter()).filter(|finding| !members::is_repeated(finding, &replicas)) {
             match finding.degrades {
                 true => problems.push(finding.text.clone()),
@@ -282,8 +283,8 @@ fn complete(replicas: &mut Vec<Replica>, leader: &Replica, relayed: &[Member]) {
     }
 }
 
-/// What only this command can see, one sentence each: errors of its requests, notices, and state that differs.
-fn problems(replicas: &[Replica]) -> Vec<String> {
+/// What only this command can see, one sentence each: errors of its requests, and notices.
+fn reported_problems(replicas: &[Replica]) -> Vec<String> {
     let mut problems = Vec::new();
     for replica in replicas {
         let name = &replica.address;
@@ -299,18 +300,6 @@ fn problems(replicas: &[Replica]) -> Vec<String> {
             continue;
         }
         problems.extend(replica.notices.iter().map(|notice| format!("master {name}: {notice}")));
-        let Some(hash) = &replica.state_hash else { continue };
-        let differs = |other: &&Replica| {
-            let other = other.state_hash.as_ref();
-            other.is_some_and(|other| other.applied_index == hash.applied_index && other.hash != hash.hash)
-        };
-        if let Some(other) = replicas.iter().take_while(|other| other.address != *name).find(differs) {
-            let index = hash.applied_index;
-            problems.push(format!(
-                "masters {} and {name} have diverged: their state differs at index {index}",
-                other.address
-            ));
-        }
     }
     problems
 }

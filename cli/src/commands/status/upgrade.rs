@@ -40,6 +40,8 @@ pub(super) fn line(replicas: &[Replica], leader: Option<&str>) -> Option<String>
             "is held: to finalize it, restart {} without --hold_cluster_version",
             holders.join(", ")
         )
+    } else if late.is_empty() && leader.versions.as_ref().is_some_and(|it| it.held_until_released) {
+        "is held: to finalize it, run `mesoraft members release-version`".to_owned()
     } else if late.is_empty() {
         "is being committed".to_owned()
     } else {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use authorization::Rights;
 use libprocess::{HttpClient, HttpRequest, HttpResponse};
 use master_core::registry::Restoration;
-use replicated_log::{LogPosition, Role, Status, Support, Survey};
+use replicated_log::{History, LogPosition, Role, Status, Support, Survey};
 use seams::Peek;
 use serde::Serialize;
 
@@ -71,9 +71,12 @@ struct VersionsJson<'a> {
     own: SupportJson<'a>,
     /// On the leader: what each member has answered; null for those that do not.
     members: BTreeMap<u64, Option<SupportJson<'a>>>,
-    /// On the leader: the members with `--hold_cluster_version`.
+    /// The members with `--hold_cluster_version`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     held_by: Vec<u64>,
+    /// Whether the command or a former member holds the version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    held_until_released: bool,
 }
 
 fn versions_json<'a>(cluster: u32, own: &'a Support, survey: &'a Survey, status: &Status) -> VersionsJson<'a> {
@@ -83,6 +86,7 @@ fn versions_json<'a>(cluster: u32, own: &'a Support, survey: &'a Survey, status:
         cluster,
         own: own.into(),
         held_by: Vec::new(),
+        held_until_released: false,
         members: members
             .map(|(node_id, support)| (*node_id, support.as_ref().map(SupportJson::from)))
             .collect(),
@@ -129,6 +133,8 @@ struct StatusJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     local_region: Option<&'a str>,
     state_hash: StateHash,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
     versions: VersionsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     began_with: Option<BeganWithJson<'a>>,
@@ -209,6 +215,7 @@ fn status_json<'a>(
         },
         versions,
         began_with: None,
+        history: None,
         health: None,
         members: None,
     }
@@ -241,8 +248,11 @@ pub(super) async fn status(
     let status = context.log.status().peek().clone();
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
+    let holders = crate::agreement::version_holders(context, &context.log.descriptions());
+    let (held_by, others): (Vec<_>, _) = holders.into_iter().partition(|id| status.address_of(*id).is_some());
     let versions = VersionsJson {
-        held_by: crate::agreement::version_holders(&context.log.descriptions()),
+        held_by,
+        held_until_released: !others.is_empty(),
         ..versions_json(published.registry.version(), &own, &survey, &status)
     };
     let applied = (published.applied.index, published.registry.state_hash());
@@ -260,8 +270,12 @@ pub(super) async fn status(
     warnings.extend(crate::store::quota_warning(published.registry.zookeeper()));
     warnings.extend(context.backups.as_ref().and_then(|backups| backups.warning()));
     warnings.extend((context.config.encryption.certificate_warnings)());
+    let paused =
+        "the autopilot is paused, so nothing is handed over, replaced or repaired: run `mesoraft autopilot resume`";
+    warnings.extend(context.log.autopilot().paused.then(|| paused.to_owned()));
     let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
+        history: Some(context.log.history()),
         warnings,
         region,
         zone,

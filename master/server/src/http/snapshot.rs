@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use crate::actor::Context;
 use crate::producer::{self, Emit};
-use crate::snapshot_file::{current_snapshot, write_snapshot};
+use crate::snapshot_file::{self, current_snapshot};
 
 /// Snapshots sent at once: each one keeps a thread, and memory that the cluster has given up since.
 const AT_ONCE_MAX: usize = 2;
@@ -44,7 +44,7 @@ impl Snapshots {
         };
         let chunks = producer::spawn(context.seams.blocking, CHUNKS_AHEAD, move |emit| {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, Chunks(emit));
-            let written = write_snapshot(&head, &registry, &mut out).and_then(|()| out.flush());
+            let written = snapshot_file::write(&head, &registry, &mut out).and_then(|()| out.flush());
             if let Err(error) = written {
                 tracing::info!(%error, "a snapshot download was interrupted");
                 // Whoever reads on shall not take it for whole. Mostly nobody does.

@@ -32,6 +32,7 @@ pub(super) struct Snapshot {
     /// Stays the same when another file gets its name.
     file: Arc<File>,
     head: SnapshotHead,
+    pub(super) holds_version: bool,
     agents: u64,
     /// Of the former cluster: what it holds may need that.
     version: u32,
@@ -57,6 +58,7 @@ impl Snapshot {
             Ok(())
         })?;
         Ok(Snapshot {
+            holds_version: read_head(&mut reader(&file))?.holds_version,
             file,
             head,
             agents: contents.agents,
@@ -110,7 +112,7 @@ fn each_part(
     mut take: impl FnMut(RestoreState) -> Result<(), SnapshotFileError>,
 ) -> Result<(), SnapshotFileError> {
     let mut input = reader(file);
-    let head = read_head(&mut input)?;
+    let head = read_head(&mut input)?.origin;
     let last = Position {
         term: head.term,
         index: head.index,

@@ -12,7 +12,7 @@ use master_core::version::{SUPPORTED, TooOld};
 use replicated_log::{StoppedError, StoppedMember};
 use thiserror::Error;
 
-use super::SnapshotHead;
+use super::{Head, SnapshotHead};
 use crate::master::LOG_DIRECTORY;
 use crate::state_machine::{self, Logged, ReplicatedRegistry};
 
@@ -42,6 +42,13 @@ pub enum ReadStoppedError {
 /// of the log. Blocks.
 pub fn read_stopped(work_dir: &Path, scratch: &Path) -> Result<(SnapshotHead, Registry), ReadStoppedError> {
     replay_stopped(StoppedMember::read(&work_dir.join(LOG_DIRECTORY), scratch)?)
+}
+
+/// Writes a snapshot of [`replay_stopped`], with the member's hold on the cluster version. The inner error is that of `out`. Blocks.
+pub fn save_stopped(member: StoppedMember, out: &mut dyn io::Write) -> Result<io::Result<()>, ReadStoppedError> {
+    let holds_version = member.holds_version();
+    let (origin, registry) = replay_stopped(member)?;
+    Ok(super::write(&Head { origin, holds_version }, &registry, out))
 }
 
 /// The state after the last entry of a log that was read or salvaged. Blocks.

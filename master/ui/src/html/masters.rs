@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{self, badge, optional, tile};
 use super::{Page, Visit, charts};
+use crate::page::MastersPage;
 use crate::view::{Leader, Master, MasterHealth, Masters, MastersWithHealth, Quorum, Word};
 use crate::{path, text};
 
@@ -65,6 +66,32 @@ fn measurements(masters: &[Master], health: &[MasterHealth], visit: &Visit<'_>) 
             td { (optional(own.certificates_expire_at.map(|at| parts::time(at, visit)))) }
         }
     })
+}
+
+impl Page for MastersPage {
+    fn title(&self) -> String {
+        self.masters.title()
+    }
+
+    fn content(&self, visit: &Visit<'_>) -> Markup {
+        let (autopilot, headings) = (&self.autopilot, ["Time", "By", "Action", "Reason"]);
+        let events = Vec::from_iter(autopilot.events.iter().rev());
+        html! {
+            (self.masters.content(visit))
+            h2 { "Autopilot" }
+            @if autopilot.paused {
+                p { span.badge.warn { "paused" } " Nothing is handed over, replaced or repaired until " code { "mesoraft autopilot resume" } "." }
+            }
+            @for note in &autopilot.plan { p { strong { "Next: " } (note) } }
+            @if autopilot.plan.is_empty() { p.dim { "There is nothing to do." } }
+            (parts::table(&headings, &events, "No actions yet.", |event| html! {
+                td.time { (text::date(event.at)) }
+                td { @if let Some(node_id) = event.node_id { "Master " (node_id) } @else { "Operator" } }
+                td { (event.action) }
+                td { (event.reason) }
+            }))
+        }
+    }
 }
 
 impl Page for MastersWithHealth {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use libprocess::HttpClient;
 use master_core::Encoded;
+use pages::page::{AutopilotEvent, MastersPage};
 use pages::path;
 use pages::view::{Leader, Master, MasterHealth, MasterRole, Masters, MastersWithHealth, Problem, Quorum, Severity};
 use proto::v1::MasterInfo;
@@ -101,7 +102,7 @@ pub(super) fn masters(web: &Web) -> Masters {
     with_health(web).masters
 }
 
-pub(super) fn with_health(web: &Web) -> MastersWithHealth {
+fn with_health(web: &Web) -> MastersWithHealth {
     let context = &web.context;
     let status = context.log.status().peek().clone();
     // A master that has died before anybody asked it is known if it has ever led.
@@ -147,6 +148,16 @@ pub(super) fn with_health(web: &Web) -> MastersWithHealth {
         masters,
         health: members.iter().filter_map(health).collect(),
     }
+}
+
+pub(super) fn page(web: &Web) -> MastersPage {
+    let (mut page, autopilot) = (MastersPage::new(with_health(web)), web.context.log.autopilot());
+    (page.autopilot.paused, page.autopilot.plan) = (autopilot.paused, autopilot.plan);
+    let events = autopilot.events.into_iter();
+    page.autopilot.events = events
+        .map(|it| AutopilotEvent::new(it.at, it.node_id, it.action, it.reason))
+        .collect();
+    page
 }
 
 fn master(member: &Member, presence: Option<&Presence>, address: Option<String>, status: &Status) -> Master {

@@ -155,7 +155,7 @@ impl Web {
                 page.problems.extend(stuck::problem(&stuck));
                 Box::new(page)
             }
-            path::MASTERS => Box::new(masters::with_health(self)),
+            path::MASTERS => Box::new(masters::page(self)),
             path::FAILOVERS => Box::new(failovers::history(self)),
             path::WHY_NOT => {
                 let mut page = ExplanationPage::default();

@@ -1,0 +1,95 @@
+//! Whether the masters that respond are one cluster, with one history and one leader. They may not know of each other.
+
+use replicated_log::History;
+
+use super::replica::Replica;
+
+/// For each master, its first conflict with an earlier one.
+pub(super) fn problems(replicas: &[Replica]) -> Vec<String> {
+    let first = |(index, replica)| replicas[..index].iter().find_map(|other| conflict(other, replica));
+    replicas.iter().enumerate().filter_map(first).collect()
+}
+
+fn conflict(one: &Replica, other: &Replica) -> Option<String> {
+    let text = clusters(one, other)
+        .or_else(|| histories(one, other))
+        .or_else(|| leaders(one, other))
+        .or_else(|| states(one, other))?;
+    Some(format!("masters {} and {} {text}", one.address, other.address))
+}
+
+fn clusters(one: &Replica, other: &Replica) -> Option<String> {
+    let (first, second) = one.cluster_id.as_ref().zip(other.cluster_id.as_ref())?;
+    (first != second)
+        .then(|| format!("belong to different clusters, {first} and {second}: stop the masters of the wrong one"))
+}
+
+fn histories(one: &Replica, other: &Replica) -> Option<String> {
+    let divergence = one
+        .history
+        .as_ref()?
+        .divergence(one.node_id, other.history.as_ref()?, other.node_id)?;
+    Some(format!("disagree: {divergence}. {}", History::REMEDY))
+}
+
+/// One master may be listed under two addresses.
+fn leaders(one: &Replica, other: &Replica) -> Option<String> {
+    (one.leads() && other.leads() && one.node_id != other.node_id).then(|| {
+        format!(
+            "both claim to lead, in terms {} and {}: check the network between them",
+            one.term, other.term
+        )
+    })
+}
+
+fn states(one: &Replica, other: &Replica) -> Option<String> {
+    let (first, second) = one.state_hash.as_ref().zip(other.state_hash.as_ref())?;
+    let index = first.applied_index;
+    (index == second.applied_index && first.hash != second.hash)
+        .then(|| format!("have diverged: their state differs at index {index}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::report::{Fleet, Report};
+    use super::*;
+
+    /// The only voter of its cluster, by its own account.
+    fn master(node_id: u64, role: &str, cluster_id: &str, origin: u64) -> Replica {
+        let spans = [json!({"term": 2, "origin": origin, "first": 3, "last": 8})];
+        let status = json!({
+            "node_id": node_id, "role": role, "term": 2, "leader": node_id, "cluster_id": cluster_id,
+            "voters": {node_id.to_string(): "raft"}, "history": {"start": 0, "committed": 9, "end": 9, "spans": spans},
+        });
+        Replica::read(format!("m{node_id}"), serde_json::from_value(status).unwrap())
+    }
+
+    #[test]
+    fn status_fails_on_two_clusters_histories_or_leaders_even_if_the_leader_knows_no_other_member() {
+        for (other, problem) in [
+            (master(2, "follower", "a", 7), None),
+            (master(1, "leader", "a", 7), None),
+            (master(2, "follower", "b", 7), Some("belong to different clusters")),
+            (
+                master(2, "follower", "a", 8),
+                Some("node 2 has its own writes in entries 3 to 8"),
+            ),
+            (master(2, "leader", "a", 7), Some("both claim to lead")),
+        ] {
+            let report = Report::new(
+                vec![master(1, "leader", "a", 7), other],
+                Ok(Fleet::default()),
+                None,
+                Ok(Vec::new()),
+            );
+            assert_eq!(report.exit_code(), u8::from(problem.is_some()), "{:?}", report.problems);
+            assert!(
+                problem.is_none_or(|text| report.problems[0].contains(text)),
+                "{:?}",
+                report.problems
+            );
+        }
+    }
+}
