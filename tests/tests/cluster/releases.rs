@@ -13,10 +13,11 @@ use serde_json::json;
 /// Cluster ids in the stored data.
 const CLUSTER_0_1: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
 const CLUSTER_0_2: &str = "ee0a59f0-9e73-4997-bcac-efae388b1784";
-/// The commits and cluster ids of the releases with a ZooKeeper store: 0.3.0 and 0.4.0.
-const WITH_STORE: [(&str, &str); 2] = [
+/// The commits and cluster ids of the releases with a ZooKeeper store: 0.3.0 to 0.5.0.
+const WITH_STORE: [(&str, &str); 3] = [
     ("1ae2161", "38593b86-3efd-42a3-aebf-119a7919ecca"),
     ("1feb3f0", "8cfab9ec-2374-4f9e-894a-22c7bc0bbf85"),
+    ("13fa515", "78a23ed3-bd3c-4193-bd39-872eccbf3598"),
 ];
 
 #[test]

@@ -149,3 +149,15 @@ async fn a_snapshot_of_0_4_0_and_the_log_behind_it_give_every_record() {
     let registry = check("stored-by-1feb3f0-snapshot").await;
     assert_eq!(registry.state_hash(), 0x08c3_78ae_0d8d_3be5_dbb5_1aff_1947_2201);
 }
+
+#[tokio::test]
+async fn a_log_of_0_5_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-13fa515-log").await;
+    assert_eq!(registry.state_hash(), 0x1a05_be83_c3b4_3227_6a4f_46a6_1a86_3616);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_5_0_and_the_log_behind_it_give_every_record() {
+    let registry = check("stored-by-13fa515-snapshot").await;
+    assert_eq!(registry.state_hash(), 0xf32d_6184_092c_88e9_04fa_fedd_5dfb_0edd);
+}
