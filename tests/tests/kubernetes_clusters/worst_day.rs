@@ -99,7 +99,7 @@ fn soak_all_data_survives_a_power_cut_and_masters_from_before_a_rotation_and_an_
 
 #[test]
 #[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
-fn soak_a_cluster_of_the_previous_release_gains_its_copies_without_a_restart_of_its_pods() -> Result<()> {
+fn soak_a_cluster_of_the_previous_release_is_taken_over_without_a_restart_of_its_pods() -> Result<()> {
     let mut fleet = Fleet::start(1, 1)?;
     fleet.install_managers(&cluster_tests::releases::previous_binary()?)?;
     let api = fleet.create("prod", &format!("--members=1 --version={}", OLDER_VERSIONS[1]))?;

@@ -10,8 +10,8 @@ use crate::shell;
 
 /// Names the binary of the last release.
 pub(crate) const PREVIOUS_BIN: &str = "MESORAFT_PREVIOUS_BIN";
-/// 0.4.0.
-const PREVIOUS_RELEASE: &str = "1feb3f0";
+/// 0.5.0.
+const PREVIOUS_RELEASE: &str = "13fa515";
 
 /// The full hash.
 pub(crate) fn commit(revision: &str) -> Result<String> {
