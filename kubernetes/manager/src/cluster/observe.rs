@@ -1,5 +1,6 @@
 //! Collects the planner's input.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -56,22 +57,18 @@ impl Driver {
     }
 
     pub(super) async fn observe(&mut self, record: &Record, fleet: &Fleet<'_>) -> Result<Observed> {
-        let since = |id: String| {
-            (
-                id.clone(),
-                self.recovering.get(&id).copied().unwrap_or_else(Instant::now),
-            )
-        };
-        self.recovering = fleet.recovering().into_iter().map(since).collect();
-        let expected = self
-            .recovering
-            .iter()
-            .filter(|(_, since)| since.elapsed() < REREGISTRATION_TIMEOUT);
+        let agents = fleet.agents();
+        let recovering = expected_agents(
+            &mut self.recovering,
+            fleet.recovering(),
+            !agents.is_empty(),
+            Instant::now(),
+        );
         let mut observed = Observed {
             now: crate::now(),
-            agents: fleet.agents(),
+            agents,
             has_namesake: fleet.has_namesake(),
-            recovering: expected.map(|(id, _)| id.clone()).collect(),
+            recovering,
             ..Observed::default()
         };
         let is_missing = |id: &String| !observed.agents.contains_key(id) && !self.recovering.contains_key(id);
@@ -151,6 +148,36 @@ impl Driver {
                 task.is_silent = since.elapsed() > SILENCE_TIMEOUT;
                 task.is_current &= !task.is_silent;
             }
+        }
+    }
+}
+
+/// Updates since when each of the `recovering` agents is missing, and returns those that are still expected.
+///
+/// The wait begins only when any agent is back. Until then the masters may be cut off, and the first agent to return would get
+/// the members on the others replaced.
+fn expected_agents(
+    missing_since: &mut BTreeMap<String, Instant>,
+    mut recovering: BTreeSet<String>,
+    is_any_back: bool,
+    now: Instant,
+) -> BTreeSet<String> {
+    missing_since.retain(|id, _| is_any_back && recovering.contains(id));
+    recovering.retain(|id| now - *missing_since.entry(id.clone()).or_insert(now) < REREGISTRATION_TIMEOUT);
+    recovering
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_of_the_masters_does_not_count_against_an_agent() {
+        let (mut missing_since, start) = (BTreeMap::new(), Instant::now());
+        for (seconds, is_any_back, count) in [(0, false, 1), (600, false, 1), (660, true, 1), (680, true, 0)] {
+            let now = start + Duration::from_secs(seconds);
+            let expected = expected_agents(&mut missing_since, ["a".to_owned()].into(), is_any_back, now);
+            assert_eq!(expected.len(), count, "at {seconds} s");
         }
     }
 }
