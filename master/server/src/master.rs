@@ -224,6 +224,7 @@ impl Master {
             logging_level: Arc::default(),
             health: Monitor::new(config.certificates.clone().unwrap_or_else(|| Arc::new(Vec::new))),
             weak_peers: ArcSwap::default(),
+            outage_warning: Default::default(),
             impaired_agents: ArcSwap::default(),
             backups,
             started_at: seams.clock.now_micros(),

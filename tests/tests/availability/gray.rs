@@ -210,13 +210,30 @@ fn a_leader_hands_over_if_it_is_cut_off_from_a_driver_with_tasks() -> Result<()>
 /// The outage lasts until the links time out, which is five times the ping timeout.
 #[test]
 #[ignore = "needs root, FUSE, TUN and nftables"]
-fn agents_that_vanish_together_cause_no_handover_and_are_not_marked_unreachable() -> Result<()> {
+fn agents_that_vanish_together_cause_no_handover_and_no_removal() -> Result<()> {
     let mut cluster = fleet().master_flag("--agent_ping_timeout=1secs").start()?;
     let leader = cluster.wait_for_leader()?;
-    (0..3).try_for_each(|index| block(&cluster, index, &[from_agents()]))?;
+    let mut info = framework_info("cut-off");
+    info["failover_timeout"] = json!(0);
+    let framework = Subscriber::open_with_leader(&mut cluster, &info)?;
+    info["id"] = framework.framework_id()?;
+    let rules = [
+        from_agents(),
+        format!("tcp sport {}", framework.local_address()?.port()),
+    ];
+    (0..3).try_for_each(|index| block(&cluster, index, &rules))?;
     eventually(&cluster, &["status"], 1, "leads and reaches no agent")?;
+    eventually(
+        &cluster,
+        &["status"],
+        1,
+        "removals of agents and frameworks are suspended",
+    )?;
+    until_metric(&cluster, leader, "master/frameworks_disconnected", 1.0)?;
     until_metric(&cluster, leader, "master/slaves_disconnected", 3.0)?;
     until_metric(&cluster, leader, "master/slave_removals", 0.0)?;
+    // A removed framework would be rejected.
+    Subscriber::open_with_leader(&mut cluster, &info)?.close();
     (0..3).try_for_each(|index| block(&cluster, index, &[]))?;
     cluster.wait_for_agents(3)?;
     eventually(&cluster, &["status"], 0, "")?;

@@ -70,6 +70,8 @@ pub(crate) struct Context {
     pub(crate) weak_peers: ArcSwap<WeakPeers>,
     /// While this master leads: the connected agents that cannot start tasks, and why.
     pub(crate) impaired_agents: ArcSwap<crate::leadership::impaired_agents::Reasons>,
+    /// While this master leads: why removals are suspended.
+    pub(crate) outage_warning: ArcSwapOption<&'static str>,
     pub(crate) backups: Option<Arc<crate::backups::Backups>>,
     /// When this process started, in microseconds of the wall clock.
     pub(crate) started_at: u64,

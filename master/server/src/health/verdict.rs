@@ -246,10 +246,9 @@ fn service_findings(leader: Option<u64>, up: &[&Member]) -> Vec<Finding> {
         let defect = voters.defect(node_id);
         let text = match defect {
             Some(defect) => format!("{name} is unfit to lead: {defect}"),
-            None if leader == Some(node_id) && voters.0.get(&node_id)?.reaches_no_agent() => format!(
-                "{name} leads and reaches no agent; if three or more vanish together, none is marked unreachable before \
-                 --agent_reregister_timeout"
-            ),
+            None if leader == Some(node_id) && voters.0.get(&node_id)?.reaches_no_agent() => {
+                format!("{name} leads and reaches no agent")
+            }
             None => return None,
         };
         let kind = match defect {

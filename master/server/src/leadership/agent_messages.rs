@@ -14,7 +14,6 @@ use proto::internal::{
 };
 use proto::limits::{Lease, Rejection};
 use proto::v1::scheduler::{Event, event};
-use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Leadership;
@@ -37,9 +36,8 @@ impl Leadership {
         let name = message.name.strip_prefix("mesos.internal.").unwrap_or(&message.name);
         match name {
             "PongSlaveMessage" => {
-                if let Some(from) = message.from.as_ref().filter(|from| self.agents.at(from).is_some()) {
+                if let Some(from) = &message.from {
                     self.agents.pong(from);
-                    self.blackout.heard(Instant::now());
                 }
                 self.offering().agent_condition(message);
             }

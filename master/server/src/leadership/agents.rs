@@ -47,7 +47,6 @@ impl AgentHandler<'_> {
             tracing::warn!(%agent_id, %other, %pid, "disconnecting another agent that was registered at this address");
             self.disconnect_agent(&other);
         }
-        self.blackout.heard(Instant::now());
         self.provider_reports.outdate(agent_id);
         if connected.is_new {
             self.add_agent_to_allocator(agent_id);
@@ -115,11 +114,7 @@ impl AgentHandler<'_> {
             .send_to_agent(agent_id, &PingSlaveMessage { connected });
         self.timers
             .at(now + interval, Timer::Ping(agent_id.clone(), generation));
-        if silent
-            && !self
-                .blackout
-                .holds(&self.context.config, self.registry.agent_count(), now)
-        {
+        if silent {
             // If that has to wait, the next ping asks again, unless the agent answers.
             self.removals()
                 .mark_unreachable(agent_id, "health check timed out", now)

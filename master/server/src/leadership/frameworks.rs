@@ -64,6 +64,21 @@ impl FrameworkHandler<'_> {
         }
     }
 
+    /// Gives disconnected frameworks back the part of their failover timeout that an outage of this length has used.
+    pub(super) fn extend_failover_timers(&mut self, outage: Duration, now: Instant) {
+        for framework in self.registry.frameworks() {
+            if let Some(due) = self.frameworks.get(&framework.id).and_then(|it| it.removal_due())
+                && let Some(extended) = due.checked_add(outage)
+                && let Some(timeout) = failover_timeout(framework.info.failover_timeout())
+                && let Some(restarted) = now.checked_add(timeout)
+            {
+                let due = extended.min(restarted).max(due);
+                self.frameworks.await_scheduler(&framework.id, Some(due));
+                self.timers.at(due, Timer::FailoverTimeout(framework.id.clone(), due));
+            }
+        }
+    }
+
     /// A framework that read slowly has read on: it is told more.
     pub(crate) fn stream_has_room(&mut self, framework_id: &FrameworkId, stream: Uuid) {
         let subscriber = self.frameworks.subscriber_mut(framework_id);
@@ -143,7 +158,7 @@ impl FrameworkHandler<'_> {
         // Again as long as it is there: a proposal may come to nothing.
         let again = Timer::FailoverTimeout(framework_id.clone(), due);
         self.timers.at(now + REMOVAL_RETRY, again);
-        if self.proposals.subscribes(framework_id) {
+        if self.proposals.subscribes(framework_id) || self.outage.protects(connection.connected_at()) {
             return;
         }
         self.frameworks.begin_removal(framework_id);

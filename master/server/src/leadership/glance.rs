@@ -45,7 +45,8 @@ impl Leadership {
     pub(crate) fn glance(&self) -> (Registry, BTreeMap<FrameworkId, Subscription>) {
         let now = Instant::now();
         let subscriptions = self.frameworks.iter().map(|(id, connection)| {
-            let removal = connection.removal_due().filter(|_| !connection.is_subscribed());
+            let is_kept = connection.is_subscribed() || self.outage.protects(connection.connected_at());
+            let removal = connection.removal_due().filter(|_| !is_kept);
             let subscription = Subscription {
                 since: connection.subscribed_at().filter(|_| connection.is_subscribed()),
                 is_active: connection.is_active(),

@@ -51,7 +51,7 @@ handler! {
 handler! {
     /// Marks agents unreachable, within the rate limits.
     RemovalHandler from removals of Leadership, AgentHandler<'_>, UnconfirmedHandler<'_>;
-    reads { context: Arc<Context>, registry: Registry }
+    reads { context: Arc<Context>, registry: Registry, outage: Outage }
     writes { agents: Agents, proposals: Proposals, timers: Timers }
 }
 
@@ -67,7 +67,7 @@ handler! {
     /// Connects, disconnects and times out frameworks, and answers their reconciliations.
     FrameworkHandler from framework_handler of Leadership;
     reads { context: Arc<Context>, tenure: Tenure, registry: Registry, agents: Agents, senders: Senders, names: Names,
-        launches: Launches }
+        launches: Launches, outage: Outage }
     writes { frameworks: Frameworks, allocator: Allocator, offers: Offers, inverse_offers: InverseOffers,
         reoffers: Reoffers, framework_counters: Counters, proposals: Proposals, roll_call: RollCall, timers: Timers }
 }
@@ -75,8 +75,8 @@ handler! {
 handler! {
     /// Connects, pings and disconnects agents.
     AgentHandler from agent_handler of Leadership;
-    reads { context: Arc<Context>, tenure: Tenure, registry: Registry, senders: Senders, names: Names }
-    writes { frameworks: Frameworks, agents: Agents, blackout: Blackout, allocator: Allocator, offers: Offers,
+    reads { context: Arc<Context>, tenure: Tenure, registry: Registry, senders: Senders, names: Names, outage: Outage }
+    writes { frameworks: Frameworks, agents: Agents, allocator: Allocator, offers: Offers,
         inverse_offers: InverseOffers, reoffers: Reoffers, provider_reports: ProviderReports,
         framework_counters: Counters, proposals: Proposals, roll_call: RollCall, timers: Timers }
 }
@@ -85,6 +85,6 @@ handler! {
     /// Follows up on the requests that agents have not confirmed.
     UnconfirmedHandler from confirmations of Leadership;
     reads { context: Arc<Context>, registry: Registry, frameworks: Frameworks, senders: Senders, names: Names,
-        deliveries: Deliveries }
+        deliveries: Deliveries, outage: Outage }
     writes { agents: Agents, unconfirmed: Unconfirmed, proposals: Proposals, timers: Timers }
 }

@@ -46,6 +46,7 @@ pub(crate) mod names;
 mod nudge;
 pub(crate) mod offers;
 pub(crate) mod operations;
+pub(crate) mod outage;
 mod planted_bugs;
 mod policy;
 mod proposals;
@@ -99,12 +100,12 @@ pub(crate) use proposals::{Completion, Pending, unavailable, unknown_outcome};
 pub(crate) use senders::is_agent;
 pub(crate) use soft_state::{SoftState, StreamStart};
 use state::agents::Agents;
-use state::blackout::Blackout;
 use state::frameworks::Frameworks;
 use state::inverse_offers::InverseOffers;
 use state::launches::Launches;
 pub(crate) use state::offer_history::Fate;
 use state::offers::Offers;
+use state::outage::Outage;
 use state::proposals::Proposals;
 use state::remainders::Remainders;
 use state::roll_call::RollCall;
@@ -130,7 +131,7 @@ pub(crate) struct Leadership {
     applied_index: u64,
     frameworks: Frameworks,
     agents: Agents,
-    blackout: Blackout,
+    outage: Outage,
     /// Who of agents and v0 drivers has proved who it is, or is about to.
     sessions: Sessions,
     /// Where the messages of those who have proved it come from.
@@ -171,7 +172,7 @@ impl Leadership {
             applied_index: 0,
             frameworks: Frameworks::default(),
             agents: Agents::default(),
-            blackout: Blackout::default(),
+            outage: Outage::default(),
             sessions: Sessions::default(),
             senders: Senders::default(),
             rejections: RecurringBy::default(),
@@ -215,6 +216,7 @@ impl Leadership {
                 .at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
         }
         leadership.framework_handler().recover_frameworks(now);
+        leadership.schedule_outage_check(now);
         leadership.recover_settings();
         leadership.begin_policy(now);
         leadership
@@ -255,11 +257,14 @@ impl Leadership {
                     self.framework_handler().disconnect_framework(&id)
                 }
                 Timer::Disconnected(_) => {}
+                Timer::CheckOutage => self.check_outage(now),
                 Timer::PruneAgents => self.prune_agents(now),
                 Timer::Heartbeat(framework_id, stream) => {
                     self.framework_handler().heartbeat(&framework_id, stream, now)
                 }
                 Timer::FailoverTimeout(framework_id, due) => {
+                    // Its disconnection may complete the evidence, and a timeout of 0 does not wait for the next check.
+                    self.detect_outage(now);
                     self.framework_handler().failover_timeout(&framework_id, due, now)
                 }
                 Timer::Ping(agent_id, generation) => self.agent_handler().ping_due(&agent_id, generation, now),
@@ -409,6 +414,7 @@ impl Drop for Leadership {
     fn drop(&mut self) {
         self.context.metrics.allocation_runs.set_requests(0);
         self.context.weak_peers.store(Arc::default());
+        self.context.outage_warning.store(None);
         self.context.impaired_agents.store(Arc::default());
         self.context.service.agent_warnings.store(Arc::default());
         self.context.service.agent_settings.store(Arc::default());

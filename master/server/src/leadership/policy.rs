@@ -69,6 +69,9 @@ impl Leadership {
 
     pub(super) fn prune_agents(&mut self, now: Instant) {
         self.schedule_pruning(now);
+        if self.outage.suspends_removals() {
+            return;
+        }
         let age = self.context.config.registry_max_agent_age.map_or(u64::MAX, micros);
         let before = Timestamp(self.context.seams.clock.now_micros().saturating_sub(age));
         if self.registry.has(CLUSTER_SETTINGS) && self.registry.has_agents_absent_before(before) {

@@ -53,10 +53,13 @@ impl RemovalHandler<'_> {
         self.timers.at(again, Timer::RecoveredAgents);
     }
 
-    /// Errors: too many agents were marked lately; the next may be then.
+    /// Errors: removals are suspended, or too many agents were marked lately; try again then.
     pub(super) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str, now: Instant) -> Result<(), Instant> {
         if self.agents.get(agent_id).is_some_and(|agent| agent.is_removing()) {
             return Ok(());
+        }
+        if self.outage.suspends_removals() {
+            return Err(now + self.context.config.agent_ping_timeout);
         }
         if let Some(limit) = self.context.config.agent_removal_rate_limit {
             self.agents.pace_removal(limit.interval(), now)?;

@@ -2,6 +2,8 @@
 //!
 //! A short timer that is no longer wanted is not searched for: it fires, and its handler sees that the reason is gone.
 //! Those that can last for weeks have an [`Owner`], which has at most one.
+//!
+//! A timer that removes something because a peer is absent has to respect an [outage](super::outage).
 
 use std::collections::BTreeMap;
 
@@ -19,6 +21,8 @@ pub(crate) enum Timer {
     Allocate,
     /// Forget the agents that exceed `--registry_max_agent_age`.
     PruneAgents,
+    /// Decide whether the masters are cut off.
+    CheckOutage,
     /// Send HEARTBEAT on the stream, if it is still this one.
     Heartbeat(FrameworkId, Uuid),
     /// A framework has lost its stream because it did not read.

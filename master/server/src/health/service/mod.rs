@@ -128,6 +128,7 @@ fn warnings(context: &Context) -> Vec<String> {
     }
     warnings.extend(context.service.detours.warning());
     warnings.extend(impaired_agents::host_warning(context));
+    warnings.extend(crate::leadership::outage::warning(context));
     warnings
 }
 

@@ -111,6 +111,7 @@ pub(crate) struct Agents {
     next_removal: Option<Instant>,
     /// Counts registrations and disconnections, so that a late timer knows it is late.
     generation: u64,
+    has_heard: bool,
 }
 
 impl Agents {
@@ -173,6 +174,7 @@ impl Agents {
     /// The agent is registered at `pid` behind `link`; `registered_at` is in microseconds of the wall clock.
     pub(crate) fn connect(&mut self, agent_id: &AgentId, pid: &Upid, link: u64, registered_at: u64) -> Connected {
         self.generation += 1;
+        self.has_heard = true;
         let is_new = self.remove(agent_id).is_none();
         let connection = AgentConnection {
             pid: pid.clone(),
@@ -224,11 +226,21 @@ impl Agents {
     /// The agent at this address has answered.
     pub(crate) fn pong(&mut self, pid: &Upid) {
         if let Some(agent) = self.by_pid.get(pid).and_then(|id| self.by_id.get_mut(id)) {
+            self.has_heard = true;
             agent.answered = true;
             agent.heard_at = Instant::now();
             agent.missed = 0;
             agent.answered_report = None;
         }
+    }
+
+    /// Whether any agent has answered or registered since the last [`Agents::take_heard`].
+    pub(crate) fn has_heard(&self) -> bool {
+        self.has_heard
+    }
+
+    pub(crate) fn take_heard(&mut self) -> bool {
+        std::mem::take(&mut self.has_heard)
     }
 
     /// The answer to the report with this digest is on its way, and a ping behind it.

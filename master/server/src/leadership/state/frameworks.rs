@@ -38,6 +38,7 @@ pub(crate) struct FrameworkConnection {
     is_deactivated: bool,
     removal_due: Option<Instant>,
     subscribed_at: Option<u64>,
+    connected_at: Option<Instant>,
     suppressed_roles: BTreeSet<String>,
     offer_constraints: Option<OfferConstraints>,
     /// Tasks that its scheduler asked about and has not heard of, because it has to read other events first.
@@ -74,6 +75,11 @@ impl FrameworkConnection {
     /// When it subscribed with this leadership, microseconds of the wall clock.
     pub(crate) fn subscribed_at(&self) -> Option<u64> {
         self.subscribed_at
+    }
+
+    /// The same on the monotonic clock.
+    pub(crate) fn connected_at(&self) -> Option<Instant> {
+        self.connected_at
     }
 
     /// When its failover timeout ends. `None` while it is subscribed, and for a timeout that never ends.
@@ -178,6 +184,7 @@ impl Frameworks {
             driver: subscriber.pid().cloned(),
             subscriber: Some(subscriber),
             subscribed_at: Some(at),
+            connected_at: Some(Instant::now()),
             ..FrameworkConnection::default()
         };
         self.by_id.insert(framework_id.clone(), connection);

@@ -2,13 +2,13 @@
 //! whatever concerns two of them is done by the handlers in the folder above.
 
 pub(super) mod agents;
-pub(super) mod blackout;
 pub(super) mod deliveries;
 pub(super) mod frameworks;
 pub(super) mod inverse_offers;
 pub(super) mod launches;
 pub(super) mod offer_history;
 pub(super) mod offers;
+pub(super) mod outage;
 pub(super) mod proposals;
 pub(super) mod provider_reports;
 pub(super) mod remainders;
