@@ -129,6 +129,43 @@ fn a_leader_hands_over_if_its_zookeeper_port_is_unreachable() -> Result<()> {
     cluster.passed()
 }
 
+#[test]
+#[ignore = "needs root, FUSE, TUN and nftables"]
+fn a_leader_with_a_lesser_defect_stays_and_so_does_one_that_an_operator_chose() -> Result<()> {
+    let mut cluster = fleet().detection().start()?;
+    let leader = cluster.wait_for_leader()?;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    others
+        .iter()
+        .try_for_each(|index| block(&cluster, *index, &[from_agents()]))?;
+    block(&cluster, leader, &[format!("tcp dport {}", cluster.zk_port(leader))])?;
+    let keeps = |cluster: &Cluster, why: &str| {
+        let note = format!(
+            "node {} keeps the leadership although the other masters cannot connect to its ZooKeeper port: {why}",
+            leader + 1
+        );
+        wait_for_slowly(&note, LIMIT, || {
+            Ok(http::get(cluster.port(leader), "/ui/masters", LIMIT)?
+                .text()
+                .contains(&note)
+                .then_some(()))
+        })
+    };
+    eventually(&cluster, &["status"], 1, "cannot exchange messages with most agents")?;
+    keeps(&cluster, "no other voter is known to be better")?;
+    launches(&cluster)?;
+    ensure!(!cluster.masters[leader].log_text().contains("transferring leadership"));
+
+    block(&cluster, others[0], &[])?;
+    ensure!(cluster.wait_for_other_leader(leader)? == others[0]);
+    let raft = format!("--raft={}", http::address(cluster.raft_port(leader)));
+    let transfer = ["members", &raft, "transfer-leader", &(leader + 1).to_string()];
+    ensure!(Command::new(binary()?).args(transfer).output()?.status.success());
+    keeps(&cluster, "an operator chose it")?;
+    launches(&cluster)?;
+    cluster.passed()
+}
+
 /// Returns the leader and a follower.
 fn cut_off_frameworks(cluster: &mut Cluster) -> Result<(usize, usize)> {
     let leader = cluster.wait_for_leader()?;

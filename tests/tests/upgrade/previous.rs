@@ -58,6 +58,18 @@ fn lead_and_crash(cluster: &mut Cluster, framework: &Framework, index: usize) ->
     check_same_state(cluster)
 }
 
+/// The directory that the old release created for the second master returns, while no running master remembers its repair.
+fn is_superseded(cluster: &mut Cluster, volume: &Path) -> Result<()> {
+    cluster.masters.iter_mut().try_for_each(|master| master.kill9())?;
+    std::fs::remove_dir_all(cluster.master_folder(1))?;
+    std::fs::rename(volume, cluster.master_folder(1))?;
+    cluster.masters.iter_mut().try_for_each(|master| master.start())?;
+    wait_until("it is superseded", PATIENCE, || {
+        Ok(cluster.masters[1].log_text().contains("has superseded it"))
+    })?;
+    check_same_state(cluster)
+}
+
 #[test]
 #[ignore = "needs Python and the binary of the last release"]
 fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<()> {
@@ -95,7 +107,8 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
     })?;
     // The old release also reads a directory that the new one has repaired.
     cluster.masters[1].kill9()?;
-    std::fs::remove_dir_all(cluster.master_folder(1))?;
+    let volume = cluster.folder().join("volume");
+    std::fs::rename(cluster.master_folder(1), &volume)?;
     cluster.masters[1].start()?;
     cluster.wait_until_follows(1)?;
     install(&mut cluster, 1, &old)?;
@@ -115,5 +128,6 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
     lead_and_crash(&mut cluster, &framework, 0)?;
     framework.wind_down()?;
     framework.check()?;
+    is_superseded(&mut cluster, &volume)?;
     cluster.passed()
 }
