@@ -180,6 +180,10 @@ impl Run<'_> {
 
     /// Goes on with replacements that have come so far.
     pub(crate) fn replacements(&mut self) -> anyhow::Result<()> {
+        // Not only at the end: the log's other checks soon stop a master that takes part.
+        for (host, old) in Vec::from_iter(self.replacements.iter().map(|it| (it.host, it.old))) {
+            self.judge_wiped(host, old);
+        }
         let (done, pending): (Vec<_>, Vec<_>) = std::mem::take(&mut self.replacements)
             .into_iter()
             .partition(|replacement| replacement.state.load(Ordering::Relaxed) == DONE);
@@ -190,7 +194,6 @@ impl Run<'_> {
         {
             self.trace.numbers(self.now(), "removed", &[old]);
             self.counters.add("membership/removed", 1);
-            self.judge_wiped(host, old);
             self.kill(host)?;
             let mut machine = self.cluster.machines[host].lock();
             machine.is_member = false;
