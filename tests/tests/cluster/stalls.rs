@@ -42,6 +42,13 @@ fn a_master_whose_files_hang_keeps_launching_and_names_each() -> Result<()> {
     fs::remove_file(cluster.masters[0].log())?;
 
     server.pause()?;
+    // On a busy machine, it could otherwise serve the reload before the signal takes effect.
+    let threads = format!("/proc/{}/task", server.pid().context("it has exited")?);
+    wait_until("all its threads are stopped", PATIENCE, || {
+        fs::read_dir(&threads)?.try_fold(true, |all, thread| {
+            Ok(all && fs::read_to_string(thread?.path().join("stat"))?.contains(") T "))
+        })
+    })?;
     processes::signal(cluster.masters[0].pid().context("it has exited")?, Signal::SIGHUP)?;
     let mesoraft = |words: &[&str]| {
         let mut command = Command::new("timeout");
