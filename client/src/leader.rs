@@ -148,6 +148,11 @@ impl LeaderFinder {
         self.candidates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the master at `asked` is the one that redirects call `name`.
+    fn is_same(&self, asked: &str, name: &str) -> bool {
+        asked == name || asked == self.candidates().alias(name)
+    }
+
     /// Every address known: those configured, then those learnt from redirects.
     pub fn known(&self) -> Vec<String> {
         let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
@@ -214,6 +219,9 @@ impl LeaderFinder {
         let response = match timeout(limit, self.exchange(master, request)).await {
             // Its last part: the address is said by the caller.
             Ok(response) => {
+                if matches!(response, Err(HttpError::NotSent(_))) {
+                    self.candidates().note_unreachable(master);
+                }
                 response.map_err(|error| error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())?
             }
             Err(_) => return Err("no response".to_owned()),
@@ -222,7 +230,7 @@ impl LeaderFinder {
             return Err("speaks TLS only".to_owned());
         }
         if let Some(description) = response.headers.get(MASTER) {
-            self.candidates().note(description);
+            self.candidates().note(master, description);
         }
         let target = redirect_target(&response);
         let address = target
@@ -278,6 +286,7 @@ impl LeaderFinder {
         let mut answers = FuturesUnordered::new();
         loop {
             for master in self.known() {
+                let master = self.candidates().working_alias(&master);
                 if asked.insert(master.clone()) {
                     answers.push(self.ask_after(Duration::ZERO, master, lost, Backoff::new(self.seams.clone())));
                 }
@@ -288,7 +297,7 @@ impl LeaderFinder {
                 Some(answer) = answers.next(), if !answers.is_empty() => answer,
                 master = next_named(&mut named) => {
                     // Asked at once, also if it was asked in vain before.
-                    asked.remove(&master);
+                    asked.remove(&self.candidates().working_alias(&master));
                     continue;
                 }
                 _ = patience.tick() => {
@@ -297,7 +306,7 @@ impl LeaderFinder {
                 }
             };
             let reason = match leader {
-                Ok(leader) if lost != Some(leader.address.as_str()) || master == leader.address => {
+                Ok(leader) if lost != Some(leader.address.as_str()) || self.is_same(&master, &leader.address) => {
                     if self.leaderless().is_over() {
                         info!(leader = leader.address, "found the leading master");
                     }
@@ -331,7 +340,9 @@ impl LeaderFinder {
             .map(|master| {
                 format!(
                     "{master}: {}",
-                    reasons.get(master).map_or("no response", String::as_str)
+                    reasons
+                        .get(&self.candidates().working_alias(master))
+                        .map_or("no response", String::as_str)
                 )
             })
             .collect();

@@ -28,6 +28,10 @@ struct Description {
     address: SocketAddrV4,
     accepts_digests: bool,
     heard: Instant,
+    /// It was asked at `address`, so asking it by name too would only cost another connection.
+    was_asked_by_address: bool,
+    /// Connecting to it has failed since.
+    is_unreachable: bool,
 }
 
 impl Candidates {
@@ -49,7 +53,7 @@ impl Candidates {
     }
 
     /// Takes note of a master's description of itself: `host:port ip:port`, then its features.
-    pub(super) fn note(&mut self, description: &str) {
+    pub(super) fn note(&mut self, asked: &str, description: &str) {
         let mut words = description.split(' ');
         if let (Some(name), Some(Ok(address))) = (words.next(), words.next().map(str::parse))
             && (self.described.len() < LEARNT_MAX || self.described.contains_key(name))
@@ -58,8 +62,32 @@ impl Candidates {
                 address,
                 accepts_digests: words.any(|word| word == "digests"),
                 heard: Instant::now(),
+                was_asked_by_address: asked.parse() == Ok(address),
+                is_unreachable: false,
             };
             self.described.insert(name.to_owned(), description);
+        }
+    }
+
+    pub(super) fn note_unreachable(&mut self, asked: &str) {
+        for (name, description) in &mut self.described {
+            description.is_unreachable |= name == asked || asked.parse() == Ok(description.address);
+        }
+    }
+
+    /// The address at which the master with this name was last asked.
+    pub(super) fn alias(&self, master: &str) -> String {
+        match self.described.get(master) {
+            Some(it) if it.was_asked_by_address && it.heard.elapsed() < EXPIRY => it.address.to_string(),
+            _ => master.to_owned(),
+        }
+    }
+
+    /// The same, unless that address has failed: the name may have moved.
+    pub(super) fn working_alias(&self, master: &str) -> String {
+        match self.described.get(master) {
+            Some(it) if it.is_unreachable => master.to_owned(),
+            _ => self.alias(master),
         }
     }
 
@@ -72,10 +100,14 @@ impl Candidates {
         self.described.get(master).is_some_and(|it| it.accepts_digests)
     }
 
-    /// Keeps spare connections to all but `leader`.
+    /// Keeps spare connections to all but `leader`. A restarted master has to respond first, or the next question would
+    /// use up its spare.
     pub(super) fn keep_spares(&mut self, leader: &str) {
         self.described.retain(|_, it| it.heard.elapsed() < EXPIRY);
-        let followers = self.described.iter().filter(|(name, _)| *name != leader);
+        let followers = self
+            .described
+            .iter()
+            .filter(|(name, it)| *name != leader && !it.is_unreachable);
         let addresses = followers.map(|(name, Description { address, .. })| match self.is_for_links {
             true => address.to_string(),
             false => name.clone(),

@@ -109,3 +109,23 @@ async fn a_search_takes_over_the_long_poll_in_flight() {
     let (found, ()) = tokio::join!(timeout(TEST_TIMEOUT, finder.find(Some("old:5050"))), respond);
     assert_eq!(found.unwrap(), "new:5050");
 }
+
+#[tokio::test]
+async fn a_master_is_asked_at_one_address_and_gets_no_spare_while_it_is_unreachable() {
+    let (name, address) = ("master-2:5050", "10.0.0.2:5050");
+    let network = Arc::new(Recording::default());
+    let mut candidates = Candidates::for_links(&Seams::real().with_network(network.clone()), 1);
+    for _ in 0..2 {
+        candidates.note(address, &format!("{name} {address}"));
+        candidates.keep_spares("master-1:5050");
+        assert_eq!(candidates.working_alias(name), address);
+        assert_eq!(network.spares(), [address]);
+
+        candidates.note_unreachable(address);
+        candidates.keep_spares("master-1:5050");
+        assert_eq!(candidates.working_alias(name), name);
+        assert!(network.spares().is_empty());
+    }
+    candidates.note("balancer:5050", &format!("{name} {address}"));
+    assert_eq!(candidates.alias(name), name);
+}

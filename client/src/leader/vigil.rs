@@ -88,7 +88,10 @@ impl Vigil {
     pub(crate) async fn ask_next(&mut self) -> Option<Named> {
         self.turn = self.turn.wrapping_add(1);
         let known = self.finder.known();
-        let others: Vec<_> = known.iter().filter(|known| **known != self.leader).collect();
+        let is_other = |master: &&String| {
+            !self.finder.is_same(master, &self.leader) && self.finder.candidates().alias(master) == **master
+        };
+        let others: Vec<_> = known.iter().filter(is_other).collect();
         let witness = others.get(self.turn.checked_rem(others.len())?)?;
         let named = match self.term {
             Some(term) => self
@@ -103,9 +106,12 @@ impl Vigil {
             self.term = self.term.max(named.term);
             return is_next.then_some(named);
         }
-        let by_itself = match named.address == **witness {
+        let by_itself = match self.finder.is_same(witness, &named.address) {
             true => Ok(named.clone()),
-            false => self.finder.question(&named.address, None, self.timeout).await,
+            false => {
+                let address = self.finder.candidates().working_alias(&named.address);
+                self.finder.question(&address, None, self.timeout).await
+            }
         };
         let other = by_itself.ok().filter(|by_itself| by_itself.address == named.address)?;
         let is_later = match self.term {
