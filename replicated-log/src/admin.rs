@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
-pub use self::control::Control;
+pub use self::control::{Control, ControlError};
 pub use self::error::AdminError;
 use crate::NodeId;
 use crate::network::proto::admin_client::AdminClient;

@@ -58,7 +58,7 @@ mod versions;
 mod waiting;
 mod whereabouts;
 
-pub use admin::{Admin, AdminError, Control, Member, Members};
+pub use admin::{Admin, AdminError, Control, ControlError, Member, Members};
 pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
 pub use batcher::COMMAND_BYTES_MAX;
 pub use compat::*;

@@ -33,6 +33,18 @@ fn parse_incarnation(word: &str) -> Option<(NodeId, Incarnation)> {
     Some((node_id.parse().ok()?, Incarnation { term, index }))
 }
 
+fn words(membership: &Membership) -> impl Iterator<Item = &str> {
+    let list = membership.get_node(&REMOVED).map_or("", |node| node.addr.as_str());
+    list.strip_prefix(PREFIX).unwrap_or_default().split(' ')
+}
+
+/// Every request names it, so this allocates nothing.
+pub(crate) fn incarnation_of(membership: &Membership, node_id: NodeId) -> Option<Incarnation> {
+    words(membership)
+        .filter_map(parse_incarnation)
+        .find_map(|(id, it)| (id == node_id).then_some(it))
+}
+
 /// What the membership records besides its members.
 #[derive(PartialEq)]
 pub(crate) struct Annotations {
@@ -43,15 +55,13 @@ pub(crate) struct Annotations {
 
 impl Annotations {
     pub(crate) fn of(membership: &Membership) -> Self {
-        let list = membership.get_node(&REMOVED).map_or("", |node| node.addr.as_str());
-        let words = || list.strip_prefix(PREFIX).unwrap_or_default().split(' ');
         Annotations {
-            removed: words()
+            removed: words(membership)
                 .filter_map(|id| id.parse().ok())
                 .filter(|id| membership.get_node(id).is_none())
                 .collect(),
-            incarnations: words().filter_map(parse_incarnation).collect(),
-            spares: words()
+            incarnations: words(membership).filter_map(parse_incarnation).collect(),
+            spares: words(membership)
                 .filter_map(|word| word.strip_prefix(SPARE)?.parse().ok())
                 .collect(),
         }

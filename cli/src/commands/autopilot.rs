@@ -38,7 +38,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn show(admin: &Admin, form: Form) -> anyhow::Result<()> {
-    let (status, failures) = admin.autopilot().await.map_err(anyhow::Error::msg)?;
+    let (status, failures) = admin.autopilot().await?;
     match form {
         Form::Json => say_json(&status)?,
         Form::Table => lines(status).iter().for_each(|line| say(line)),

@@ -28,6 +28,21 @@ pub enum Control {
     ReleaseVersion,
 }
 
+/// Why the controls were not read or changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ControlError {
+    /// With the failure at each address.
+    #[error("no member responds: {0}")]
+    Unreachable(String),
+    /// Nothing was changed.
+    #[error("{0}")]
+    Rejected(String),
+    /// Some members may have stored the change.
+    #[error("the outcome is unknown, because {0}")]
+    Unknown(String),
+}
+
 #[derive(Default)]
 struct Round {
     /// Each with the address that was asked.
@@ -40,7 +55,7 @@ impl Admin {
     /// The autopilot's state, and why each member that it leaves out did not respond.
     ///
     /// Errors: no member responds, or they belong to different clusters.
-    pub async fn autopilot(&self) -> Result<(AutopilotStatus, Vec<String>), String> {
+    pub async fn autopilot(&self) -> Result<(AutopilotStatus, Vec<String>), ControlError> {
         let round = self.read_controls().await?;
         let has_leader = round.replies.values().any(|(_, reply)| reply.leads);
         let plan = round.replies.into_values().flat_map(|(_, reply)| reply.plan).collect();
@@ -50,7 +65,7 @@ impl Admin {
     /// Stores a decision on every member that responds. Returns why the others did not; they learn it from these.
     ///
     /// Errors: no member has confirmed it, or a member's flag contradicts it.
-    pub async fn control(&self, control: Control) -> Result<Vec<String>, String> {
+    pub async fn control(&self, control: Control) -> Result<Vec<String>, ControlError> {
         let Round {
             replies,
             failures,
@@ -64,9 +79,9 @@ impl Admin {
                 for holder in controls.holders().into_iter().chain([OPERATOR]) {
                     let own = replies.get(&holder).and_then(|(_, reply)| reply.controls.as_ref());
                     if own.is_some_and(|own| own.holders().contains(&holder)) {
-                        return Err(format!(
+                        return Err(ControlError::Rejected(format!(
                             "node {holder} still holds the version: restart it without --hold_cluster_version"
-                        ));
+                        )));
                     }
                     controls.set_hold(holder, false, now);
                 }
@@ -85,12 +100,12 @@ impl Admin {
         };
         let addresses = replies.into_values().map(|(address, _)| address).collect();
         let stored = self.exchange(addresses, Some(controls), &mut round).await;
-        stored.map_err(|reason| format!("the outcome is unknown, because {reason}"))?;
+        stored.map_err(|reason| ControlError::Unknown(reason.to_string()))?;
         Ok(round.failures)
     }
 
     /// From the given addresses, and from the members that those name.
-    async fn read_controls(&self) -> Result<Round, String> {
+    async fn read_controls(&self) -> Result<Round, ControlError> {
         let (given, mut round) = (BTreeSet::from_iter(self.addresses.clone()), Round::default());
         self.exchange(given.clone(), None, &mut round).await?;
         let named = BTreeSet::from_iter(round.replies.values().flat_map(|(_, reply)| reply.addresses.clone()));
@@ -103,7 +118,7 @@ impl Admin {
         addresses: BTreeSet<String>,
         controls: Option<Controls>,
         round: &mut Round,
-    ) -> Result<(), String> {
+    ) -> Result<(), ControlError> {
         let request = ControlRequest { controls };
         let replies = join_all(
             addresses
@@ -122,7 +137,9 @@ impl Admin {
                             .is_some_and(|(one, other)| one != other)
                     };
                     if let Some((other, _)) = round.replies.values().find(|(_, other)| differs(other)) {
-                        return Err(format!("{other} and {address} belong to different clusters"));
+                        return Err(ControlError::Rejected(format!(
+                            "{other} and {address} belong to different clusters"
+                        )));
                     }
                     round.merged.merge(reply.controls.clone().unwrap_or_default());
                     round.replies.insert(reply.node_id, (address, reply));
@@ -131,7 +148,7 @@ impl Admin {
             }
         }
         match round.replies.is_empty() {
-            true => Err(format!("no member responds: {}", round.failures.join("; "))),
+            true => Err(ControlError::Unreachable(round.failures.join("; "))),
             false => Ok(()),
         }
     }

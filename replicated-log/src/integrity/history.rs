@@ -105,6 +105,15 @@ impl History {
         self.latest(1 + self.spans.iter().rev().take_while(|span| span.first > index).count())
     }
 
+    /// Without the early leaderships, of whose terms and entries `other` says nothing. Every heartbeat is compared.
+    pub(crate) fn overlap(&self, other: &History) -> History {
+        let first = other.spans.first();
+        let is_relevant = |span: &&Span| {
+            span.last >= other.start || first.is_some_and(|it| span.term >= it.term || span.last >= it.first)
+        };
+        self.latest(self.spans.iter().rev().take_while(is_relevant).count() + 1)
+    }
+
     /// The first index at which a command of this history is known to be missing from the other.
     fn first_missing_from(&self, other: &History) -> Option<u64> {
         let comparable = other.start..self.committed.min(other.committed);
@@ -247,6 +256,29 @@ mod tests {
             "the histories have diverged at or before log entry 1: node 1 has its own writes in entries 1 to 2 (term 1), and \
              node 2 has its own writes in entries 2 to 4 (terms 2 to 3)"
         );
+    }
+
+    #[test]
+    fn the_overlap_shows_the_same_fork_as_the_whole() {
+        let logs = [
+            "1a 2b 3c 4d 5e",
+            "1a 2b 3x 4d 5e",
+            "1a 1a 1a 2b 5e",
+            "1a 4d 4d 6f",
+            "1a 2b 3c | 4x",
+            "1a 2b 7 7 7",
+            "1 1 1 1 1x",
+        ];
+        for (one, other) in logs
+            .iter()
+            .flat_map(|one| logs.map(|other| (history(one), history(other))))
+        {
+            for sent in (0..6).map(|index| other.since(index)) {
+                assert_eq!(one.overlap(&sent).fork(&sent), one.fork(&sent), "{one:?} {sent:?}");
+            }
+        }
+        let own = history(logs[0]);
+        assert_eq!(own.overlap(&own.since(4)).spans.len(), 2);
     }
 
     #[test]

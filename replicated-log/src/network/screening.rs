@@ -6,20 +6,25 @@ use tonic::metadata::MetadataMap;
 
 use super::identity::{INCARNATION, PROGRESS};
 use super::{Peers, identity, proto, unavailable, wire};
-use crate::NodeId;
 use crate::integrity::history::History;
 use crate::integrity::quarantine::Quarantine;
 use crate::integrity::{Progress, trusts_older_images};
 use crate::liveness::report::Report;
 use crate::type_config::{LogId, TypeConfig, Vote};
+use crate::{NodeId, removed};
 
 /// Tells the callee what [`call`] needs to find out that its directory is outdated.
 pub(super) fn attach_expectations(peers: &Peers, to: NodeId, metadata: &mut MetadataMap) -> Result<(), Status> {
-    if let Some(incarnation) = peers.annotations().incarnations.get(&to) {
-        identity::attach(metadata, INCARNATION, incarnation)?;
+    let stored = peers.membership();
+    if let Some(incarnation) = removed::incarnation_of(stored.membership(), to) {
+        identity::attach(metadata, INCARNATION, &incarnation)?;
     }
     // What a learner has reported does not count, because it may have joined again with an empty directory.
-    let votes = peers.membership().membership().voter_ids().any(|voter| voter == to);
+    let votes = stored
+        .membership()
+        .get_joint_config()
+        .iter()
+        .any(|voters| voters.contains(&to));
     let reported = peers.guard().progress_of(to).filter(|_| votes);
     let lost = peers
         .acknowledged(to)
@@ -141,7 +146,8 @@ pub(super) fn leader(
 }
 
 fn divergence(peers: &Peers, vote: Vote, mut theirs: History) -> Option<String> {
-    let own = peers.history_since(0);
+    let overlap = peers.guard().hashes().history().overlap(&theirs);
+    let own = peers.store().extend_history(overlap);
     // A current leader has every committed entry, whether it knows that or not. The vote is no older than the history.
     if peers
         .store()

@@ -62,6 +62,13 @@ enum Failure {
     Disk(#[from] io::Error),
 }
 
+fn no_leader(responding: usize) -> String {
+    format!(
+        "waiting for a leader of release 0.5.0 or later ({responding} other members respond). If no majority is left, \
+         restore a backup or use `mesoraft snapshot save --work_dir --salvage`"
+    )
+}
+
 struct Recovery<'a> {
     config: &'a ReplicaConfig,
     seams: &'a Seams,
@@ -247,10 +254,8 @@ impl Recovery<'_> {
                 return Ok(log);
             }
         }
-        let mut failure = divergence.unwrap_or(Failure::Waiting(format!(
-            "waiting for a leader of release 0.5.0 or later ({} other members respond). If no majority is left, restore a \
-             backup or use `mesoraft snapshot save --work_dir --salvage`",
-            peers.len())));
+        // Nothing has been transferred, so the next attempt may come soon even after a divergence.
+        let mut failure = Failure::Waiting(divergence.map_or_else(|| no_leader(peers.len()), |it| it.to_string()));
         // A deposed leader may not know that yet.
         for leader in peers.iter().filter(|peer| peer.leads) {
             match self.copy_leader(&log, leader, snapshots).await {

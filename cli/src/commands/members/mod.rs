@@ -6,7 +6,7 @@ mod table;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use replicated_log::{Admin, AdminError, Control, Members};
+use replicated_log::{Admin, AdminError, Control, ControlError, Members};
 use seams::Seams;
 
 use crate::flags::Declaration;
@@ -105,7 +105,7 @@ impl RaftFlags {
 
 /// Stores an operator's decision, and prints `done`.
 pub(super) async fn control(admin: &Admin, control: Control, done: &str) -> anyhow::Result<()> {
-    for failure in admin.control(control).await.map_err(anyhow::Error::msg)? {
+    for failure in admin.control(control).await? {
         complain(&format!("warning: not stored yet on {failure}"));
     }
     say(done);
@@ -115,7 +115,7 @@ pub(super) async fn control(admin: &Admin, control: Control, done: &str) -> anyh
 /// Says so if somebody was asked at the port for something else, or if TLS is in the way.
 async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) -> anyhow::Error {
     if !matches!(error.downcast_ref(), Some(AdminError::NoLeader { .. }))
-        && !error.to_string().starts_with("no member responds")
+        && !matches!(error.downcast_ref(), Some(ControlError::Unreachable(_)))
     {
         return error;
     }
