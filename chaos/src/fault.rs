@@ -2,6 +2,7 @@
 //!
 //! Must never inject anything itself; the two harnesses do, each in its own way.
 
+mod any;
 mod damage;
 mod partition;
 
@@ -10,6 +11,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::any::AnyFault;
 pub use self::damage::FileDamage;
 pub use self::partition::PartialPartition;
 

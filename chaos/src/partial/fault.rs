@@ -32,20 +32,24 @@ macro_rules! kinds {
             pub const fn name(self) -> &'static str {
                 match self { $(Kind::$kind => $name,)* }
             }
+
+            pub(crate) const fn what(self) -> &'static str {
+                match self { $(Kind::$kind => $what,)* }
+            }
         }
     };
 }
 
 kinds! {
-    OneWay = "one-way", "Packets are dropped in one direction.";
-    OnePort = "one-port", "Packets to one port are dropped.";
-    Forgotten = "forgotten", "Established connections are dropped, and new ones pass.";
-    LargePackets = "large-packets", "Large packets are dropped, and small ones pass.";
-    FirstNameServer = "first-name-server", "The first of two name servers is silent.";
-    AllNameServers = "all-name-servers", "Both are.";
-    StalledLog = "stalled-log", "Standard error is a full pipe that is not read.";
-    Descriptors = "descriptors", "A process has no file descriptors left.";
-    Inodes = "inodes", "A work directory has no inodes left.";
+    OneWay = "one-way", "packets are dropped in one direction";
+    OnePort = "one-port", "packets to one port are dropped";
+    Forgotten = "forgotten", "established connections are dropped, and new ones pass";
+    LargePackets = "large-packets", "large packets are dropped, and small ones pass";
+    FirstNameServer = "first-name-server", "the first of two name servers is silent";
+    AllNameServers = "all-name-servers", "both name servers are silent";
+    StalledLog = "stalled-log", "standard error is a full pipe that is not read";
+    Descriptors = "descriptors", "a process has no file descriptors left";
+    Inodes = "inodes", "a work directory has no inodes left";
 }
 
 impl FromStr for Kind {
@@ -76,6 +80,8 @@ pub enum Node {
 enum Group {
     Leader(usize),
     Follower(usize),
+    /// All masters but this one.
+    Followers(usize),
     Agent(usize),
     Masters,
     Agents,
@@ -88,6 +94,7 @@ impl Group {
     fn contains(self, node: Node) -> bool {
         match self {
             Group::Leader(master) | Group::Follower(master) => node == Node::Master(master),
+            Group::Followers(leader) => Group::Masters.contains(node) && node != Node::Master(leader),
             Group::Agent(agent) => node == Node::Agent(agent),
             Group::Masters => matches!(node, Node::Master(_)),
             Group::Agents => matches!(node, Node::Agent(_)),
@@ -103,6 +110,7 @@ impl Display for Group {
         match self {
             Group::Leader(master) => write!(formatter, "the leader (master {})", master + 1),
             Group::Follower(master) => write!(formatter, "a follower (master {})", master + 1),
+            Group::Followers(leader) => write!(formatter, "all masters but master {}", leader + 1),
             Group::Agent(agent) => write!(formatter, "agent {}", agent + 1),
             Group::Masters => formatter.write_str("all masters"),
             Group::Agents => formatter.write_str("all agents"),
@@ -132,6 +140,28 @@ fn pick<T: Copy>(draw: &mut Draw, from: &[T]) -> T {
 }
 
 impl Fault {
+    /// One that may overlap with other faults, and so has no bound. `settings.seed` decides its victims.
+    pub fn overlapping(kind: Kind, leader: usize, settings: &Settings) -> Fault {
+        let draw = &mut Draw::new(settings.seed, "overlapping");
+        let mut fault = Fault {
+            has_failover: false,
+            ..Fault::draw(kind, leader, settings, draw)
+        };
+        // Alone, these two are harmless.
+        match (fault.victims, fault.peers) {
+            (Group::Follower(_) | Group::Masters, Some(Group::Agents)) if draw.percent(60) => {
+                fault.victims = Group::Followers(leader)
+            }
+            (_, Some(Group::Masters | Group::All))
+                if fault.port == HTTP_PORT && fault.is_inbound && draw.percent(60) =>
+            {
+                fault.port = ZK_PORT
+            }
+            _ => {}
+        }
+        fault
+    }
+
     pub(super) fn draw(kind: Kind, leader: usize, settings: &Settings, draw: &mut Draw) -> Fault {
         use {Group as G, Kind as K};
         let follower = G::Follower((leader + 1 + draw.below(settings.masters - 1)) % settings.masters);

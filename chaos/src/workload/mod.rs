@@ -56,7 +56,7 @@ use crate::hollow::any_port;
 
 /// Beginning of the host names of the agents that the lifecycle operator reinstalls. Workloads leave them alone, since
 /// their checkers do not know what the operator does.
-pub(crate) const OPERATED_HOSTS: &str = "operated-";
+pub const OPERATED_HOSTS: &str = "operated-";
 /// The filter with which their offers are declined.
 const FOREIGN_OFFER: proto::v1::Filters = proto::v1::Filters {
     refuse_seconds: Some(3600.0),
