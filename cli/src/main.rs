@@ -122,7 +122,7 @@ enum Command {
 }
 
 /// Exit code of `mesoraft status` when it could not look: 1 and 2 speak of the cluster.
-const STATUS_UNKNOWN: u8 = commands::status::UNKNOWN;
+const STATUS_UNKNOWN: u8 = cluster_status::UNKNOWN;
 /// Exit code of all others for flags that cannot be read.
 const BAD_USAGE: u8 = 2;
 

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use anyhow::Context;
 use clap::ValueEnum;
 use jiff::Timestamp;
+pub(crate) use pages::terminal::{shown, table, time};
 use pages::text::{count, escaped, printable, relative};
 use pages::view::List;
 use serde::Serialize;
@@ -17,8 +18,6 @@ use crate::logging::stderr::Stderr;
 
 /// Longest cell before the last column, whose width every row pays for. Task ids have at most 255 bytes.
 const CELL_CHARACTERS_MAX: usize = 255;
-/// Longest other text of frameworks and agents; `-o json` has all of it.
-const TEXT_CHARACTERS_MAX: usize = 1000;
 
 /// Form of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -93,46 +92,6 @@ fn print_to(stream: &mut impl Write, line: &str) {
 /// Text as one line of a terminal. JSON keeps its value: it has no raw line break or tab within a string.
 pub(crate) fn one_line(text: &str) -> String {
     escaped(&text.replace(['\n', '\t'], " "))
-}
-
-/// A moment in microseconds since the Unix epoch, to the second.
-pub(crate) fn time(micros: u64) -> String {
-    let moment = i64::try_from(micros)
-        .ok()
-        .and_then(|micros| Timestamp::from_microsecond(micros).ok());
-    moment.map_or_else(
-        || "an unknown time".to_owned(),
-        |moment| moment.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
-    )
-}
-
-/// Lays rows out in columns, two blanks apart; the first row is the head. Columns are as wide as their widest cell.
-pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
-    // One character for one, so that the widths hold.
-    let shown = |cell: &String| printable(cell, usize::MAX);
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    rows.iter()
-        .map(|row| {
-            let cells = row
-                .iter()
-                .zip(&widths)
-                .map(|(cell, &width)| format!("{:<width$}", shown(cell)));
-            cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        })
-        .collect()
-}
-
-/// Text of frameworks and agents, made safe for a terminal.
-pub(crate) fn shown(text: &str) -> String {
-    printable(text, TEXT_CHARACTERS_MAX)
 }
 
 /// `4 min ago`, of a moment in microseconds since the Unix epoch.

@@ -304,6 +304,11 @@ impl Master {
         (published.applied.index, published.registry.state_hash())
     }
 
+    /// The registry as last applied here, which may be stale.
+    pub fn registry(&self) -> Registry {
+        self.context.published.load().registry.clone()
+    }
+
     /// Writes a snapshot soon, however few entries there are since the last one. For tests.
     ///
     /// Errors: the replica has stopped.

@@ -8,5 +8,6 @@ mod compat;
 pub mod html;
 pub mod page;
 pub mod path;
+pub mod terminal;
 pub mod text;
 pub mod view;

@@ -6,12 +6,12 @@ mod table;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use cluster_status::ports::{self, Found, Port};
 use replicated_log::{Admin, AdminError, Control, ControlError, Members};
 use seams::Seams;
 
 use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
-use crate::ports::{self, Found, Port};
 use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 
 /// How a command reaches the Raft ports.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use client::{Operator, OperatorError};
 use master_server::health::{self, Member, assess};
+use pages::terminal::{shown, table};
 use pages::text::duration;
 use proto::v1::TaskState;
 use serde::Serialize;
@@ -11,7 +12,6 @@ use serde::Serialize;
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
 use super::{began_with, members, split, upgrade, warnings};
-use crate::output::{shown, table};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -106,10 +106,10 @@ impl Verdict {
 
 /// Everything `status` prints.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     pub(super) verdict: Verdict,
     /// Address of the leader.
-    pub(crate) leader: Option<String>,
+    pub leader: Option<String>,
     pub(super) term: u64,
     /// Members that vote, and how many of them have to agree.
     pub(super) voters: u64,
@@ -122,9 +122,9 @@ pub(crate) struct Report {
     pub(super) replicas: Vec<Replica>,
     pub(super) fleet: Option<Fleet>,
     /// What is wrong, one sentence each.
-    pub(crate) problems: Vec<String>,
+    pub problems: Vec<String>,
     /// What else an operator should know; the verdict does not depend on it.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl Report {
@@ -207,7 +207,7 @@ impl Report {
     }
 
     /// 3 also stands for whatever keeps this command from finding out.
-    pub(super) fn exit_code(&self) -> u8 {
+    pub fn exit_code(&self) -> u8 {
         match self.verdict {
             Verdict::Healthy => 0,
             Verdict::Degraded => 1,
@@ -217,7 +217,7 @@ impl Report {
     }
 
     /// For people.
-    pub(crate) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("status    {}", self.verdict.word())];
         lines.push(match &self.leader {
             Some(leader) if self.term > 0 => format!("leader    {leader}, term {}", self.term),

@@ -1,7 +1,9 @@
-//! `mesoraft status`: who leads, how the replicas stand, and what runs; for people and for monitoring.
+//! The verdict of `mesoraft status`. It is a library so that the simulation checks the code that operators run.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod began_with;
 mod members;
+pub mod ports;
 mod quorum;
 mod replica;
 mod report;
@@ -9,20 +11,18 @@ mod split;
 mod upgrade;
 mod warnings;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use client::{Encoding, MasterList, Operator};
 use futures_util::future::join_all;
 use master_server::health::Member;
+use seams::Seams;
 use tokio::time::timeout;
 
 use self::quorum::{Quorum, leader};
 use self::replica::Replica;
-use self::report::{Fleet, Report, Unseen};
-use crate::credential::CredentialFlag;
-use crate::flags::Declaration;
-use crate::output::{Form, complain, say, say_json};
+pub use self::report::Report;
+use self::report::{Fleet, Unseen};
 
 /// Limit of one question to one replica; one that needs longer counts as absent. TCP, TLS and the request take four round
 /// trips of up to 300 ms, and a lost packet adds a second.
@@ -32,51 +32,18 @@ const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit of the questions to the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Flags of `status`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    /// Master addresses, preferably all: host:port[,host:port…], zk://host:port/path or file:///path. Unlisted members
-    /// are queried through another master
-    #[arg(long, setting = "MASTERS", default_value = "127.0.0.1:5050")]
-    master: MasterList,
-
-    #[command(flatten)]
-    credential: CredentialFlag,
-
-    /// Output format
-    #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
-    output: Form,
-}
-
 /// Exit code when it cannot be found out how the cluster stands: a wrong flag, a credential that cannot be read or is refused.
-pub(crate) const UNKNOWN: u8 = 3;
-
-/// Prints the status. Exit code 0 when the cluster is healthy, 1 when it works but is degraded, 2 when nobody leads, [`UNKNOWN`] when it
-/// cannot be found out.
-pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
-    let report = super::run_command(async {
-        let masters = args.credential.for_masters(args.master)?;
-        Ok(look(&masters).await)
-    })?;
-    match args.output {
-        Form::Json => say_json(&report)?,
-        Form::Table => report.lines().iter().for_each(|line| say(line)),
-    }
-    for sentence in report.problems.iter().chain(&report.notes) {
-        complain(sentence);
-    }
-    Ok(ExitCode::from(report.exit_code()))
-}
+pub const UNKNOWN: u8 = 3;
 
 /// Asks every replica, then the leader.
-pub(super) async fn look(masters: &MasterList) -> Report {
-    let operator = Operator::new(masters, Encoding::Protobuf, masters.seams()).with_limit(REPLICA_TIMEOUT);
+pub async fn look(masters: &MasterList, seams: &Seams) -> Report {
+    let operator = Operator::new(masters, Encoding::Protobuf, seams.clone()).with_limit(REPLICA_TIMEOUT);
     let mut addresses = masters.addresses().to_vec();
     if addresses.is_empty() {
         // They are named in a directory, and there only the leader.
         addresses.extend(timeout(DIRECTORY_TIMEOUT, operator.finder().find(None)).await.ok());
     }
-    let mut replicas = ask(&operator, masters, addresses).await;
+    let mut replicas = ask(&operator, seams, addresses).await;
     let mut named = None;
     if !replicas.iter().any(Replica::leads) {
         named = named_leader(&operator, &replicas).await;
@@ -84,7 +51,7 @@ pub(super) async fn look(masters: &MasterList) -> Report {
             .clone()
             .filter(|named| replicas.iter().all(|replica| replica.address != *named))
         {
-            replicas.extend(ask(&operator, masters, vec![leader]).await);
+            replicas.extend(ask(&operator, seams, vec![leader]).await);
         }
     }
     let fleet = match leader(&replicas) {
@@ -93,7 +60,7 @@ pub(super) async fn look(masters: &MasterList) -> Report {
             if let Err(Unseen::Failed(_)) = fleet {
                 // The leader may have lost its majority just before, and not have known it yet.
                 let addresses = replicas.iter().map(|replica| replica.address.clone()).collect();
-                replicas = ask(&operator, masters, addresses).await;
+                replicas = ask(&operator, seams, addresses).await;
             }
             fleet
         }
@@ -118,12 +85,11 @@ async fn relayed(operator: &Operator, replicas: &[Replica]) -> Result<Vec<Member
     relay.relay(operator).await.map_err(|error| error.to_string())
 }
 
-async fn ask(operator: &Operator, masters: &MasterList, addresses: Vec<String>) -> Vec<Replica> {
-    let seams = masters.seams();
+async fn ask(operator: &Operator, seams: &Seams, addresses: Vec<String>) -> Vec<Replica> {
     join_all(
         addresses
             .into_iter()
-            .map(|address| Replica::ask(operator, &seams, address)),
+            .map(|address| Replica::ask(operator, seams, address)),
     )
     .await
 }

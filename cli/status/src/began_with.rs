@@ -1,9 +1,9 @@
 //! The snapshot with which a cluster began: what is younger may have been lost.
 
+use pages::terminal::time;
 use serde::{Deserialize, Serialize};
 
 use super::replica::Replica;
-use crate::output::time;
 
 /// Times are microseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
