@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::agent::NewExecutor;
 use super::counts::Counts;
 use super::shard::{Control, Mail, Memory, Shard, ShardService};
-use super::{EXITED_MAX, Fleet, FleetConfig, Leader, MAILBOX_MAX};
+use super::{Admission, EXITED_MAX, Fleet, FleetConfig, Leader, MAILBOX_MAX};
 
 /// Commands that wait for one host; they are rare.
 const CONTROLS_MAX: usize = 16;
@@ -31,6 +31,7 @@ const BIND_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Common {
     pub(super) config: FleetConfig,
+    pub(super) admission: Admission,
     pub(super) new_executor: Option<NewExecutor>,
     pub(super) seams: Seams,
     pub(super) counts: Arc<Counts>,
@@ -91,15 +92,7 @@ impl Host {
             .unwrap_or_else(|| Memory::fresh(config, self.numbers.clone(), address, &common.seams));
         let (exited_sender, exited) = mpsc::channel(EXITED_MAX);
         let links = Links::new(common.seams.clone(), address, exited_sender);
-        let shard = Shard::new(
-            config,
-            memory,
-            common.seams.clone(),
-            Arc::clone(&common.counts),
-            common.suspicion.clone(),
-            links,
-            common.new_executor,
-        );
+        let shard = Shard::new(common, memory, links);
         let mut leader = common.leader.clone();
         // A host that comes back has to learn who leads although nothing has changed.
         leader.mark_changed();

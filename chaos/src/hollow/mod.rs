@@ -10,7 +10,9 @@
 //! ([`FleetConfig::mixes_kinds`]). Agents follow the leading master and
 //! reregister with all they hold.
 
+mod admission;
 mod agent;
+pub(crate) mod authenticatee;
 mod control;
 mod counts;
 mod life;
@@ -35,6 +37,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tracing::info;
 
+pub(crate) use self::admission::Admission;
 use self::agent::NewExecutor;
 pub use self::agent::{ExecutorAction, HollowExecutor};
 use self::control::{Common, Host};
@@ -56,7 +59,7 @@ const GET_MASTER_LIMIT: Duration = Duration::from_secs(2);
 /// What a fleet is.
 #[derive(Clone, Debug)]
 pub struct FleetConfig {
-    /// Members of the cluster.
+    /// Members of the cluster. The agents authenticate with its credential, if it has one.
     pub masters: MasterList,
     /// Address the fleet listens at and tells the master.
     pub ip: Ipv4Addr,
@@ -148,7 +151,13 @@ impl Fleet {
     /// # Errors
     /// Those of binding a port.
     pub async fn start(config: FleetConfig, seams: Seams) -> io::Result<Fleet> {
-        Self::start_hosts(config, seams, None).await
+        let admission = Admission::new(config.masters.credential());
+        Self::start_as(config, seams, admission).await
+    }
+
+    /// Like [`Fleet::start`], with the credential of `admission`.
+    pub(crate) async fn start_as(config: FleetConfig, seams: Seams, admission: Admission) -> io::Result<Fleet> {
+        Self::start_hosts(config, seams, admission, None).await
     }
 
     /// Like [`Fleet::start`]. Each custom executor that a framework launches is simulated by a result of `new_executor`.
@@ -160,14 +169,21 @@ impl Fleet {
         seams: Seams,
         new_executor: fn() -> Box<dyn HollowExecutor>,
     ) -> io::Result<Fleet> {
-        Self::start_hosts(config, seams, Some(new_executor)).await
+        let admission = Admission::new(config.masters.credential());
+        Self::start_hosts(config, seams, admission, Some(new_executor)).await
     }
 
-    async fn start_hosts(config: FleetConfig, seams: Seams, new_executor: Option<NewExecutor>) -> io::Result<Fleet> {
+    async fn start_hosts(
+        config: FleetConfig,
+        seams: Seams,
+        admission: Admission,
+        new_executor: Option<NewExecutor>,
+    ) -> io::Result<Fleet> {
         let (suspicion, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let (leader_sender, leader) = watch::channel(None);
         let common = Common {
             config,
+            admission,
             new_executor,
             seams: seams.clone(),
             counts: Arc::default(),

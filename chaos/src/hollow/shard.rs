@@ -1,7 +1,7 @@
 //! The hollow agents behind one port: their mailbox, their clock and their connection to the leading master.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::SocketAddrV4;
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 
 use super::agent::{HollowAgent, NewExecutor, Outgoing, Surroundings, TICKS_PER_RETRY, TaskKey};
+use super::authenticatee::{self, Exchange};
 use super::control::Common;
 use super::counts::Counts;
 use super::observe::Observer;
-use super::{FleetConfig, Leader};
+use super::{Admission, FleetConfig, Leader};
 use crate::history::Recorder;
 
 /// Registrations not answered are repeated after this time, doubling up to the maximum, as agents do.
@@ -112,6 +113,9 @@ pub(super) struct Shard {
     counts: Arc<Counts>,
     suspicion: mpsc::Sender<String>,
     links: Links,
+    admission: Admission,
+    /// The number of the attempt to register, for each slot that is authenticating.
+    authenticating: BTreeMap<usize, u32>,
     agents: Vec<HollowAgent>,
     last_pings: Vec<Instant>,
     task_duration: Option<Duration>,
@@ -184,15 +188,8 @@ pub(super) enum Control {
 }
 
 impl Shard {
-    pub(super) fn new(
-        config: &FleetConfig,
-        memory: Memory,
-        seams: Seams,
-        counts: Arc<Counts>,
-        suspicion: mpsc::Sender<String>,
-        links: Links,
-        new_executor: Option<NewExecutor>,
-    ) -> Self {
+    pub(super) fn new(common: &Common, memory: Memory, links: Links) -> Self {
+        let config = &common.config;
         let now = Instant::now();
         let pace = config.pace.max(1);
         let mut due = BinaryHeap::from([
@@ -202,17 +199,19 @@ impl Shard {
         due.extend(memory.ends.into_iter().map(Reverse));
         Shard {
             last_pings: vec![now; memory.agents.len()],
-            seams,
-            counts,
-            suspicion,
+            seams: common.seams.clone(),
+            counts: Arc::clone(&common.counts),
+            suspicion: common.suspicion.clone(),
             links,
+            admission: common.admission.clone(),
+            authenticating: BTreeMap::new(),
             agents: memory.agents,
             task_duration: config.task_duration,
             starting_updates: config.starting_updates,
             registration_spread: config.registration_spread,
             heeds_commands: config.heeds_commands,
             oversubscribes: config.oversubscribes,
-            new_executor,
+            new_executor: common.new_executor,
             rises_again: config.rises_again,
             pace,
             observer: config.observer.clone(),
@@ -353,12 +352,13 @@ impl Shard {
         let Some(slot) = slot(&message.to).filter(|slot| *slot < self.agents.len()) else {
             return;
         };
-        if self.agents[slot].terminated {
+        if self.agents[slot].terminated || self.authenticate(slot, message).is_some() {
             return;
         }
         if message.name.ends_with("PingSlaveMessage") {
             self.last_pings[slot] = Instant::now();
         }
+        let was_registered = self.agents[slot].registered;
         let from_leader =
             message.from.is_some() && message.from.as_ref() == self.leader.as_ref().map(|leader| &leader.pid);
         self.with_agent(slot, message.from.as_ref(), |agent, around| {
@@ -369,6 +369,9 @@ impl Shard {
                     Vec::new()
                 })
         });
+        if self.agents[slot].registered && !was_registered {
+            self.admission.state().registrations += 1;
+        }
         self.plan_ends(slot);
         if std::mem::take(&mut self.agents[slot].is_asked_back) {
             self.agents[slot].disconnect(&self.counts);
@@ -377,6 +380,22 @@ impl Shard {
         if self.agents[slot].terminated && self.rises_again {
             self.rise(slot);
         }
+    }
+
+    /// Returns `None` unless the message is a step of the agent's authentication.
+    fn authenticate(&mut self, slot: usize, message: &Message) -> Option<Exchange> {
+        let attempt = *self.authenticating.get(&slot)?;
+        let credential = self.admission.state().credential.clone()?;
+        let exchange = authenticatee::respond(&self.links, &credential, &self.leader.as_ref()?.pid, message)?;
+        if exchange != Exchange::Pending {
+            self.admission.state().authentication = Some(exchange);
+            self.authenticating.remove(&slot);
+            // Also after a failure, because the masters may not require authentication.
+            if !self.agents[slot].registered {
+                self.send_registration(slot, attempt);
+            }
+        }
+        Some(exchange)
     }
 
     /// Tasks that just began will end.
@@ -491,12 +510,14 @@ impl Shard {
             return;
         }
         self.last_pings[slot] = now;
-        let with_digest =
-            attempt < TaskDigest::ATTEMPTS && self.leader.as_ref().is_some_and(|leader| leader.accepts_digests);
-        self.with_agent(slot, None, |agent, around| {
-            agent.telling_all(&around.observer);
-            vec![agent.registration(with_digest)]
-        });
+        let has_credential = self.admission.state().credential.is_some();
+        match self.leader.as_ref().filter(|_| has_credential) {
+            Some(leader) => {
+                self.authenticating.insert(slot, attempt);
+                authenticatee::begin(&self.links, &agent.actor, &leader.pid);
+            }
+            None => self.send_registration(slot, attempt),
+        }
         let retry = REGISTRATION_RETRY_MIN
             .saturating_mul(1 << attempt.min(8))
             .min(REGISTRATION_RETRY_MAX)
@@ -508,6 +529,15 @@ impl Shard {
             generation: self.generation,
         };
         self.due.push(Reverse((at, due)));
+    }
+
+    fn send_registration(&mut self, slot: usize, attempt: u32) {
+        let with_digest =
+            attempt < TaskDigest::ATTEMPTS && self.leader.as_ref().is_some_and(|leader| leader.accepts_digests);
+        self.with_agent(slot, None, |agent, around| {
+            agent.telling_all(&around.observer);
+            vec![agent.registration(with_digest)]
+        });
     }
 
     /// Agents that were not pinged for long register again with the same leader.

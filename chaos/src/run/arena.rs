@@ -17,7 +17,9 @@ use super::dice::Dice;
 use super::disks::Disk;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
+use super::plan::Plan;
 use crate::history::Recorder;
+use crate::hollow::Admission;
 use crate::workload::FrameworkKills;
 
 /// Limit of one look at one master, which is on this machine.
@@ -59,6 +61,7 @@ pub(crate) struct StateHash {
 /// The cluster, its network, the history and ways to look.
 pub(crate) struct Arena {
     pub(crate) config: Arc<Config>,
+    pub(crate) plan: Plan,
     pub(crate) cluster: Cluster,
     pub(crate) switchboard: Arc<Switchboard>,
     /// The network, where it is the system's own.
@@ -69,6 +72,8 @@ pub(crate) struct Arena {
     pub(crate) framework_kills: FrameworkKills,
     /// Where clients find the masters.
     pub(crate) masters: MasterList,
+    /// Shared by all hollow agents.
+    pub(crate) admission: Admission,
     /// Shared by the faults of masters and links, and taken exclusively by what needs a cluster without them.
     pub(crate) calm: Arc<RwLock<()>>,
     /// How many were picked to be killed.
@@ -80,6 +85,7 @@ pub(crate) struct Arena {
 impl Arena {
     pub(crate) fn new(
         config: Arc<Config>,
+        plan: Plan,
         cluster: Cluster,
         switchboard: Arc<Switchboard>,
         wires: Option<Arc<Wires>>,
@@ -92,8 +98,10 @@ impl Arena {
         };
         Ok(Arena {
             direct: Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(LOOK_LIMIT),
+            admission: Admission::new(plan.cluster_for_agents.as_ref().unwrap_or(&masters).credential()),
             masters,
             config,
+            plan,
             cluster,
             switchboard,
             wires,

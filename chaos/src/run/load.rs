@@ -1,23 +1,20 @@
 //! What the cluster is busy with while faults come and go: hollow agents and workloads, each on a network of its own.
 
-use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::MasterList;
 use master_core::resources::Resources;
-use seams::{Network, Seams};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::achievements::Achievements;
 use super::arena::Arena;
 use super::config::Config;
 use super::dice::Dice;
-use super::network::{Host, HostNetwork, NetworkKind, Switchboard, WiredNetwork, wires};
-use super::store;
+use super::network::Host;
+use super::{endpoints, store};
 use crate::hollow::{Fleet, FleetConfig};
-use crate::workload::{HarnessError, Options, Summary, Workload, WorkloadKind, World, ZkOptions};
+use crate::workload::{HarnessError, Options, Scribe, Summary, Workload, WorkloadKind, World, ZkOptions, agents};
 
 /// What each hollow agent offers.
 const RESOURCES: &str = "cpus:8;mem:8192;disk:10000;ports:[31000-32000]";
@@ -32,54 +29,33 @@ pub(crate) struct Load {
     stop: CancellationToken,
 }
 
-/// The network of a host that lives in this process, and the address at which it is there.
-pub(super) fn seams(config: &Config, switchboard: &Arc<Switchboard>, host: Host) -> (Seams, Ipv4Addr) {
-    // Somebody else's cluster with TLS: its network is not ours to hurt.
-    let given = config.cluster.as_ref().map(MasterList::seams);
-    if let Some(seams) = given.filter(|seams| seams.network.unencrypted().is_some()) {
-        return (seams, Ipv4Addr::LOCALHOST);
-    }
-    let (network, ip): (Arc<dyn Network>, _) = match config.network {
-        NetworkKind::Proxies => {
-            let network = HostNetwork::new(Arc::clone(switchboard), host);
-            (Arc::new(network), Ipv4Addr::LOCALHOST)
-        }
-        NetworkKind::NameSpaces => {
-            let ip = wires::address(host);
-            (Arc::new(WiredNetwork(ip)), ip)
-        }
-    };
-    let seams = Seams {
-        network,
-        ..Seams::real()
-    };
-    (seams, ip)
-}
-
-async fn zk_servers(arena: &Arena) -> Result<Vec<String>> {
+/// The ZooKeeper addresses, and whether they use TLS.
+async fn zk_servers(arena: &Arena) -> Result<(Vec<String>, bool)> {
     if let Some(masters) = &arena.config.cluster {
         return store::discover(masters).await;
     }
     let addresses = arena.cluster.masters.iter().filter_map(|master| master.address.zk);
-    Ok(addresses.map(|address| address.to_string()).collect())
+    Ok((addresses.map(|address| address.to_string()).collect(), false))
 }
 
 impl Load {
     /// Starts hollow agents and every workload.
-    pub(crate) async fn start(arena: &Arena, kinds: &[WorkloadKind]) -> Result<Load> {
+    pub(super) async fn start(arena: &Arena, kinds: &[WorkloadKind]) -> Result<(Load, Achievements)> {
         let Arena {
             config,
             masters,
-            switchboard,
+            admission,
             recorder,
             framework_kills,
             ..
         } = arena;
+        let (hollow, ip) = endpoints::of(arena, Host::Hollow)?;
+        let has_agents = config.hollow_agents > 0 || kinds.contains(&WorkloadKind::Mesos(Workload::Agents));
+        let mut achievements = Achievements::new(has_agents.then(|| (admission.clone(), ip)));
         let fleet = match config.hollow_agents {
             0 => None,
             agents => {
                 let resources = Resources::parse_flag(RESOURCES, "*")?.to_proto();
-                let (seams, ip) = seams(config, switchboard, Host::Hollow);
                 let config = FleetConfig {
                     ip,
                     ports: test_ports::free_port,
@@ -89,12 +65,12 @@ impl Load {
                     observer: Some(recorder.clone()),
                     ..FleetConfig::new(masters.clone(), agents, resources)
                 };
-                let fleet = Fleet::start(config, seams).await;
+                let fleet = Fleet::start_as(config, hollow.clone(), admission.clone()).await;
                 Some(fleet.context("cannot start hollow agents")?)
             }
         };
         let stop = CancellationToken::new();
-        let (clients, ip) = seams(config, switchboard, Host::Clients);
+        let (clients, ip) = endpoints::of(arena, Host::Clients)?;
         let mut dice = Dice::new(config.seed);
         let mut workloads = JoinSet::new();
         for kind in kinds {
@@ -103,6 +79,8 @@ impl Load {
                 framework_kills: framework_kills.clone(),
                 ..World::new(masters.clone(), clients.clone(), recorder.clone(), dice.next())
             };
+            let scribe = Scribe::new(recorder.clone());
+            achievements.watch(*kind, scribe.clone());
             workloads.spawn(match kind {
                 WorkloadKind::Mesos(workload) => {
                     let options = Options {
@@ -112,11 +90,27 @@ impl Load {
                         executors: true,
                         ..workload.options()
                     };
-                    workload.run(world, options)
+                    if *workload == Workload::Agents {
+                        // The clients of an existing cluster may have a certificate that cannot serve.
+                        let seams = if config.cluster.is_some() { &hollow } else { &clients }.clone();
+                        Box::pin(agents::run_as(
+                            World { seams, ..world },
+                            options,
+                            scribe,
+                            admission.clone(),
+                        ))
+                    } else {
+                        workload.run_with(world, options, scribe)
+                    }
                 }
                 WorkloadKind::ZooKeeper(workload) => {
-                    let seams = world.seams.unencrypted();
-                    workload.run(World { seams, ..world }, ZkOptions::new(zk_servers(arena).await?))
+                    let (servers, has_tls) = zk_servers(arena).await?;
+                    let seams = if has_tls {
+                        clients.clone()
+                    } else {
+                        clients.unencrypted()
+                    };
+                    workload.run_with(World { seams, ..world }, ZkOptions::new(servers), scribe)
                 }
             });
         }
@@ -124,12 +118,13 @@ impl Load {
         if config.cluster.is_none() {
             probe.spawn(crate::probe::run(masters.clone(), clients, recorder.clone()));
         }
-        Ok(Load {
+        let load = Load {
             _fleet: fleet,
             workloads,
             probe,
             stop,
-        })
+        };
+        Ok((load, achievements))
     }
 
     /// Lets every workload finish what it has open.
@@ -164,6 +159,9 @@ impl Config {
         let named = Vec::from_iter(configured.chain(named.iter().copied()));
         let has_own_port = self.master_flags.iter().any(|flag| flag.starts_with("--zk_port"));
         let mut kinds = chosen(&named, self.cluster.is_some());
+        if named.is_empty() && self.hollow_agents == 0 {
+            kinds.retain(|kind| *kind != WorkloadKind::Mesos(Workload::Upkeep));
+        }
         if named.is_empty() && (self.cluster.is_some() || has_own_port || !store::is_supported(self)) {
             kinds.retain(|kind| !kind.needs_store());
         }

@@ -5,7 +5,7 @@
 //!   │        │          │       └ the load ends in order, what is left is read
 //!   │        │          └ everything is repaired: a write within 5 s, equal replicas within 30 s
 //!   │        └ nemesis draws from the seed; the sampler watches; the load goes on
-//!   └ masters, agents, the first leader, the load
+//!   └ masters, agents, the first leader, a first success of each workload
 //! ```
 //!
 //! With a [`Lifecycle`], an operator works beside the faults. After the end it restores the masters under further faults,
@@ -14,12 +14,14 @@
 //! A failure of this harness is an error, never a verdict. Must never touch a process it did not start, nor any network but
 //! the loopback device and those it made; a cluster that is given is only used, and hurt only by its operator's own hook.
 
+mod achievements;
 mod arena;
 mod cluster;
 mod config;
 mod deck;
 mod dice;
 mod disks;
+mod endpoints;
 mod faults;
 mod load;
 mod machine;
@@ -27,6 +29,7 @@ mod machines;
 mod nemesis;
 mod network;
 mod partial;
+mod plan;
 mod preparation;
 mod reached;
 mod sampler;
@@ -39,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join};
 use seams::Peek;
 use tokio::sync::{RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep};
@@ -59,8 +62,9 @@ pub use self::network::NetworkKind;
 use self::network::Switchboard;
 use self::partial::Hosts;
 pub use self::partial::validate_partial;
+pub use self::plan::Plan;
 use self::sampler::Sampler;
-pub use crate::compat::{run, run_workloads};
+pub use crate::compat::{run, run_partial, run_with, run_workloads};
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
 use crate::history::{
@@ -77,6 +81,9 @@ const EQUAL_LIMIT: Duration = Duration::from_secs(30);
 const CALM: Duration = Duration::from_secs(2);
 /// Time under load after the last one, in which writes have to succeed.
 const HEALED: Duration = Duration::from_secs(8);
+
+/// In a run of this length, every workload has to succeed again once the faults have begun.
+const TIME_TO_SUCCEED: Duration = Duration::from_secs(60);
 
 /// After the end, faults go on for this share of the duration, while the operator restores backups.
 const RESTORES_SHARE: u32 = 4;
@@ -162,47 +169,25 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
 }
 
 /// Runs it; `stop` ends it early, in order, and then it does not count. `tell` hears every minute how far it has come.
-/// `workloads` are added to those that the configuration names.
-/// With `lifecycle`, the real agents belong to an operator instead of the workloads and faults.
 ///
 /// # Errors
 /// The harness failed: nothing is known about the cluster.
-pub async fn run_with(
+pub async fn run_plan(
     config: Config,
-    workloads: &[WorkloadKind],
-    lifecycle: Option<&Lifecycle>,
+    plan: &Plan,
     stop: watch::Receiver<bool>,
     tell: impl Fn(Progress),
 ) -> Result<Outcome> {
-    execute(config, workloads, lifecycle, None, stop, tell).await
-}
-
-/// Like [`run_with`], with these [partial failures](crate::partial), or all, in place of the faults. The workloads beside their
-/// framework take no offers.
-///
-/// # Errors
-/// The harness failed: nothing is known about the cluster.
-pub async fn run_partial(
-    config: Config,
-    kinds: &[crate::partial::Kind],
-    stop: watch::Receiver<bool>,
-) -> Result<Outcome> {
-    validate_partial(&config)?;
-    let workloads = [
-        WorkloadKind::Mesos(Workload::Registers),
-        WorkloadKind::ZooKeeper(ZkWorkload::Registers),
-    ];
-    execute(config, &workloads, None, Some(kinds), stop, |_| {}).await
-}
-
-async fn execute(
-    config: Config,
-    workloads: &[WorkloadKind],
-    lifecycle: Option<&Lifecycle>,
-    partial: Option<&[crate::partial::Kind]>,
-    stop: watch::Receiver<bool>,
-    tell: impl Fn(Progress),
-) -> Result<Outcome> {
+    let (lifecycle, partial) = (plan.lifecycle.as_ref(), plan.partial.as_deref());
+    let mut workloads = &plan.workloads[..];
+    if partial.is_some() {
+        validate_partial(&config)?;
+        // These take no offers from the framework of the partial failures.
+        workloads = &[
+            WorkloadKind::Mesos(Workload::Registers),
+            WorkloadKind::ZooKeeper(ZkWorkload::Registers),
+        ];
+    }
     let has_default_load = workloads.is_empty() && config.workloads.is_empty() && lifecycle.is_none();
     let mut workloads = config.chosen_workloads(workloads);
     if let Some(lifecycle) = lifecycle {
@@ -226,7 +211,15 @@ async fn execute(
     let hosts = OptionFuture::from(partial.map(|kinds| Hosts::prepare(&config, &mut cluster, kinds)));
     let hosts = hosts.await.transpose()?;
     let disks = preparation::disks(&config, &kinds, &around).await?;
-    let arena = Arena::new(Arc::clone(&config), cluster, switchboard, wires, disks, recorder)?;
+    let arena = Arena::new(
+        Arc::clone(&config),
+        plan.clone(),
+        cluster,
+        switchboard,
+        wires,
+        disks,
+        recorder,
+    )?;
     let arena = Arc::new(arena);
     let fleet = operated.map(|(lifecycle, agents)| RealFleet::new(Arc::clone(&arena), agents, lifecycle).map(Arc::new));
     let fleet = fleet.transpose()?;
@@ -253,7 +246,8 @@ async fn execute(
     if let Some(wires) = &arena.wires {
         counted.insert(reached::PACKETS_DROPPED.to_owned(), wires.dropped()?);
     }
-    if config.cluster.is_none() {
+    let (had_faults, tally) = (tally.is_some(), tally.unwrap_or_default());
+    if config.cluster.is_none() && had_faults {
         not_valid.extend(reached::missing(&kinds, config.duration, &tally, &counted));
         not_valid.extend(reached::missing_kills(config.leader_kills, &tally));
         if has_default_load && config.faults.is_empty() {
@@ -322,7 +316,7 @@ fn describe(config: &Config, kinds: &[FaultKind], workloads: &[WorkloadKind]) ->
     }
 }
 
-/// All phases in order. Returns what came of the faults, and why the run does not count.
+/// All phases in order. Returns what came of the faults, if they began, and why the run does not count.
 async fn phases(
     arena: &Arc<Arena>,
     kinds: Vec<FaultKind>,
@@ -330,22 +324,34 @@ async fn phases(
     fleet: Option<&Arc<RealFleet>>,
     hosts: Option<&Hosts>,
     mut stop: watch::Receiver<bool>,
-) -> Result<(Tally, Vec<String>)> {
-    let mut not_valid = Vec::new();
+) -> Result<(Option<Tally>, Vec<String>)> {
     begin_phase(arena, Phase::Begin);
     arena.cluster.start().await?;
     tokio::select! {
         started = await_start(arena) => started?,
         _ = stop.wait_for(|stop| *stop) => bail!("interrupted before the cluster had started"),
     }
-    let mut load = Load::start(arena, workloads).await?;
-    let operating = fleet.map(|fleet| (fleet, fleet.start()));
+    let (mut load, mut achievements) = Load::start(arena, workloads).await?;
+    let mut not_valid = tokio::select! {
+        (idle, ()) = join(achievements.await_first(), sleep(CALM)) => idle,
+        error = load.failed() => return Err(error),
+        _ = stop.wait_for(|stop| *stop) => vec!["interrupted".to_owned()],
+    };
+    if !not_valid.is_empty() {
+        begin_phase(arena, Phase::End);
+        load.end().await?;
+        return Ok((None, not_valid));
+    }
+    let operating = fleet.zip(fleet.map(RealFleet::start).transpose()?);
     let (mut tally, calm) = tokio::select! {
         healed = hurt_and_heal(arena, kinds.clone(), hosts, &mut stop) => healed?,
         error = load.failed() => return Err(error),
     };
     begin_phase(arena, Phase::End);
     load.end().await?;
+    if arena.config.duration >= TIME_TO_SUCCEED && !*stop.peek() {
+        not_valid.extend(achievements.missing_since());
+    }
     if let Some((fleet, operating)) = operating.filter(|_| !*stop.peek()) {
         arena.recorder.seal();
         drop(calm);
@@ -360,7 +366,7 @@ async fn phases(
     if *stop.peek() {
         not_valid.push("interrupted".to_owned());
     }
-    Ok((tally, not_valid))
+    Ok((Some(tally), not_valid))
 }
 
 /// The part of a run that follows its history.
@@ -393,7 +399,6 @@ async fn hurt_and_heal<'a>(
     hosts: Option<&Hosts>,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
-    pause(CALM, stop).await;
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
     let mut tally = match hosts {

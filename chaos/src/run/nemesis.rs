@@ -83,7 +83,7 @@ impl Nemesis {
         let gap = Duration::from_secs_f64(60.0 / self.arena.config.faults_per_minute);
         let mut stop = stop.clone();
         let (ending, hold_no_more) = watch::channel(false);
-        while !*stop.peek() && !self.kinds.is_empty() {
+        while !*stop.peek() {
             let has_killed = lock(&self.tally).leader_kills >= self.arena.config.leader_kills;
             let deadline = begin + if has_killed { duration } else { duration * PATIENCE };
             if Instant::now() >= deadline {

@@ -18,10 +18,10 @@ pub(super) fn is_supported(config: &Config) -> bool {
     has_flag(&config.program) && config.other_program.as_deref().is_none_or(has_flag)
 }
 
-/// The ZooKeeper addresses of an existing cluster.
-pub(super) async fn discover(masters: &MasterList) -> Result<Vec<String>> {
+/// The ZooKeeper addresses of an existing cluster, and whether they use TLS.
+pub(super) async fn discover(masters: &MasterList) -> Result<(Vec<String>, bool)> {
     let operator = Operator::new(masters, Encoding::Json, masters.seams());
-    let mut servers = Vec::new();
+    let (mut servers, mut has_tls) = (Vec::new(), false);
     for master in masters.addresses() {
         let response: Value = serde_json::from_slice(&operator.get_from(master, "/flags").await?)?;
         let flags = &response["flags"];
@@ -29,11 +29,13 @@ pub(super) async fn discover(masters: &MasterList) -> Result<Vec<String>> {
             flags["zk_store"] == "true",
             "the ZooKeeper workloads need --zk_store, which {master} does not have"
         );
-        let port = flags["zk_port"]
+        has_tls = flags["zk_tls_only"] == "true";
+        let flag = if has_tls { "zk_tls_port" } else { "zk_port" };
+        let port = flags[flag]
             .as_str()
-            .with_context(|| format!("{master} has no --zk_port"))?;
+            .with_context(|| format!("{master} has no --{flag}"))?;
         let host = master.rsplit_once(':').map_or(master.as_str(), |(host, _)| host);
         servers.push(format!("{host}:{port}"));
     }
-    Ok(servers)
+    Ok((servers, has_tls))
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::draw::Draw;
 use super::scribe::Scribe;
 use super::{HarnessError, Options, Summary, Workload, World, check, join, mean_pause, quiet};
-use crate::hollow::{Fleet, FleetConfig};
+use crate::hollow::{Admission, Fleet, FleetConfig};
 
 /// What each agent has.
 const AGENT_RESOURCES: &str = "cpus:8;mem:8192;disk:10000";
@@ -61,12 +61,22 @@ pub fn fleet(world: &World, options: &Options, count: usize) -> FleetConfig {
 }
 
 /// Runs `options.clients` agents; `options.rate` is how often per second something happens to one of them.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
+    let admission = Admission::new(world.masters.credential());
+    run_as(world, options, scribe, admission).await
+}
+
+/// The same with the credential of `admission`.
+pub(crate) async fn run_as(
+    world: World,
+    options: Options,
+    scribe: Scribe,
+    admission: Admission,
+) -> Result<Summary, HarnessError> {
     let workload = Workload::Agents;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let config = fleet(&world, &options, options.clients);
-    let fleet = Fleet::start(config, world.seams.clone()).await;
+    let fleet = Fleet::start_as(config, world.seams.clone(), admission).await;
     let fleet = Arc::new(fleet.map_err(HarnessError::Agents)?);
     let lanes = options.clients.div_ceil(AGENTS_PER_LANE);
     let mut running = JoinSet::new();

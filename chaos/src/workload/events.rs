@@ -29,10 +29,9 @@ const ANEW_PERCENT: usize = 25;
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
 /// Runs `options.clients` subscribers; `options.rate` is how often per second one of them dies.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Events;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
         let name = format!("{}-{number}", options.name);
@@ -131,6 +130,7 @@ impl Subscriber {
                 EventNotice::Refused { reason } => {
                     tracing::info!(%reason, "an event subscription was rejected");
                     self.scribe.count("stream-refused");
+                    self.scribe.failed(&reason);
                     return;
                 }
             }

@@ -10,7 +10,7 @@
 //!
 //! Must never judge what it sees, and never retry a call under the id of the first.
 
-mod agents;
+pub(crate) mod agents;
 pub(crate) mod draw;
 mod events;
 mod frameworks;
@@ -47,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::agents::fleet;
 pub use self::kind::WorkloadKind;
 pub(crate) use self::registers::write_weight;
-pub(crate) use self::scribe::{done, of_failed_write};
+pub(crate) use self::scribe::{Scribe, done, of_failed_write};
 pub(crate) use self::sights::hex;
 pub use self::zookeeper::{ZkOptions, ZkWorkload};
 
@@ -231,7 +231,13 @@ macro_rules! workloads {
             /// Errors: see [`HarnessError`].
             /// Cancel safety: when dropped, its clients die at once; calls under way are unknown.
             pub fn run(self, world: World, options: Options) -> Running {
-                match self { $(Workload::$kind => Box::pin($run(world, options)),)* }
+                let scribe = Scribe::new(world.recorder.clone());
+                self.run_with(world, options, scribe)
+            }
+
+            /// The same with a scribe that the caller can watch.
+            pub(crate) fn run_with(self, world: World, options: Options, scribe: Scribe) -> Running {
+                match self { $(Workload::$kind => Box::pin($run(world, options, scribe)),)* }
             }
         }
     };
@@ -305,6 +311,11 @@ impl FromStr for Workload {
         let found = Workload::ALL.iter().find(|kind| kind.name() == name);
         found.copied().ok_or_else(|| UnknownWorkload { name: name.to_owned() })
     }
+}
+
+/// The principal that an authenticated client has to name in its frameworks, reservations and volumes.
+pub(crate) fn principal(masters: &MasterList) -> Option<String> {
+    masters.credential().map(|credential| credential.principal.clone())
 }
 
 /// Checks what every workload needs of its options.

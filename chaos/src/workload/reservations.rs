@@ -35,10 +35,9 @@ const AMOUNTS: u32 = 100;
 const WRITES_MAX: u32 = 30;
 
 /// Runs `options.clients` writers, each of one register at a time; all of them read all registers.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Reservations;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let known = Known::default();
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
@@ -66,10 +65,11 @@ fn object(register: &Register) -> String {
     format!("reservation/{}/{}", register.agent, register.role)
 }
 
-fn resources(register: &Register, megabytes: u32) -> Vec<Resource> {
+fn resources(world: &World, register: &Register, megabytes: u32) -> Vec<Resource> {
     let reservation = ReservationInfo {
         role: Some(register.role.clone()),
         r#type: Some(reservation_info::Type::Dynamic.into()),
+        principal: super::principal(&world.masters),
         ..ReservationInfo::default()
     };
     vec![Resource {
@@ -83,24 +83,24 @@ fn resources(register: &Register, megabytes: u32) -> Vec<Resource> {
     }]
 }
 
-fn reserve(register: &Register, megabytes: u32) -> Call {
+fn reserve(world: &World, register: &Register, megabytes: u32) -> Call {
     Call {
         r#type: Some(Type::ReserveResources.into()),
         reserve_resources: Some(ReserveResources {
             agent_id: AgentId::from(register.agent.as_str()),
-            resources: resources(register, megabytes),
+            resources: resources(world, register, megabytes),
             source: Vec::new(),
         }),
         ..Call::default()
     }
 }
 
-fn unreserve(register: &Register, megabytes: u32) -> Call {
+fn unreserve(world: &World, register: &Register, megabytes: u32) -> Call {
     Call {
         r#type: Some(Type::UnreserveResources.into()),
         unreserve_resources: Some(UnreserveResources {
             agent_id: AgentId::from(register.agent.as_str()),
-            resources: resources(register, megabytes),
+            resources: resources(world, register, megabytes),
         }),
         ..Call::default()
     }
@@ -232,9 +232,12 @@ impl Client {
         let Some(mut own) = self.own.take() else { return };
         own.writes += 1;
         let (call, after) = match own.reserved {
-            Some(megabytes) => (unreserve(&own.register, megabytes), None),
+            Some(megabytes) => (unreserve(&self.world, &own.register, megabytes), None),
             // Each amount once in the life of a register.
-            None => (reserve(&own.register, own.writes % AMOUNTS), Some(own.writes % AMOUNTS)),
+            None => (
+                reserve(&self.world, &own.register, own.writes % AMOUNTS),
+                Some(own.writes % AMOUNTS),
+            ),
         };
         let operation = Operation::Write {
             object: object(&own.register),

@@ -4,6 +4,7 @@
 //! a history reads as unknown.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,11 +13,22 @@ use client::{CallOutcome, OperatorError};
 use super::Summary;
 use crate::history::{CallId, Operation, Outcome, Recorder, Sight};
 
+const NOT_SENT: &str = "not sent";
+
 /// A recorder with counters; clones share both.
 #[derive(Clone, Debug)]
 pub(crate) struct Scribe {
     recorder: Recorder,
     counts: Arc<Mutex<BTreeMap<String, u64>>>,
+    results: Arc<Mutex<Results>>,
+}
+
+/// Whether a workload achieves what it is for.
+#[derive(Debug, Default)]
+struct Results {
+    successes: u64,
+    /// The latest failure that the cluster has explained, or else the first of any kind.
+    obstacle: Option<String>,
 }
 
 /// A call that is under way.
@@ -31,11 +43,33 @@ impl Scribe {
         Scribe {
             recorder,
             counts: Arc::default(),
+            results: Arc::default(),
         }
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn results(&self) -> MutexGuard<'_, Results> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Acknowledged writes, running tasks and event streams are counted without this call.
+    pub(crate) fn succeeded(&self) {
+        self.results().successes += 1;
+    }
+
+    pub(crate) fn failed(&self, cause: impl Display) {
+        self.results().obstacle = Some(cause.to_string());
+    }
+
+    pub(crate) fn successes(&self) -> u64 {
+        self.results().successes
+    }
+
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.results().obstacle.clone()
     }
 
     /// Counts something that is not a call.
@@ -53,6 +87,15 @@ impl Scribe {
 
     pub(crate) fn saw(&self, observer: &str, what: Sight) {
         self.count(sight_name(&what));
+        match &what {
+            Sight::StreamBegun { .. } => self.succeeded(),
+            Sight::Updated { state, reason, .. } => match state.as_str() {
+                "TASK_RUNNING" => self.succeeded(),
+                "TASK_ERROR" | "TASK_FAILED" => self.failed(format_args!("a task ended with {state} {reason}")),
+                _ => {}
+            },
+            _ => {}
+        }
         self.recorder.saw(observer, what);
     }
 
@@ -70,6 +113,14 @@ impl Scribe {
             Outcome::Refused { .. } => "refused",
             Outcome::Unknown { .. } => "unknown",
         };
+        match &outcome {
+            Outcome::Ok { .. } if open.kind == "write" => self.succeeded(),
+            Outcome::Ok { .. } => {}
+            Outcome::Refused { text } if !text.starts_with(NOT_SENT) => self.failed(text),
+            Outcome::Refused { text } | Outcome::Unknown { reason: text } => {
+                self.results().obstacle.get_or_insert_with(|| text.clone());
+            }
+        }
         self.recorder.end(open.id, outcome);
         self.count(&format!("{}/{how}", open.kind));
     }
@@ -103,7 +154,7 @@ pub(crate) fn of_call(outcome: &CallOutcome) -> Outcome {
         CallOutcome::Accepted => done(),
         CallOutcome::Refused { text, .. } => Outcome::Refused { text: text.clone() },
         CallOutcome::NotSent { reason } => Outcome::Refused {
-            text: format!("not sent: {reason}"),
+            text: format!("{NOT_SENT}: {reason}"),
         },
         CallOutcome::Unknown { reason } => unknown(reason.clone()),
     }
@@ -115,7 +166,7 @@ pub(crate) fn of_failed_write(error: &OperatorError) -> Outcome {
         // A server's error says that it went wrong, not that nothing was done.
         OperatorError::Refused { status, text, .. } if *status < 500 => Outcome::Refused { text: text.clone() },
         OperatorError::Unavailable { .. } => Outcome::Refused {
-            text: format!("not sent: {error}"),
+            text: format!("{NOT_SENT}: {error}"),
         },
         OperatorError::Refused { .. } | OperatorError::Unknown { .. } | OperatorError::BadAnswer { .. } => {
             unknown(error.to_string())

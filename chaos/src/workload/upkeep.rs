@@ -56,10 +56,9 @@ enum Turn {
 }
 
 /// Runs one writer, and `options.clients` readers; `options.rate` is that of the readers.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Upkeep;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let agents: Arc<Mutex<Vec<String>>> = Arc::default();
     let client = |name: String| Client {
         draw: Draw::new(world.seed, &name),

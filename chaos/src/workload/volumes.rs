@@ -41,10 +41,9 @@ const AMOUNTS: usize = 60;
 const READS: f64 = 2.0;
 
 /// Runs `options.clients` frameworks, and one reader of what all of them wrote.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Volumes;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let known = Known::default();
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
@@ -121,10 +120,11 @@ fn megabytes(count: u32) -> Scalar {
     }
 }
 
-fn reserved_disk(role: &str, count: u32) -> Resource {
+fn reserved_disk(world: &World, role: &str, count: u32) -> Resource {
     let reservation = ReservationInfo {
         role: Some(role.to_owned()),
         r#type: Some(reservation_info::Type::Dynamic.into()),
+        principal: super::principal(&world.masters),
         ..ReservationInfo::default()
     };
     Resource {
@@ -136,10 +136,10 @@ fn reserved_disk(role: &str, count: u32) -> Resource {
     }
 }
 
-fn new_volume(role: &str, id: &str, count: u32) -> Resource {
+fn new_volume(world: &World, role: &str, id: &str, count: u32) -> Resource {
     let persistence = Persistence {
         id: id.to_owned(),
-        principal: None,
+        principal: super::principal(&world.masters),
     };
     let volume = Volume {
         container_path: "data".to_owned(),
@@ -153,7 +153,7 @@ fn new_volume(role: &str, id: &str, count: u32) -> Resource {
     };
     Resource {
         disk: Some(disk),
-        ..reserved_disk(role, count)
+        ..reserved_disk(world, role, count)
     }
 }
 
@@ -338,7 +338,7 @@ impl Life<'_> {
         if offered != before {
             return None;
         }
-        let draw = &mut self.client.draw;
+        let (world, draw) = (&self.client.world, &mut self.client.draw);
         let find = |wanted: bool| {
             let own = offer.resources.iter().filter(|resource| is_for(resource, role));
             own.clone().find(|resource| is_volume(resource) == wanted).cloned()
@@ -351,7 +351,7 @@ impl Life<'_> {
                     reserved: count,
                     volume: 0,
                 };
-                (reserve(vec![reserved_disk(role, count)]), after)
+                (reserve(vec![reserved_disk(world, role, count)]), after)
             }
             (Some(_), None) if reserved > 1 && draw.percent(60) => {
                 let id = format!("{role}-{}", self.operations);
@@ -359,7 +359,7 @@ impl Life<'_> {
                     reserved: 1,
                     volume: reserved - 1,
                 };
-                (create(vec![new_volume(role, &id, after.volume)]), after)
+                (create(vec![new_volume(world, role, &id, after.volume)]), after)
             }
             (Some(all), None) => (unreserve(vec![all]), Disk::default()),
             (Some(addition), Some(present)) if draw.percent(60) => {
@@ -463,6 +463,7 @@ impl Life<'_> {
     }
 
     fn give_up(&mut self, reason: &str) {
+        self.client.scribe.failed(reason);
         self.is_over = true;
         if let Some(doing) = self.doing.take() {
             self.client.scribe.end(doing.open, unknown(reason));

@@ -1,6 +1,7 @@
 //! `mesoraft chaos` as an operator and a pipeline use it: bounded runs of real processes with kills of the
 //! leading master, and what it says when it is asked for nonsense.
 
+mod existing;
 mod lifecycle;
 mod partial;
 
@@ -73,6 +74,12 @@ fn expect(arguments: &[&str], code: i32, words: &[&str]) -> Result<()> {
     }
     ensure!(!said.contains("panicked"), "{said}");
     Ok(())
+}
+
+/// Whether the table of verdicts has this row.
+fn has_verdict(said: &str, verdict: &str, check: &str) -> bool {
+    let mut lines = said.lines();
+    lines.any(|line| line.split_whitespace().take(2).eq([verdict, check]))
 }
 
 fn history(path: &Path) -> Result<Vec<Value>> {

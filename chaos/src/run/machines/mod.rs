@@ -171,14 +171,14 @@ impl RealFleet {
         })
     }
 
-    pub(super) fn start(self: &Arc<Self>) -> Operating {
+    pub(super) fn start(self: &Arc<Self>) -> Result<Operating> {
         let arena = &self.arena;
-        let (seams, _) = super::load::seams(&arena.config, &arena.switchboard, Host::Clients);
+        let (seams, _) = super::endpoints::of(arena, Host::Clients)?;
         let faults_end = CancellationToken::new();
         let mut task = JoinSet::new();
         let (fleet, masters, settings) = (Arc::clone(self), arena.masters.clone(), self.settings.clone());
         task.spawn(lifecycle::run(fleet, masters, seams, settings, faults_end.clone()));
-        Operating { faults_end, task }
+        Ok(Operating { faults_end, task })
     }
 
     /// Allows restores from now on, and returns whether the run has any.

@@ -85,7 +85,8 @@ impl Instance {
         let open = self.scribe.begin(&self.name, Operation::Subscribe { framework });
         let config = SchedulerConfig {
             resubscribes: false,
-            ..SchedulerConfig::new(self.world.masters.clone(), info(id, value))
+            suppressed_roles: roles(&self.world),
+            ..SchedulerConfig::new(self.world.masters.clone(), info(&self.world, id, value))
         };
         let (scheduler, mut notices) = Scheduler::start(config, self.world.seams.clone())?;
         let attempt = match timeout(SUBSCRIBE_LIMIT, notices.next()).await {
@@ -138,7 +139,8 @@ impl Instance {
     /// UPDATE_FRAMEWORK with another name.
     pub(super) async fn update(&self, id: &FrameworkId, value: &str) -> CallOutcome {
         let update = FrameworkUpdate {
-            framework: info(Some(id), value),
+            framework: info(&self.world, Some(id), value),
+            suppressed_roles: roles(&self.world),
             ..FrameworkUpdate::default()
         };
         match &self.current {
@@ -167,11 +169,16 @@ fn not_subscribed() -> CallOutcome {
     }
 }
 
-/// No roles: these frameworks take no offers from others.
-fn info(id: Option<&FrameworkId>, value: &str) -> FrameworkInfo {
+/// These frameworks take no offers from others. Strict ACLs reject a framework without roles, so an authenticated one has
+/// a role, and suppresses it.
+fn roles(world: &World) -> Vec<String> {
+    Vec::from_iter(world.masters.credential().map(|_| "*".to_owned()))
+}
+
+fn info(world: &World, id: Option<&FrameworkId>, value: &str) -> FrameworkInfo {
     FrameworkInfo {
         id: id.cloned(),
-        roles: Vec::new(),
+        roles: roles(world),
         ..sights::framework_info(value)
     }
 }

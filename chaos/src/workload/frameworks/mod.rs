@@ -52,10 +52,9 @@ struct Shared {
 }
 
 /// Runs `options.clients` frameworks of two instances each.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Frameworks;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let operator = Operator::new(&world.masters, Encoding::Protobuf, world.seams.clone()).with_limit(READ_LIMIT);
     let mut clients = JoinSet::new();
     for number in 0..options.clients {

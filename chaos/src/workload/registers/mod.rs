@@ -36,10 +36,9 @@ pub(crate) fn write_weight(role: String, value: u32) -> Call {
 }
 
 /// Runs `options.clients` clients on `options.objects` registers of each kind.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Registers;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     // Begins anew in each run, so that values are used once as long as registers are.
     let values = Arc::new(Mutex::new(0));
     let mut clients = JoinSet::new();

@@ -15,10 +15,9 @@ use super::scribe::Scribe;
 use super::{HarnessError, Options, Summary, Workload, World, check, join};
 
 /// Runs `options.clients` frameworks with up to `options.objects` tasks each.
-pub(super) async fn run(world: World, options: Options) -> Result<Summary, HarnessError> {
+pub(super) async fn run(world: World, options: Options, scribe: Scribe) -> Result<Summary, HarnessError> {
     let workload = Workload::Tasks;
     check(workload, &options)?;
-    let scribe = Scribe::new(world.recorder.clone());
     let mut clients = JoinSet::new();
     for number in 0..options.clients {
         let framework = Framework::new(world.clone(), options.clone(), scribe.clone(), number);

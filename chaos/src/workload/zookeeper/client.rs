@@ -155,6 +155,7 @@ impl Client {
     }
 
     fn fail(&mut self, error: &Error) -> Interrupted {
+        self.scribe.failed(error);
         match error {
             Error::Expired if self.session.id != 0 => {
                 self.scribe.count("expired");

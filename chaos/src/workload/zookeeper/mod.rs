@@ -96,13 +96,18 @@ impl ZkWorkload {
 
     /// Runs until `world.stop` is cancelled and the operations in flight have ended.
     pub fn run(self, world: World, options: ZkOptions) -> Running {
+        let scribe = Scribe::new(world.recorder.clone());
+        self.run_with(world, options, scribe)
+    }
+
+    /// The same with a scribe that the caller can watch.
+    pub(crate) fn run_with(self, world: World, options: ZkOptions, scribe: Scribe) -> Running {
         Box::pin(async move {
             let workload = self.name();
             if options.servers.is_empty() {
                 let problem = "no ZooKeeper servers".to_owned();
                 return Err(HarnessError::Options { workload, problem });
             }
-            let scribe = Scribe::new(world.recorder.clone());
             // Not from the seed: an existing cluster may have the nodes of an earlier run.
             let directory = format!("/mesoraft-chaos/{:x}", world.seams.random_u64());
             let mut clients = JoinSet::new();
@@ -126,12 +131,15 @@ impl ZkWorkload {
                 return;
             }
         }
+        // The first step can take as long as a session.
+        client.scribe.succeeded();
         if (self, number) == (Self::Ephemerals, 0) {
             return ephemerals::observe(&mut client).await;
         }
         while !client.is_stopped() {
-            if self.step(&mut client, number).await.is_err() {
-                client.scribe.count("interrupted");
+            match self.step(&mut client, number).await {
+                Ok(()) => client.scribe.succeeded(),
+                Err(Interrupted) => client.scribe.count("interrupted"),
             }
         }
     }

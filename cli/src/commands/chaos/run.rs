@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,10 +11,13 @@ use chaos::fault::FaultKind;
 use chaos::history::{History, Progress, Record};
 use chaos::lifecycle::Operation;
 use chaos::partial::Kind;
-use chaos::run::{Config, Deck, Lifecycle, NetworkKind, UsageError};
+use chaos::run::{Config, Deck, Lifecycle, NetworkKind, Plan, UsageError};
 use chaos::workload::WorkloadKind;
 use client::{Encoding, MasterList, Operator};
-use seams::{Peek, Seams};
+use credentials::Credential;
+use seams::{Network, Peek, Seams};
+use tls::TlsNetwork;
+use tls::pki::Authority;
 use tokio::sync::watch;
 
 use super::Failure;
@@ -143,6 +147,15 @@ pub(super) struct Args {
     #[command(flatten)]
     credential: CredentialFlag,
 
+    /// File with the credential of the hollow agents in --cluster [default: --credential]
+    #[arg(long = "agent_credential", value_name = "FILE", requires = "cluster")]
+    agent_credential: Option<PathBuf>,
+
+    /// Certificate directory of the hollow agents in --cluster, from `mesoraft certs issue agent` for this host's address
+    /// [default: --tls_dir]
+    #[arg(long = "agent_tls_dir", value_name = "DIR", requires = "cluster")]
+    agent_tls_dir: Option<PathBuf>,
+
     /// Executable that injects faults into --cluster; called with FAULT TARGET begin, then with FAULT TARGET end
     #[arg(long = "hook", value_name = "PROGRAM", requires = "cluster")]
     hook: Option<PathBuf>,
@@ -161,19 +174,19 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let porcupine = args.porcupine.clone();
     let report = args.report.clone();
     let is_directory_named = args.work_dir.is_some();
-    let (workloads, partial) = (args.workloads.clone(), args.partial.clone());
-    let bound = Duration::from_secs(args.settle_seconds);
     let has_containers = args.image.is_some();
-    let lifecycle = args.lifecycle.then(|| {
-        let mut lifecycle = Lifecycle::new(args.operations.clone(), bound);
-        lifecycle.image.clone_from(&args.image);
-        lifecycle
-    });
+    let plan = args.plan().map_err(|error| Failure::BadInput(format!("{error:#}")))?;
+    let Plan {
+        workloads,
+        lifecycle,
+        partial,
+        ..
+    } = &plan;
     let config = args.into_config()?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
     config.validate().map_err(bad)?;
     let deck = chaos::run::faults_of(&config).map_err(bad)?;
-    let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, &workloads));
+    let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, workloads));
     let left_out = left_out.transpose().map_err(bad)?;
     if partial.is_some() {
         chaos::run::validate_partial(&config).map_err(bad)?;
@@ -190,12 +203,7 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     let home = (!has_containers).then(|| chaos::run::enter_name_spaces(config.network));
     let home = home.transpose()?;
     let runtime = crate::commands::runtime()?;
-    let ended = runtime.block_on(run_until_stopped(
-        config,
-        &workloads,
-        lifecycle.as_ref(),
-        partial.as_deref(),
-    ));
+    let ended = runtime.block_on(run_until_stopped(config, &plan));
     runtime.shutdown_background();
     // Whoever judges may have to fetch a tool.
     home.map(|home| home.come_back()).transpose()?;
@@ -301,12 +309,7 @@ fn tell(progress: Progress) {
     ));
 }
 
-async fn run_until_stopped(
-    config: Config,
-    workloads: &[WorkloadKind],
-    lifecycle: Option<&Lifecycle>,
-    partial: Option<&[Kind]>,
-) -> Result<chaos::run::Outcome, Failure> {
+async fn run_until_stopped(config: Config, plan: &Plan) -> Result<chaos::run::Outcome, Failure> {
     let mut signals = StopSignals::catch()?;
     if let Some(cluster) = &config.cluster {
         crate::ports::check_masters(cluster)
@@ -321,12 +324,7 @@ async fn run_until_stopped(
         }
     }
     let (stop, stopped) = watch::channel(false);
-    let mut running = std::pin::pin!(async {
-        match partial {
-            Some(kinds) => chaos::run::run_partial(config, kinds, stopped).await,
-            None => chaos::run::run_with(config, workloads, lifecycle, stopped, tell).await,
-        }
-    });
+    let mut running = std::pin::pin!(chaos::run::run_plan(config, plan, stopped, tell));
     loop {
         tokio::select! {
             outcome = &mut running => return outcome.map_err(Failure::Harness),
@@ -352,7 +350,36 @@ fn version_of(program: &Path) -> String {
     version.unwrap_or(&said).trim().to_owned()
 }
 
+/// Adds TLS to a network, with a directory of `mesoraft certs issue`.
+fn add_tls(below: Arc<dyn Network>, directory: &Path) -> anyhow::Result<Arc<dyn Network>> {
+    let (identity, ca_file) = (Authority::Api.identity(directory), Authority::Api.ca_file(directory));
+    let settings = tls::Settings::api(Some(identity), Some(ca_file));
+    Ok(Arc::new(TlsNetwork::new(below, settings)?))
+}
+
 impl Args {
+    fn plan(&self) -> anyhow::Result<Plan> {
+        let mut plan = Plan::default();
+        plan.workloads.clone_from(&self.workloads);
+        plan.partial.clone_from(&self.partial);
+        plan.lifecycle = self.lifecycle.then(|| {
+            let mut lifecycle = Lifecycle::new(self.operations.clone(), Duration::from_secs(self.settle_seconds));
+            lifecycle.image.clone_from(&self.image);
+            lifecycle
+        });
+        if let Some(cluster) = &self.cluster {
+            let mut masters = self.credential.for_masters(cluster.clone())?;
+            if let Some(file) = &self.agent_credential {
+                masters = masters.with_credential(Some(Credential::read(file).context("--agent_credential")?));
+            }
+            if let Some(directory) = &self.agent_tls_dir {
+                masters = masters.with_network(add_tls(Seams::real().network, directory).context("--agent_tls_dir")?);
+            }
+            plan.cluster_for_agents = Some(masters);
+        }
+        Ok(plan)
+    }
+
     fn into_config(self) -> anyhow::Result<Config> {
         if self
             .cluster

@@ -5,7 +5,7 @@ use anyhow::{Result, bail, ensure};
 use cluster_tests::cluster::binary;
 use cluster_tests::containers::Host;
 
-use super::{RUN, chaos_with, expect, processes_with, said};
+use super::{RUN, chaos_with, expect, has_verdict, processes_with, said};
 
 const CHECKS: [&str; 5] = [
     "lifecycle-launches-work",
@@ -35,12 +35,6 @@ fn run(bug: &str, flags: &[&str], code: i32, judge: impl Fn(&str) -> bool) -> Re
     }
     ensure!(processes_with(&work)? == 0, "the run has left processes behind");
     expect(&["check", &format!("{work}/history.jsonl")], code, &CHECKS)
-}
-
-/// Whether the table of verdicts has this row.
-fn has_verdict(said: &str, verdict: &str, check: &str) -> bool {
-    let mut lines = said.lines();
-    lines.any(|line| line.split_whitespace().take(2).eq([verdict, check]))
 }
 
 #[test]
