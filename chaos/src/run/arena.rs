@@ -76,6 +76,8 @@ pub(crate) struct Arena {
     pub(crate) admission: Admission,
     /// Shared by the faults of masters and links, and taken exclusively by what needs a cluster without them.
     pub(crate) calm: Arc<RwLock<()>>,
+    /// Numbers the operator's procedures on masters, which the history lists among the faults.
+    pub(crate) next_procedure: AtomicU64,
     /// How many were picked to be killed.
     victims: AtomicU64,
     /// Asks masters themselves, past their proxies.
@@ -92,13 +94,26 @@ impl Arena {
         disks: Vec<Disk>,
         recorder: Recorder,
     ) -> anyhow::Result<Self> {
-        let masters: MasterList = match &config.cluster {
+        let mut masters: MasterList = match &config.cluster {
             Some(given) => given.clone(),
             None => cluster.master_list().parse()?,
         };
+        let mut agent_credential = plan
+            .cluster_for_agents
+            .as_ref()
+            .unwrap_or(&masters)
+            .credential()
+            .cloned();
+        if let Some(security) = &cluster.security {
+            let network = security.secure(masters.seams())?.network;
+            masters = masters
+                .with_network(network)
+                .with_credential(Some(security.client_credential()));
+            agent_credential = Some(security.agent_credential());
+        }
         Ok(Arena {
             direct: Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(LOOK_LIMIT),
-            admission: Admission::new(plan.cluster_for_agents.as_ref().unwrap_or(&masters).credential()),
+            admission: Admission::new(agent_credential.as_ref()),
             masters,
             config,
             plan,
@@ -109,6 +124,7 @@ impl Arena {
             recorder,
             framework_kills: FrameworkKills::default(),
             calm: Arc::default(),
+            next_procedure: AtomicU64::new(u64::from(u32::MAX)),
             victims: AtomicU64::new(0),
         })
     }

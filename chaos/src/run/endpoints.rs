@@ -26,7 +26,11 @@ pub(super) fn of(arena: &Arena, host: Host) -> Result<(Seams, Ipv4Addr)> {
             (Arc::new(WiredNetwork(ip)), ip)
         }
     };
-    Ok((Seams::real().with_network(network), ip))
+    let seams = Seams::real().with_network(network);
+    match &arena.cluster.security {
+        Some(security) => Ok((security.secure(seams)?, ip)),
+        None => Ok((seams, ip)),
+    }
 }
 
 /// The source address of the route to the masters. Connecting a UDP socket sends nothing.

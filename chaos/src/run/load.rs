@@ -34,8 +34,15 @@ async fn zk_servers(arena: &Arena) -> Result<(Vec<String>, bool)> {
     if let Some(masters) = &arena.config.cluster {
         return store::discover(masters).await;
     }
-    let addresses = arena.cluster.masters.iter().filter_map(|master| master.address.zk);
-    Ok((addresses.map(|address| address.to_string()).collect(), false))
+    let addresses = arena
+        .cluster
+        .masters
+        .iter()
+        .filter_map(|master| master.address.zk_tls.or(master.address.zk));
+    Ok((
+        addresses.map(|address| address.to_string()).collect(),
+        arena.cluster.security.is_some(),
+    ))
 }
 
 impl Load {

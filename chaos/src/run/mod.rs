@@ -33,6 +33,7 @@ mod plan;
 mod preparation;
 mod reached;
 mod sampler;
+mod security;
 mod store;
 
 use std::collections::BTreeMap;
@@ -46,6 +47,7 @@ use futures_util::future::{OptionFuture, join};
 use seams::Peek;
 use tokio::sync::{RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use self::arena::Arena;
 use self::cluster::Cluster;
@@ -62,8 +64,9 @@ pub use self::network::NetworkKind;
 use self::network::Switchboard;
 use self::partial::Hosts;
 pub use self::partial::validate_partial;
-pub use self::plan::Plan;
+pub use self::plan::{AddTls, Plan};
 use self::sampler::Sampler;
+use self::security::{Security, rotation};
 pub use crate::compat::{run, run_partial, run_with, run_workloads};
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
@@ -204,10 +207,21 @@ pub async fn run_plan(
     let switchboard = Switchboard::new();
     let around = look(config.network)?;
     let environment = preparation::clocks(&config, &kinds, &around)?;
+    let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
     let wires = preparation::wires(&config).await?;
-    let mut cluster =
-        Cluster::lay_out(Arc::clone(&config), &switchboard, wires.clone(), environment, has_store).await?;
-    let operated = lifecycle.map(|lifecycle| (lifecycle, std::mem::take(&mut cluster.agents)));
+    let mut cluster = Cluster::lay_out(
+        Arc::clone(&config),
+        plan,
+        &switchboard,
+        wires.clone(),
+        environment,
+        has_store,
+    )
+    .await?;
+    if let Some(add_tls) = plan.secure {
+        let security = Security::create(&config, &cluster, add_tls, faketime).await?;
+        cluster.secure(security);
+    }
     let hosts = OptionFuture::from(partial.map(|kinds| Hosts::prepare(&config, &mut cluster, kinds)));
     let hosts = hosts.await.transpose()?;
     let disks = preparation::disks(&config, &kinds, &around).await?;
@@ -221,7 +235,7 @@ pub async fn run_plan(
         recorder,
     )?;
     let arena = Arc::new(arena);
-    let fleet = operated.map(|(lifecycle, agents)| RealFleet::new(Arc::clone(&arena), agents, lifecycle).map(Arc::new));
+    let fleet = lifecycle.map(|lifecycle| RealFleet::new(Arc::clone(&arena), lifecycle).map(Arc::new));
     let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
@@ -343,10 +357,16 @@ async fn phases(
         return Ok((None, not_valid));
     }
     let operating = fleet.zip(fleet.map(RealFleet::start).transpose()?);
-    let (mut tally, calm) = tokio::select! {
-        healed = hurt_and_heal(arena, kinds.clone(), hosts, &mut stop) => healed?,
+    let faults_end = CancellationToken::new();
+    let hurting = hurt_and_heal(arena, kinds.clone(), hosts, &faults_end, &mut stop);
+    let (healed, rotated) = tokio::select! {
+        both = join(hurting, rotation::run(arena, &faults_end)) => both,
         error = load.failed() => return Err(error),
     };
+    let (mut tally, calm) = healed?;
+    if let Err(error) = rotated {
+        tally.note("rotation", error);
+    }
     begin_phase(arena, Phase::End);
     load.end().await?;
     if arena.config.duration >= TIME_TO_SUCCEED && !*stop.peek() {
@@ -397,8 +417,10 @@ async fn hurt_and_heal<'a>(
     arena: &'a Arc<Arena>,
     kinds: Vec<FaultKind>,
     hosts: Option<&Hosts>,
+    faults_end: &CancellationToken,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
+    let faults = faults_end.clone().drop_guard();
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
     let mut tally = match hosts {
@@ -408,6 +430,7 @@ async fn hurt_and_heal<'a>(
             _ = stop.wait_for(|stop| *stop) => bail!("interrupted"),
         },
     };
+    drop(faults);
     arena.switchboard.heal();
     let calm = arena.calm.write().await;
     begin_phase(arena, Phase::Healed);

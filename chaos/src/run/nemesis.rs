@@ -46,6 +46,23 @@ pub(crate) struct Tally {
     pub(crate) not_possible: BTreeMap<FaultKind, String>,
 }
 
+impl Tally {
+    /// Records the failure of a fault or a procedure.
+    pub(crate) fn note(&mut self, name: &str, error: FaultError) {
+        match error {
+            FaultError::NotNow(reason) => self.failures.push(format!("{name}: {reason}")),
+            FaultError::Defect(sentence) => {
+                tracing::warn!(name, sentence, "defect");
+                self.defects.push(format!("{name}: {sentence}"));
+            }
+            FaultError::Harness(error) => {
+                tracing::error!(name, error = format!("{error:#}"), "the harness failed");
+                self.failures.push(format!("{name}: {error:#}"));
+            }
+        }
+    }
+}
+
 /// Faults that are being drawn.
 pub(crate) struct Nemesis {
     arena: Arc<Arena>,
@@ -220,14 +237,7 @@ fn note(tally: &Mutex<Tally>, kind: FaultKind, error: FaultError) {
     let mut tally = lock(tally);
     match error {
         FaultError::NotNow(reason) => drop(tally.not_possible.insert(kind, reason)),
-        FaultError::Defect(sentence) => {
-            tracing::warn!(%kind, sentence, "defect");
-            tally.defects.push(format!("{kind}: {sentence}"));
-        }
-        FaultError::Harness(error) => {
-            tracing::error!(%kind, error = format!("{error:#}"), "the harness failed");
-            tally.failures.push(format!("{kind}: {error:#}"));
-        }
+        error => tally.note(kind.name(), error),
     }
 }
 

@@ -90,19 +90,21 @@ fn history(path: &Path) -> Result<Vec<Value>> {
 
 #[test]
 fn real_masters_lose_nothing_in_a_short_run() -> Result<()> {
-    checked_run(30, 2, "kill,pause,partition").map(drop)
+    let output = checked_run(30, 2, &["--faults=kill,pause,partition", "--secure"])?;
+    ensure!(output.contains("rotations: certificates "), "{output}");
+    Ok(())
 }
 
 #[test]
 #[ignore = "long: cargo xtask soak"]
 fn soak_real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_more() -> Result<()> {
-    let output = checked_run(180, 10, "kill,pause,partition,delay,loss,framework-kill")?;
+    let output = checked_run(180, 10, &["--faults=kill,pause,partition,delay,loss,framework-kill"])?;
     ensure!(output.contains(" calls acknowledged, "), "no progress line: {output}");
     Ok(())
 }
 
 /// Returns what the run has printed.
-fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String> {
+fn checked_run(seconds: u64, leader_kills: usize, flags: &[&str]) -> Result<String> {
     let folder = tempfile::tempdir()?;
     let (file, work) = (folder.path().join("history.jsonl"), folder.path().join("work"));
     let (file_flag, work_flag) = (
@@ -116,14 +118,13 @@ fn checked_run(seconds: u64, leader_kills: usize, faults: &str) -> Result<String
         "--masters=3",
         "--agents=8",
         "--real_agents=1",
-        &format!("--faults={faults}"),
         "--workloads=tasks,frameworks,events,registers,zk-registers,zk-locks,zk-ephemerals,zk-watches",
         "--faults_per_minute=50",
         "--logging_level=WARNING",
         &file_flag,
         &work_flag,
     ];
-    let output = chaos(&arguments, RUN)?;
+    let output = chaos(&[&arguments, flags].concat(), RUN)?;
     let said = said(&output);
     if output.status.code() != Some(0) {
         let kept = folder.keep();

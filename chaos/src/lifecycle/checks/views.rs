@@ -96,7 +96,7 @@ impl MachineView {
     /// The error is `Refused` if the agent does not respond.
     pub(super) async fn read(context: &Context, machine: usize) -> Result<MachineView, FleetError> {
         let client = AgentClient::new(&context.machines[machine].address, Encoding::Json, &context.seams);
-        let body = client.state().await;
+        let body = client.with_credential(context.masters.credential()).state().await;
         let body = body.map_err(|error| FleetError::Refused(error.to_string()))?;
         let state: AgentState = serde_json::from_slice(&body)
             .map_err(|error| FleetError::Harness(format!("cannot parse the agent's state: {error}")))?;

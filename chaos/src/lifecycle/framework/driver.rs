@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use client::{CallOutcome, LeaderFinder, Notice};
+use credentials::Credential;
 use futures_util::future::BoxFuture;
 use libprocess::{Exited, HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Upid};
 use prost::Message as _;
@@ -17,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::calls;
+use crate::hollow::authenticatee::{self, Exchange};
 use crate::lifecycle::Context;
 
 const ACTOR: &str = "scheduler";
@@ -60,6 +62,7 @@ impl Driver {
         let session = Session::default();
         let subscription = Subscription {
             finder: LeaderFinder::new(&context.masters, seams.clone()),
+            credential: context.masters.credential().cloned(),
             links: links.clone(),
             session: Arc::clone(&session),
             notices: sender,
@@ -120,6 +123,7 @@ impl Service for Port {
 
 struct Subscription {
     finder: LeaderFinder,
+    credential: Option<Credential>,
     links: Links,
     session: Session,
     notices: mpsc::Sender<Notice>,
@@ -215,6 +219,13 @@ impl Subscription {
             return;
         };
         self.link = self.links.link(master.address);
+        match self.credential {
+            Some(_) => authenticatee::begin(&self.links, ACTOR, master),
+            None => self.subscribe(master),
+        }
+    }
+
+    fn subscribe(&self, master: &Upid) {
         let call = proto::v0::scheduler::Call {
             framework_id: self.framework.id.clone(),
             r#type: Some(call::Type::Subscribe.into()),
@@ -229,6 +240,16 @@ impl Subscription {
     }
 
     async fn receive(&mut self, message: &Message) {
+        if let (Some(credential), Some(master)) = (&self.credential, &self.master)
+            && let Some(exchange) = authenticatee::respond(&self.links, credential, master, message)
+        {
+            // After a failure, the master rejects the subscription and says why.
+            if exchange != Exchange::Pending {
+                self.subscribe(master);
+            }
+            return;
+        }
+
         let Some(master) = self.master.clone().filter(|it| message.from.as_ref() == Some(it)) else {
             return;
         };

@@ -160,8 +160,12 @@ impl Framework {
     }
 
     fn info(&self) -> FrameworkInfo {
-        self.profile
-            .info(&self.context.settings, self.id.as_deref(), &self.roles)
+        FrameworkInfo {
+            principal: crate::workload::principal(&self.context.masters),
+            ..self
+                .profile
+                .info(&self.context.settings, self.id.as_deref(), &self.roles)
+        }
     }
 
     fn step(&self, what: impl Into<String>) {

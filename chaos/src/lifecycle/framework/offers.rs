@@ -20,6 +20,7 @@ use super::{Framework, Stage, calls};
 use crate::lifecycle::checks::{amount, volume_id};
 use crate::lifecycle::ledger::{Kill, Task, TaskKind, Volume, VolumeState};
 use crate::lifecycle::script::{Script, TASK_VARIABLE, VOLUME_PATH};
+use crate::workload::principal;
 
 /// The filter for an offer that is of no use. The framework revives offers when it has work.
 const UNTIL_REVIVED: Duration = Duration::from_secs(3600);
@@ -205,13 +206,14 @@ impl Framework {
         disk.reservations.push(ReservationInfo {
             role: Some(self.profile.name.clone()),
             r#type: Some(reservation_info::Type::Dynamic.into()),
+            principal: principal(&self.context.masters),
             ..ReservationInfo::default()
         });
         self.operate(plan, reserve(vec![disk.clone()]));
         disk.disk = Some(DiskInfo {
             persistence: Some(Persistence {
                 id: id.clone(),
-                principal: None,
+                principal: principal(&self.context.masters),
             }),
             volume: Some(proto::v1::Volume {
                 container_path: VOLUME_PATH.to_owned(),

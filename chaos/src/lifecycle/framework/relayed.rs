@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use client::{CallOutcome, Notice};
+use credentials::{Credential, ExposeSecret, basic_authorization};
 use libprocess::{HttpClient, Request};
 use prost::Message;
 use proto::recordio::Decoder;
@@ -29,14 +30,19 @@ type Session = Arc<OnceLock<(FrameworkId, String)>>;
 /// Dropping it ends the scheduler as a crash would.
 pub(super) struct RelayedScheduler {
     client: HttpClient,
+    credential: Option<Credential>,
     relay: String,
     session: Session,
     pub(super) notices: mpsc::Receiver<Notice>,
     _task: JoinSet<()>,
 }
 
-fn request(call: &Call) -> Request {
-    Request::post("/api/v1/scheduler", PROTOBUF, call.encode_to_vec()).header("Accept", PROTOBUF)
+fn request(call: &Call, credential: Option<&Credential>) -> Request {
+    let request = Request::post("/api/v1/scheduler", PROTOBUF, call.encode_to_vec()).header("Accept", PROTOBUF);
+    match credential.map(basic_authorization) {
+        Some(value) => request.header("Authorization", value.expose_secret()),
+        None => request,
+    }
 }
 
 impl RelayedScheduler {
@@ -49,18 +55,21 @@ impl RelayedScheduler {
             }),
             ..calls::of(call::Type::Subscribe)
         };
+        let credential = context.masters.credential().cloned();
+        let subscribe = request(&subscribe, credential.as_ref());
         let (client, session) = (HttpClient::new(context.seams.clone()), Session::default());
         let (sender, notices) = mpsc::channel(QUEUE);
         let reader = (client.clone(), relay.clone(), session.clone());
         let read = async move {
             let (client, relay, session) = reader;
-            if let Err(error) = read(&client, &relay, &subscribe, &session, &sender).await {
+            if let Err(error) = read(&client, &relay, subscribe, &session, &sender).await {
                 let reason = format!("{error:#}");
                 drop(sender.send(Notice::Ended { reason }).await);
             }
         };
         RelayedScheduler {
             client,
+            credential,
             relay,
             session,
             notices,
@@ -73,7 +82,7 @@ impl RelayedScheduler {
             return calls::not_subscribed();
         };
         call.framework_id = Some(framework_id.clone());
-        let request = request(&call).header("Mesos-Stream-Id", stream_id);
+        let request = request(&call, self.credential.as_ref()).header("Mesos-Stream-Id", stream_id);
         let response = async {
             let response = self.client.request(&self.relay, request).await?;
             let text = response.body.collect(BYTES_MAX).await?;
@@ -94,11 +103,11 @@ impl RelayedScheduler {
 async fn read(
     client: &HttpClient,
     relay: &str,
-    subscribe: &Call,
+    subscribe: Request,
     session: &Session,
     notices: &mpsc::Sender<Notice>,
 ) -> Result<()> {
-    let mut response = timeout(SILENCE, client.request(relay, request(subscribe))).await??;
+    let mut response = timeout(SILENCE, client.request(relay, subscribe)).await??;
     ensure!(response.status == 200, "SUBSCRIBE returned {}", response.status);
     let stream_id = response.headers.get("mesos-stream-id").unwrap_or_default();
     response.body.set_idle_timeout(SILENCE);

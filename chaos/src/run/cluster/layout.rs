@@ -21,6 +21,7 @@ const OWN_PORTS: OwnPorts = OwnPorts {
     master: 5050,
     raft: 5150,
     zk: 2181,
+    zk_tls: 2281,
     agent: 5051,
 };
 /// What each agent offers; tasks of real agents only sleep.
@@ -30,6 +31,7 @@ struct OwnPorts {
     master: u16,
     raft: u16,
     zk: u16,
+    zk_tls: u16,
     agent: u16,
 }
 
@@ -41,6 +43,8 @@ pub(crate) struct MasterAddress {
     pub(crate) raft: SocketAddr,
     /// Only in a run that uses the store.
     pub(crate) zk: Option<SocketAddr>,
+    /// Only if that run is secured.
+    pub(crate) zk_tls: Option<SocketAddr>,
     /// Where the process itself listens.
     pub(crate) ip: Ipv4Addr,
 }
@@ -50,13 +54,14 @@ impl MasterAddress {
     ///
     /// # Panics
     /// When there is none left; to be called where that is caught.
-    pub(super) fn reserve(place: usize, network: NetworkKind, has_store: bool) -> Self {
+    pub(super) fn reserve(place: usize, network: NetworkKind, has_store: bool, is_secure: bool) -> Self {
         if network == NetworkKind::NameSpaces {
             let ip = wires::address(Host::Master(place));
             return MasterAddress {
                 http: (ip, OWN_PORTS.master).into(),
                 raft: (ip, OWN_PORTS.raft).into(),
                 zk: has_store.then(|| (ip, OWN_PORTS.zk).into()),
+                zk_tls: (has_store && is_secure).then(|| (ip, OWN_PORTS.zk_tls).into()),
                 ip,
             };
         }
@@ -64,6 +69,7 @@ impl MasterAddress {
             http: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
             raft: (Ipv4Addr::LOCALHOST, test_ports::free_port()).into(),
             zk: has_store.then(|| (Ipv4Addr::LOCALHOST, test_ports::free_port()).into()),
+            zk_tls: (has_store && is_secure).then(|| (Ipv4Addr::LOCALHOST, test_ports::free_port()).into()),
             ip: inner(1, place),
         }
     }
@@ -93,12 +99,14 @@ pub(crate) enum Entry<'a> {
     Joining(&'a [SocketAddr]),
 }
 
+/// The flags of the configuration take precedence over the defaults of a run, and over `further` ones.
 pub(super) fn master_arguments(
     config: &Config,
     address: &MasterAddress,
     node_id: u64,
     data: &Path,
     entry: Entry<'_>,
+    further: &[String],
 ) -> Vec<String> {
     let mut arguments = arguments::master(CLUSTER, node_id, address.inner_http(), address.raft.port(), data);
     arguments.push(format!("--advertise_ip={}", address.http.ip()));
@@ -110,13 +118,19 @@ pub(super) fn master_arguments(
     if let Some(zk) = address.zk {
         arguments.extend([format!("--zk_port={}", zk.port()), "--zk_store".to_owned()]);
     }
+    if let Some(zk) = address.zk_tls {
+        arguments.push(format!("--zk_tls_port={}", zk.port()));
+        arguments.extend(["--zk_tls_only", "--zk_require_client_cert"].map(str::to_owned));
+    }
     let timers = arguments::SHARED_HOST_TIMERS
         .iter()
         .filter(|_| config.has_explicit_timers());
     let defaults = timers
         .chain(&PINGS)
         .filter(|_| !matches!(entry, Entry::Named(_)))
-        .chain(&SNAPSHOTS);
+        .chain(&SNAPSHOTS)
+        .copied()
+        .chain(further.iter().map(String::as_str));
     let is_given = |flag: &str| {
         let name = flag.split('=').next().unwrap_or(flag);
         config
@@ -124,7 +138,7 @@ pub(super) fn master_arguments(
             .iter()
             .any(|given| given.split('=').next() == Some(name))
     };
-    arguments.extend(defaults.filter(|flag| !is_given(flag)).map(|flag| (*flag).to_owned()));
+    arguments.extend(defaults.filter(|flag| !is_given(flag)).map(str::to_owned));
     arguments.extend(config.master_flags.iter().cloned());
     arguments
 }

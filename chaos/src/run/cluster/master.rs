@@ -50,7 +50,11 @@ impl Master {
             (address.http, address.inner_http()),
             (address.raft, address.inner_raft()),
         ];
-        let zk = address.zk.map(|zk| (zk, (address.ip, zk.port()).into()));
+        let zk = address
+            .zk
+            .into_iter()
+            .chain(address.zk_tls)
+            .map(|zk| (zk, (address.ip, zk.port()).into()));
         let proxied = ports.into_iter().chain(zk).filter(|(outward, inner)| outward != inner);
         let proxies = proxied.map(|(outward, inner)| proxy(outward, inner)).collect();
         Master {

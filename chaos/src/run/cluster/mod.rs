@@ -24,6 +24,8 @@ use self::master::Master;
 use super::config::Config;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
+use super::plan::Plan;
+use super::security::Security;
 
 /// How often it is looked whether a process has ended by itself.
 const KEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -63,7 +65,11 @@ pub(crate) struct Cluster {
     directory: PathBuf,
     /// Places for masters, the spare ones last.
     pub(crate) masters: Vec<Master>,
+    /// The real agents, unless they belong to an operator.
     pub(crate) agents: Vec<Agent>,
+    /// Those that do. The operator starts and ends them.
+    pub(crate) operated: Vec<Agent>,
+    pub(crate) security: Option<Security>,
     founders: Vec<MasterAddress>,
     /// See [`Entry::Named`].
     pub(crate) named_founders: Option<String>,
@@ -84,6 +90,7 @@ impl Cluster {
     /// Reserves addresses; starts nothing. Of a cluster that is given nothing is known.
     pub(crate) async fn lay_out(
         config: Arc<Config>,
+        plan: &Plan,
         switchboard: &Arc<Switchboard>,
         wires: Option<Arc<Wires>>,
         extra_environment: Vec<Vec<(String, String)>>,
@@ -92,10 +99,11 @@ impl Cluster {
         let directory = config.directory.clone();
         let places = places(&config);
         let (agent_count, below, network) = (config.real_agents, directory.clone(), config.network);
+        let (is_secure, is_operated) = (plan.secure.is_some(), plan.lifecycle.is_some());
         // Where there is no port left the reservation panics; that is a failure of this harness like any other.
         let reserved = tokio::task::spawn_blocking(move || {
             let masters: Vec<_> = (0..places)
-                .map(|place| MasterAddress::reserve(place, network, has_store))
+                .map(|place| MasterAddress::reserve(place, network, has_store, is_secure))
                 .collect();
             let agents: Vec<_> = (0..agent_count)
                 .map(|place| layout::AgentAddress::reserve(place, network, &below))
@@ -120,6 +128,11 @@ impl Cluster {
             Ok(Agent::new(place, address, &http, &config, switchboard, namespace))
         });
         let agents = agents.collect::<Result<_>>()?;
+        let (agents, operated) = if is_operated {
+            (Vec::new(), agents)
+        } else {
+            (agents, Vec::new())
+        };
         let programs = vec![config.program.clone(); places];
         let founders = addresses.into_iter().take(config.masters).collect();
         Ok(Cluster {
@@ -127,6 +140,8 @@ impl Cluster {
             directory,
             masters,
             agents,
+            operated,
+            security: None,
             founders,
             named_founders: None,
             config,
@@ -136,6 +151,23 @@ impl Cluster {
             restored_flags: Mutex::default(),
             wires,
         })
+    }
+
+    /// Must be called before the start.
+    pub(crate) fn secure(&mut self, security: Security) {
+        for agent in self.agents.iter_mut().chain(&mut self.operated) {
+            agent.launch.arguments.extend(security.flags(Host::Agent(agent.place)));
+        }
+        self.security = Some(security);
+    }
+
+    pub(crate) fn all_agents(&self) -> std::slice::Iter<'_, Agent> {
+        if self.operated.is_empty() {
+            &self.agents
+        } else {
+            &self.operated
+        }
+        .iter()
     }
 
     /// Starts masters and agents; does not wait for them.
@@ -223,7 +255,9 @@ impl Cluster {
                 .map_or(Entry::Founding(&self.founders), Entry::Named),
             false => Entry::Joining(&others),
         };
-        let mut arguments = layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry);
+        let further = Vec::from_iter(self.security.iter().flat_map(|it| it.flags(Host::Master(master.place))));
+        let mut arguments =
+            layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry, &further);
         arguments.extend(lock(&self.restored_flags).iter().chain(flags).cloned());
         let log = self.directory.join(format!("{}.log", master.name()));
         let mut launch = Launch::new(master.name(), self.program(master.place), arguments, log);
@@ -252,6 +286,7 @@ impl Cluster {
         let mut command = process::command(&self.config.program);
         command
             .args(arguments)
+            .envs(self.security.iter().flat_map(Security::environment))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());

@@ -17,6 +17,7 @@ mod pause;
 mod upgrade;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -27,6 +28,7 @@ use super::arena::Arena;
 use super::dice::Dice;
 use crate::conditions::Conditions;
 use crate::fault::FaultKind;
+use crate::history::{FaultRecord, Record};
 
 /// Shortest and longest time that most faults hold: some elections long.
 const HOLD_MIN: Duration = Duration::from_millis(300);
@@ -184,6 +186,27 @@ pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Re
         K::DiskFull => disks::fill(arena, dice).await,
         K::DiskSlow => disks::slow(arena, dice).await,
     }
+}
+
+/// Records a procedure as the fault with the same effect, so that the liveness check allows for it.
+pub(crate) async fn complete_procedure(arena: &Arena, kind: FaultKind, begun: Begun) -> Result<(), FaultError> {
+    let recorder = &arena.recorder;
+    let record = FaultRecord {
+        at: recorder.now(),
+        number: arena.next_procedure.fetch_add(1, Ordering::Relaxed),
+        kind,
+        targets: begun.targets,
+        detail: begun.detail,
+        ended: false,
+    };
+    recorder.record(Record::Fault(record.clone()));
+    let ended = begun.end.await;
+    recorder.record(Record::Fault(FaultRecord {
+        at: recorder.now(),
+        ended: true,
+        ..record
+    }));
+    ended
 }
 
 fn hold(dice: &mut Dice) -> Duration {

@@ -23,7 +23,7 @@ const START_POLL: Duration = Duration::from_millis(50);
 
 pub(super) struct RealMachine {
     arena: Arc<Arena>,
-    agent: Agent,
+    place: usize,
     pub(super) host: Host,
     disk: Arc<Disk>,
     state: Mutex<State>,
@@ -42,11 +42,12 @@ struct State {
 
 impl RealMachine {
     pub(super) fn new(
-        agent: Agent,
+        place: usize,
         arena: Arc<Arena>,
         has_small_disk: bool,
         containers: Option<Arc<Containers>>,
     ) -> Result<RealMachine> {
+        let agent = &arena.cluster.operated[place];
         let mount = &agent.address.data;
         let disk = match has_small_disk {
             true => Disk::Small(Small::start(mount)?),
@@ -63,10 +64,14 @@ impl RealMachine {
                 port: agent.address.outward.port(),
             },
             arena,
-            agent,
+            place,
             disk: Arc::new(disk),
             state: Mutex::default(),
         })
+    }
+
+    fn agent(&self) -> &Agent {
+        &self.arena.cluster.operated[self.place]
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -75,8 +80,8 @@ impl RealMachine {
 
     pub(super) fn describe(&self) -> Machine {
         Machine {
-            hostname: format!("{OPERATED_HOSTS}{}", self.agent.place + 1),
-            address: self.agent.address.outward.to_string(),
+            hostname: format!("{OPERATED_HOSTS}{}", self.place + 1),
+            address: self.agent().address.outward.to_string(),
         }
     }
 
@@ -96,10 +101,10 @@ impl RealMachine {
 
     /// The last words of an agent that has exited by itself.
     async fn take_exit(&self) -> Option<String> {
-        let (status, words) = self.agent.take_ended().await?;
+        let (status, words) = self.agent().take_ended().await?;
         let mut state = self.state();
         if !status.success() && !state.may_fail {
-            let name = self.agent.name();
+            let name = self.agent().name();
             state
                 .deaths
                 .push(format!("{name} exited unexpectedly with {status}: {words}"));
@@ -109,14 +114,14 @@ impl RealMachine {
 
     pub(super) async fn runs(&self) -> bool {
         self.take_exit().await;
-        self.agent.is_started().await
+        self.agent().is_started().await
     }
 
     pub(super) async fn start(&self) -> Result<(), FleetError> {
         if self.runs().await {
             return Ok(());
         }
-        let mut launch = self.agent.launch.clone();
+        let mut launch = self.agent().launch.clone();
         {
             let mut state = self.state();
             state.may_fail = state.is_disk_full || state.previous.is_some();
@@ -136,12 +141,12 @@ impl RealMachine {
                 flags.push("--containerizers=docker,mesos".to_owned());
             }
             // Without this flag, an agent on a host with cgroups v1 has no cgroups that it could leave behind.
-            if self.agent.place % 2 == 1 && nix::unistd::geteuid().is_root() {
+            if self.place % 2 == 1 && nix::unistd::geteuid().is_root() {
                 flags.push("--isolation=cgroups/cpu,cgroups/mem".to_owned());
             }
         }
-        self.agent.start_as(&launch).await.map_err(harness)?;
-        let (address, deadline) = (self.agent.address.inner().to_string(), Instant::now() + AGENT_LIMIT);
+        self.agent().start_as(&launch).await.map_err(harness)?;
+        let (address, deadline) = (self.agent().address.inner().to_string(), Instant::now() + AGENT_LIMIT);
         while self.arena.get_from(&address, "/state").await.is_none() {
             if let Some(words) = self.take_exit().await {
                 return Err(FleetError::Refused(words));
@@ -156,12 +161,12 @@ impl RealMachine {
 
     async fn signal(&self, signal: Signal) -> Result<(), FleetError> {
         self.take_exit().await;
-        self.agent.signal(signal).await.map_err(harness)
+        self.agent().signal(signal).await.map_err(harness)
     }
 
     async fn kill(&self) -> Result<(), FleetError> {
         self.take_exit().await;
-        self.agent.kill().await.map_err(harness)
+        self.agent().kill().await.map_err(harness)
     }
 
     async fn stop(&self) -> Result<(), FleetError> {

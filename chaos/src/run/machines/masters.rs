@@ -8,10 +8,9 @@ use anyhow::Result;
 
 use super::{RealFleet, harness};
 use crate::fault::FaultKind;
-use crate::history::{FaultRecord, Record};
 use crate::lifecycle::{FleetError, MasterAction};
 use crate::run::dice::Dice;
-use crate::run::faults::{self, BACK_LIMIT, Begun, FaultError};
+use crate::run::faults::{self, BACK_LIMIT, FaultError};
 
 impl From<FaultError> for FleetError {
     fn from(error: FaultError) -> FleetError {
@@ -29,12 +28,12 @@ impl RealFleet {
         let _calm = arena.calm.write().await;
         match action {
             MasterAction::RollingRestart => {
-                let begun = faults::rolling_restart(arena, Dice::new(self.next_fault.load(Ordering::Relaxed)));
-                self.complete(FaultKind::Upgrade, begun).await
+                let begun = faults::rolling_restart(arena, Dice::new(arena.next_procedure.load(Ordering::Relaxed)));
+                Ok(faults::complete_procedure(arena, FaultKind::Upgrade, begun).await?)
             }
             MasterAction::Replace(number) => {
                 let begun = faults::begin(FaultKind::ReplaceMember, arena, Dice::new(number as u64)).await?;
-                self.complete(FaultKind::ReplaceMember, begun).await
+                Ok(faults::complete_procedure(arena, FaultKind::ReplaceMember, begun).await?)
             }
             MasterAction::Backup => self.back_up().await,
             MasterAction::Restore => self.restore().await,
@@ -52,27 +51,6 @@ impl RealFleet {
             true => Ok(()),
             false => self.act_on_masters(MasterAction::RollingRestart).await,
         }
-    }
-
-    /// Records a procedure as the fault with the same effect, so that the liveness check allows for it.
-    async fn complete(&self, kind: FaultKind, begun: Begun) -> Result<(), FleetError> {
-        let recorder = &self.arena.recorder;
-        let record = FaultRecord {
-            at: recorder.now(),
-            number: self.next_fault.fetch_add(1, Ordering::Relaxed),
-            kind,
-            targets: begun.targets,
-            detail: begun.detail,
-            ended: false,
-        };
-        recorder.record(Record::Fault(record.clone()));
-        let ended = begun.end.await;
-        recorder.record(Record::Fault(FaultRecord {
-            at: recorder.now(),
-            ended: true,
-            ..record
-        }));
-        Ok(ended?)
     }
 
     fn backup(&self) -> PathBuf {

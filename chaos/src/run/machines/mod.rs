@@ -8,7 +8,7 @@ mod masters;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use self::containers::Containers;
 use self::machine::RealMachine;
 use super::arena::Arena;
-use super::cluster::agent::Agent;
 use super::config::{Config, UsageError};
 use super::network::{Host, NetworkKind};
 use crate::check::live::{EXAMINED, remark};
@@ -136,8 +135,6 @@ pub(super) struct RealFleet {
     machines: Vec<RealMachine>,
     /// A restore loses acknowledged writes, so it waits until the history is complete.
     may_restore: AtomicBool,
-    /// Numbers the operations on masters, which the history lists among the faults.
-    next_fault: AtomicU64,
 }
 
 /// The operator and its frameworks at work.
@@ -156,18 +153,17 @@ impl Operating {
 }
 
 impl RealFleet {
-    pub(super) fn new(arena: Arc<Arena>, agents: Vec<Agent>, lifecycle: &Lifecycle) -> Result<RealFleet> {
+    pub(super) fn new(arena: Arc<Arena>, lifecycle: &Lifecycle) -> Result<RealFleet> {
         let settings = lifecycle.settings(&arena.config);
         let has_small_disk = settings.operations.contains(&Operation::FullDisk);
         let containers = settings.image.as_ref().map(|_| Containers::inspect().map(Arc::new));
         let containers = containers.transpose()?;
-        let machine = |agent| RealMachine::new(agent, Arc::clone(&arena), has_small_disk, containers.clone());
+        let machine = |place| RealMachine::new(place, Arc::clone(&arena), has_small_disk, containers.clone());
         Ok(RealFleet {
-            machines: agents.into_iter().map(machine).collect::<Result<_>>()?,
+            machines: (0..arena.cluster.operated.len()).map(machine).collect::<Result<_>>()?,
             arena,
             settings,
             may_restore: AtomicBool::new(false),
-            next_fault: AtomicU64::new(u64::from(u32::MAX)),
         })
     }
 

@@ -12,15 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
+use client::MasterList;
 use futures_util::future::BoxFuture;
 use local_cluster::arguments;
 use local_cluster::network::{Filter, Packet};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statvfs::statvfs;
-use seams::Seams;
 use tokio::task::JoinSet;
 
 use self::log_pipe::LogPipe;
+pub(super) use self::name_server::name_of;
 use super::arena::Arena;
 use super::cluster::Cluster;
 use super::config::{Config, UsageError};
@@ -119,7 +120,11 @@ impl Hosts {
             machines: &self.machines,
             masters: arguments::list(arena.cluster.members().map(|it| it.address.http)),
         };
-        let report = partial::run(&site, site.masters.parse()?, Seams::real(), &settings).await?;
+        let masters = site
+            .masters
+            .parse::<MasterList>()?
+            .with_credential(arena.masters.credential().cloned());
+        let report = partial::run(&site, masters, arena.masters.seams(), &settings).await?;
         let examined = |check| {
             (
                 format!("{EXAMINED}{check}"),

@@ -22,7 +22,7 @@ pub(super) fn addresses() -> [Ipv4Addr; 2] {
     [Host::Hollow, Host::Clients].map(wires::address)
 }
 
-pub(super) fn name_of(address: Ipv4Addr) -> String {
+pub(crate) fn name_of(address: Ipv4Addr) -> String {
     format!("h{}.test", address.octets()[3])
 }
 

@@ -49,6 +49,11 @@ pub(super) struct Args {
     #[arg(long = "real_agents", value_name = "N")]
     real_agents: Option<usize>,
 
+    /// Start the cluster with TLS, authentication, ACLs, audit logs and encrypted task secrets, as the installation guide
+    /// does, and renew certificates and rotate secrets during the faults
+    #[arg(long = "secure", conflicts_with = "cluster")]
+    secure: bool,
+
     /// Also carry out routine operations on the real agents, on frameworks and on the masters, and check that everything
     /// works again afterwards
     #[arg(long = "lifecycle")]
@@ -222,6 +227,10 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
             counts(&outcome.history, "lifecycle/done/").join(", ")
         ));
     }
+    let rotations = counts(&outcome.history, "rotation/");
+    if !rotations.is_empty() {
+        say(&format!("rotations: {}", rotations.join(", ")));
+    }
     verdict::print(&verdicts);
     if let Some(folder) = &report {
         super::report::write(&outcome.history, &verdicts, folder)?;
@@ -362,6 +371,7 @@ impl Args {
         let mut plan = Plan::default();
         plan.workloads.clone_from(&self.workloads);
         plan.partial.clone_from(&self.partial);
+        plan.secure = self.secure.then_some(add_tls);
         plan.lifecycle = self.lifecycle.then(|| {
             let mut lifecycle = Lifecycle::new(self.operations.clone(), Duration::from_secs(self.settle_seconds));
             lifecycle.image.clone_from(&self.image);

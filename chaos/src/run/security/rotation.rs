@@ -1,0 +1,204 @@
+//! Renews certificates and rotates secrets during the faults, by the procedures in `docs/security/`.
+//!
+//! Each step waits until it has taken effect on every running server. One that is down reads the files when it starts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use client::{Encoding, Operator, OperatorError};
+use nix::sys::signal::Signal;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::Security;
+use super::certificates::{Holder, LIFETIMES};
+use super::secrets::Generation;
+use crate::fault::FaultKind;
+use crate::history::{Coverage, Record};
+use crate::run::arena::Arena;
+use crate::run::cluster::agent::Agent;
+use crate::run::cluster::master::Master;
+use crate::run::dice::Dice;
+use crate::run::faults::{self, FaultError};
+
+const ROUND_PAUSE: Duration = Duration::from_secs(45);
+/// A new key needs a rolling restart, during which the faults of masters and links pause.
+const ROUNDS_PER_KEY: usize = 5;
+/// Longer than faults keep a running server from responding.
+const STEP_LIMIT: Duration = Duration::from_secs(120);
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(250);
+const METRICS: &str = "/metrics/snapshot";
+const DAY_SECONDS: f64 = 86_400.0;
+/// More than the clocks of a run differ.
+const TOLERANCE_DAYS: f64 = 30.0;
+
+/// Runs at least one round, and further ones until `faults_end`. Does nothing unless the cluster is secured.
+pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationToken) -> Result<(), FaultError> {
+    let Some(security) = &arena.cluster.security else {
+        return Ok(());
+    };
+    let rotation = Rotation { arena, security };
+    let (mut current, mut rounds, mut keys) = (security.secrets.first.clone(), 0, 0);
+    loop {
+        rounds += 1;
+        let days = LIFETIMES[rounds % LIFETIMES.len()];
+        (current, ()) = tokio::try_join!(rotation.rotate_secrets(&current), rotation.renew_certificates(days))?;
+        tracing::info!(rounds, "renewed the certificates and rotated the secrets");
+        if faults_end.run_until_cancelled(sleep(ROUND_PAUSE)).await.is_none() {
+            break;
+        }
+        // The bounds of `--partial` do not allow for restarts.
+        if rounds % ROUNDS_PER_KEY == 1 && arena.plan.partial.is_none() {
+            let Some(_calm) = faults_end.run_until_cancelled(arena.calm.write()).await else {
+                break;
+            };
+            security.secrets.add_key()?;
+            let restart = faults::rolling_restart(arena, Dice::new(rounds as u64));
+            faults::complete_procedure(arena, FaultKind::Upgrade, restart).await?;
+            keys += 1;
+        }
+    }
+    for (what, count) in [("certificates", rounds), ("credentials", rounds), ("secrets-key", keys)] {
+        let (name, count) = (format!("rotation/{what}"), count as u64);
+        arena.recorder.record(Record::Coverage(Coverage { name, count }));
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy)]
+enum Server<'a> {
+    Master(&'a Master),
+    Agent(&'a Agent),
+}
+
+impl Server<'_> {
+    async fn pid(self) -> Option<i32> {
+        match self {
+            Server::Master(master) => master.pid().await,
+            Server::Agent(agent) => agent.pid().await,
+        }
+    }
+}
+
+type Response = Result<bytes::Bytes, OperatorError>;
+
+fn is_unauthorized(response: &Response) -> bool {
+    matches!(response, Err(OperatorError::Refused { status: 401, .. }))
+}
+
+fn has_lifetime(response: &Response, days: u32) -> bool {
+    let metrics = response
+        .as_ref()
+        .ok()
+        .and_then(|body| serde_json::from_slice(body).ok());
+    let metrics: BTreeMap<String, f64> = metrics.unwrap_or_default();
+    ["tls/api/expires_in_secs", "tls/raft/expires_in_secs"]
+        .iter()
+        .all(|name| {
+            metrics
+                .get(*name)
+                .is_some_and(|left| (left / DAY_SECONDS - f64::from(days)).abs() < TOLERANCE_DAYS)
+        })
+}
+
+struct Rotation<'a> {
+    arena: &'a Arena,
+    security: &'a Security,
+}
+
+impl Rotation<'_> {
+    fn client(&self, credential: credentials::Credential) -> Operator {
+        let masters = self.arena.masters.clone().with_credential(Some(credential));
+        Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(REQUEST_LIMIT)
+    }
+
+    async fn renew_certificates(&self, days: u32) -> Result<(), FaultError> {
+        let (cluster, authority) = (&self.arena.cluster, &self.security.authority);
+        let client = self.client(self.security.client_credential());
+        let masters = Vec::from_iter(cluster.members());
+        let mut servers = Vec::from_iter(masters.iter().map(|it| (Server::Master(it), Holder::master(it))));
+        servers.extend(cluster.all_agents().map(|it| (Server::Agent(it), Holder::agent(it))));
+        for (server, holder) in servers {
+            authority.issue(&holder, days).await?;
+            // One that is starting could read a new key with the old certificate.
+            await_step(server, &client, "respond", Response::is_ok).await?;
+            authority.install(&holder)?;
+        }
+        authority.issue(&Holder::harness(), days).await?;
+        authority.install(&Holder::harness())?;
+        for master in masters {
+            let is_renewed = |response: &Response| has_lifetime(response, days);
+            await_step(Server::Master(master), &client, "use its new certificates", is_renewed).await?;
+        }
+        Ok(())
+    }
+
+    async fn rotate_secrets(&self, old: &Generation) -> Result<Generation, FaultError> {
+        let (cluster, secrets, new) = (&self.arena.cluster, &self.security.secrets, Generation::new());
+        let [with_old, with_new] = [old, &new].map(|it| self.client(it.operator.credential()));
+        secrets.give_to_masters(&[old, &new])?;
+        for master in &cluster.masters {
+            await_step(
+                Server::Master(master),
+                &with_new,
+                "accept a new secret",
+                Response::is_ok,
+            )
+            .await?;
+        }
+        secrets.give_to_agents(&new)?;
+        self.arena.admission.state().credential = Some(Arc::new(new.agent.credential()));
+        for agent in cluster.all_agents() {
+            await_step(Server::Agent(agent), &with_new, "accept a new secret", Response::is_ok).await?;
+        }
+        secrets.give_to_masters(&[&new])?;
+        for master in &cluster.masters {
+            await_step(
+                Server::Master(master),
+                &with_old,
+                "reject a removed secret",
+                is_unauthorized,
+            )
+            .await?;
+        }
+        Ok(new)
+    }
+}
+
+/// Waits until a server is down or responds as expected. An agent that does not know the client's secret gets SIGHUP.
+async fn await_step(
+    server: Server<'_>,
+    client: &Operator,
+    what: &str,
+    is_expected: impl Fn(&Response) -> bool,
+) -> Result<(), FaultError> {
+    let (name, address) = match server {
+        Server::Master(master) => (master.name(), master.address.inner_http()),
+        Server::Agent(agent) => (agent.name(), agent.address.inner()),
+    };
+    let deadline = Instant::now() + STEP_LIMIT;
+    while let Some(pid) = server.pid().await {
+        let response = client.get_from(&address.to_string(), METRICS).await;
+        if is_expected(&response) {
+            break;
+        }
+        // The signal would end a successor that has not installed its handler yet.
+        if let Server::Agent(agent) = server
+            && is_unauthorized(&response)
+            && server.pid().await == Some(pid)
+        {
+            agent.signal(Signal::SIGHUP).await?;
+        }
+        if Instant::now() > deadline {
+            let error = response.err().map(|error| format!(": {error}")).unwrap_or_default();
+            return Err(FaultError::Defect(format!(
+                "{name} does not {what} within {STEP_LIMIT:?}{error}"
+            )));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
