@@ -1,10 +1,13 @@
-//! Released functions, as adapters of [`run_plan`].
+//! Released functions, as adapters of [`run_plan`] and [`Selection`].
+
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use tokio::sync::watch;
 
+use crate::fault::{AnyFault, FaultKind};
 use crate::history::Progress;
-use crate::run::{Config, Lifecycle, Outcome, Plan, run_plan};
+use crate::run::{Config, Deck, Lifecycle, NetworkKind, Outcome, Plan, Selection, UsageError, run_plan};
 use crate::workload::WorkloadKind;
 
 /// Superseded by [`run_plan`].
@@ -49,4 +52,26 @@ pub async fn run_partial(
         ..Plan::default()
     };
     run_plan(config, &plan, stop, |_| {}).await
+}
+
+/// Superseded by [`Selection::available`].
+pub fn unavailable(network: NetworkKind) -> Result<BTreeMap<FaultKind, &'static str>, UsageError> {
+    Ok(basic(&Selection::available(network)?).left_out.into_iter().collect())
+}
+
+/// Superseded by [`Selection::of`].
+pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
+    Ok(basic(&Selection::of(config, &Plan::default())?))
+}
+
+fn basic(selection: &Selection) -> Deck {
+    let basic = |fault: &AnyFault| matches!(fault, AnyFault::Basic(_)).then(|| fault.recorded_as());
+    Deck {
+        kinds: selection.kinds.iter().filter_map(basic).collect(),
+        left_out: selection
+            .left_out
+            .iter()
+            .filter_map(|(it, why)| Some((basic(it)?, *why)))
+            .collect(),
+    }
 }

@@ -1,5 +1,6 @@
 //! Everything a fault may lay hands on.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::dice::Dice;
 use super::disks::Disk;
 use super::network::wires::Wires;
 use super::network::{Host, Switchboard};
+use super::partial::Hosts;
 use super::plan::Plan;
 use crate::history::Recorder;
 use crate::hollow::Admission;
@@ -40,7 +42,8 @@ pub(crate) struct RaftStatus {
     pub(crate) applied: Option<Position>,
     pub(crate) snapshot: Option<Position>,
     pub(crate) purged: Option<Position>,
-    pub(crate) voters: std::collections::BTreeMap<u64, String>,
+    pub(crate) voters: BTreeMap<u64, String>,
+    pub(crate) learners: BTreeMap<u64, String>,
     pub(crate) state_hash: StateHash,
 }
 
@@ -68,6 +71,10 @@ pub(crate) struct Arena {
     pub(crate) wires: Option<Arc<Wires>>,
     /// The disk of each place.
     pub(crate) disks: Vec<Disk>,
+    /// Only in a run with partial failures.
+    pub(crate) hosts: Option<Arc<Hosts>>,
+    /// Shared by the partial failures in force, so that their end can be awaited.
+    pub(crate) partial_failures: Arc<RwLock<()>>,
     pub(crate) recorder: Recorder,
     pub(crate) framework_kills: FrameworkKills,
     /// Where clients find the masters.
@@ -121,6 +128,8 @@ impl Arena {
             switchboard,
             wires,
             disks,
+            hosts: None,
+            partial_failures: Arc::default(),
             recorder,
             framework_kills: FrameworkKills::default(),
             calm: Arc::default(),
@@ -177,9 +186,29 @@ impl Arena {
 
     /// The master that leads in the highest term, if any does.
     pub(crate) async fn leader(&self) -> Option<&Master> {
+        self.leadership().await.map(|(master, _)| master)
+    }
+
+    /// The same, with what it says.
+    pub(crate) async fn leadership(&self) -> Option<(&Master, RaftStatus)> {
         let statuses = self.statuses().await;
         let leaders = statuses.into_iter().filter(|(_, status)| status.role == "leader");
-        leaders.max_by_key(|(_, status)| status.term).map(|(master, _)| master)
+        leaders.max_by_key(|(_, status)| status.term)
+    }
+
+    /// How many members should be voters.
+    pub(crate) fn voter_count(&self) -> usize {
+        self.cluster.members().count().saturating_sub(self.plan.spares)
+    }
+
+    /// The members that are not spares. The autopilot decides which those are, so none are known without a leader.
+    pub(crate) async fn voters(&self) -> Vec<&Master> {
+        let mut members = Vec::from_iter(self.cluster.members());
+        if self.plan.spares > 0 {
+            let voters = self.leadership().await.map(|(_, it)| it.voters).unwrap_or_default();
+            members.retain(|member| voters.contains_key(&member.node_id()));
+        }
+        members
     }
 
     /// A running member to kill: two times of three the leader, if there is one.

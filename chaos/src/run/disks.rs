@@ -126,9 +126,11 @@ impl Small {
         fs::create_dir_all(at).with_context(|| format!("cannot create {}", at.display()))?;
         mount(Some("tmpfs"), at, Some("tmpfs"), MsFlags::empty(), Some(SMALL_SIZE))
             .with_context(|| format!("cannot mount a small disk at {}", at.display()))?;
-        Ok(Small {
+        let small = Small {
             mount: at.to_path_buf(),
-        })
+        };
+        small.free()?;
+        Ok(small)
     }
 
     /// Writes until nothing more fits.
@@ -151,12 +153,8 @@ impl Small {
 
     /// Makes room again; nothing happens when there is.
     pub(crate) fn free(&self) -> Result<()> {
-        match fs::remove_file(self.mount.join(FILLER)) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(error).context("cannot remove the filler file of a disk")
-            }
-            _ => Ok(()),
-        }
+        // The file stays, so that a disk without inodes can be filled too.
+        fs::write(self.mount.join(FILLER), "").context("cannot empty the filler file of a disk")
     }
 }
 

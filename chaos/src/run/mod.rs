@@ -34,6 +34,7 @@ mod preparation;
 mod reached;
 mod sampler;
 mod security;
+mod selection;
 mod store;
 
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::join;
 use seams::Peek;
 use tokio::sync::{RwLockWriteGuard, watch};
 use tokio::time::{Instant, sleep};
@@ -54,7 +55,6 @@ use self::cluster::Cluster;
 pub use self::config::{Config, UsageError};
 use self::dice::Dice;
 pub use self::disks::serve_volume;
-use self::faults::Surroundings;
 use self::load::Load;
 pub use self::machine::{Home, enter_name_spaces};
 pub use self::machines::Lifecycle;
@@ -63,13 +63,14 @@ use self::nemesis::{Nemesis, Tally};
 pub use self::network::NetworkKind;
 use self::network::Switchboard;
 use self::partial::Hosts;
-pub use self::partial::validate_partial;
+pub use self::partial::one_at_a_time::validate_partial;
 pub use self::plan::{AddTls, Plan};
 use self::sampler::Sampler;
 use self::security::{Security, rotation};
-pub use crate::compat::{run, run_partial, run_with, run_workloads};
+pub use self::selection::Selection;
+pub use crate::compat::{faults_of, run, run_partial, run_with, run_workloads, unavailable};
 use crate::conditions::Conditions;
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 use crate::history::{
     Coverage, FORMAT, History, Phase, PhaseBegun, Progress, Record, Recorder, Remark, RemarkKind, Run,
 };
@@ -99,76 +100,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Outcome {
     /// What was written down.
     pub history: History,
-    /// How often each fault began and ended.
+    /// How often each basic fault began and ended. The history's coverage counts the others too.
     pub faults: BTreeMap<FaultKind, u64>,
 }
 
-/// The faults that do not work for processes on this machine, each with the reason.
-///
-/// # Errors
-/// Why there can be no such network here.
-pub fn unavailable(network: NetworkKind) -> Result<BTreeMap<FaultKind, &'static str>, UsageError> {
-    let around = look(network)?;
-    let all = FaultKind::ALL.iter().copied();
-    let reasons = all.filter_map(|kind| Some((kind, faults::unavailable(kind, &around)?)));
-    Ok(reasons.collect())
-}
-
-fn look(network: NetworkKind) -> Result<Surroundings, UsageError> {
-    Surroundings::look(network).map_err(|reason| UsageError(format!("--network={}: {reason}", network.name())))
-}
-
-/// The faults that a run with this configuration draws from, and why it does not draw from others.
+/// The basic faults of a [`Selection`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deck {
     /// What is drawn.
     pub kinds: Vec<FaultKind>,
     /// What does not work here, unless it was not asked for.
     pub left_out: Vec<(FaultKind, &'static str)>,
-}
-
-/// What there is to draw from.
-///
-/// # Errors
-/// A fault was asked for by name that does not work here, or the network does not.
-pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
-    if config.cluster.is_some() {
-        let kinds = match config.hook {
-            Some(_) if config.faults.is_empty() => {
-                return Err(UsageError(
-                    "--hook needs --faults to list the faults that it supports".into(),
-                ));
-            }
-            Some(_) => config.faults.clone(),
-            None if config.faults.is_empty() => Vec::new(),
-            None => {
-                return Err(UsageError(
-                    "--faults: injecting faults into an existing cluster needs --hook".to_owned(),
-                ));
-            }
-        };
-        return Ok(Deck {
-            kinds,
-            left_out: Vec::new(),
-        });
-    }
-    let around = look(config.network)?;
-    for kind in &config.faults {
-        if let Some(reason) = faults::unavailable(*kind, &around) {
-            return Err(UsageError(format!(
-                "--faults={kind}: not available on this machine: {reason}"
-            )));
-        }
-    }
-    let mut deck = Deck::default();
-    for kind in FaultKind::ALL.iter().copied() {
-        match faults::unavailable(kind, &around) {
-            _ if !config.faults.is_empty() && !config.faults.contains(&kind) => {}
-            Some(reason) => deck.left_out.push((kind, reason)),
-            None => deck.kinds.push(kind),
-        }
-    }
-    Ok(deck)
 }
 
 /// Runs it; `stop` ends it early, in order, and then it does not count. `tell` hears every minute how far it has come.
@@ -197,49 +139,14 @@ pub async fn run_plan(
         workloads.retain(|kind| *kind != WorkloadKind::Mesos(Workload::Upkeep));
         lifecycle.left_out(&config, &workloads)?;
     }
-    let has_store = workloads.iter().any(WorkloadKind::needs_store);
+    let kinds = Selection::of(&config, plan)?.kinds;
     let config = Arc::new(config);
-    let mut kinds = faults_of(&config)?.kinds;
-    kinds.retain(|_| partial.is_none());
-    fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
-    let recorder = recorder(&config)?;
-    recorder.record(Record::Run(describe(&config, &kinds, &workloads)));
-    let switchboard = Switchboard::new();
-    let around = look(config.network)?;
-    let environment = preparation::clocks(&config, &kinds, &around)?;
-    let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
-    let wires = preparation::wires(&config).await?;
-    let mut cluster = Cluster::lay_out(
-        Arc::clone(&config),
-        plan,
-        &switchboard,
-        wires.clone(),
-        environment,
-        has_store,
-    )
-    .await?;
-    if let Some(add_tls) = plan.secure {
-        let security = Security::create(&config, &cluster, add_tls, faketime).await?;
-        cluster.secure(security);
-    }
-    let hosts = OptionFuture::from(partial.map(|kinds| Hosts::prepare(&config, &mut cluster, kinds)));
-    let hosts = hosts.await.transpose()?;
-    let disks = preparation::disks(&config, &kinds, &around).await?;
-    let arena = Arena::new(
-        Arc::clone(&config),
-        plan.clone(),
-        cluster,
-        switchboard,
-        wires,
-        disks,
-        recorder,
-    )?;
-    let arena = Arc::new(arena);
+    let arena = Arc::new(prepare(&config, plan, &kinds, &workloads).await?);
     let fleet = lifecycle.map(|lifecycle| RealFleet::new(Arc::clone(&arena), lifecycle).map(Arc::new));
     let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
     let phases = tokio::select! {
-        phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), hosts.as_ref(), stop) => phases,
+        phases = phases(&arena, kinds.clone(), &workloads, fleet.as_ref(), stop) => phases,
         () = sampler.run() => unreachable!("the sampler goes on for ever"),
         () = arena.cluster.keep() => unreachable!("the keeper goes on for ever"),
         error = arena.enforce() => Err(error),
@@ -253,7 +160,7 @@ pub async fn run_plan(
     for disk in &arena.disks {
         ended = ended.and(disk.end().await);
     }
-    ended = ended.and(hosts.iter().try_for_each(Hosts::end));
+    ended = ended.and(arena.hosts.as_deref().map_or(Ok(()), Hosts::end));
     let (tally, mut not_valid) = phases?;
     ended?;
     let mut counted = sampler.coverage();
@@ -264,7 +171,7 @@ pub async fn run_plan(
     if config.cluster.is_none() && had_faults {
         not_valid.extend(reached::missing(&kinds, config.duration, &tally, &counted));
         not_valid.extend(reached::missing_kills(config.leader_kills, &tally));
-        if has_default_load && config.faults.is_empty() {
+        if has_default_load && plan.named_faults(&config).is_empty() {
             not_valid.extend(reached::missing_commands(config.duration, &counted));
         }
     }
@@ -282,10 +189,57 @@ pub async fn run_plan(
     remark(&arena.recorder, RemarkKind::Defect, defects);
     remark(&arena.recorder, RemarkKind::NotValid, not_valid);
     let history = arena.recorder.finish().context("cannot write the history")?;
+    let count = |kind: &FaultKind| Some((*kind, *tally.done.get(kind.name())?));
     Ok(Outcome {
         history,
-        faults: tally.done,
+        faults: FaultKind::ALL.iter().filter_map(count).collect(),
     })
+}
+
+/// Sets up everything but the processes.
+async fn prepare(config: &Arc<Config>, plan: &Plan, kinds: &[AnyFault], workloads: &[WorkloadKind]) -> Result<Arena> {
+    fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
+    let recorder = recorder(config)?;
+    recorder.record(Record::Run(describe(config, kinds, workloads)));
+    let (switchboard, around) = (Switchboard::new(), selection::look(config.network)?);
+    let (places, basic) = (
+        cluster::places(config, plan),
+        Vec::from_iter(kinds.iter().map(|it| it.recorded_as())),
+    );
+    let environment = preparation::clocks(config, places, &basic, &around)?;
+    let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
+    let wires = preparation::wires(config, places).await?;
+    let has_store = workloads.iter().any(WorkloadKind::needs_store);
+    let mut cluster = Cluster::lay_out(
+        Arc::clone(config),
+        plan,
+        &switchboard,
+        wires.clone(),
+        environment,
+        has_store,
+    )
+    .await?;
+    if let Some(add_tls) = plan.secure {
+        let security = Security::create(config, &cluster, add_tls, faketime).await?;
+        cluster.secure(security);
+    }
+    let has_partial = plan.partial.is_some() || kinds.iter().any(|it| matches!(it, AnyFault::Partial(_)));
+    let hosts = match has_partial && config.cluster.is_none() {
+        true => Some(Arc::new(Hosts::prepare(config, plan, &mut cluster).await?)),
+        false => None,
+    };
+    let disks = preparation::disks(config, places, &basic, &around).await?;
+    let mut arena = Arena::new(
+        Arc::clone(config),
+        plan.clone(),
+        cluster,
+        switchboard,
+        wires,
+        disks,
+        recorder,
+    )?;
+    arena.hosts = hosts;
+    Ok(arena)
 }
 
 async fn tell_progress(recorder: &Recorder, tell: impl Fn(Progress)) {
@@ -303,7 +257,7 @@ fn recorder(config: &Config) -> Result<Recorder> {
     Ok(Recorder::new(clock).with_file(BufWriter::new(file)))
 }
 
-fn describe(config: &Config, kinds: &[FaultKind], workloads: &[WorkloadKind]) -> Run {
+fn describe(config: &Config, kinds: &[AnyFault], workloads: &[WorkloadKind]) -> Run {
     // Without conditions the liveness check judges nothing: those of a cluster that is given are unknown, and partial
     // failures have their own bounds.
     let machine = match config.cluster.is_some() || kinds.is_empty() {
@@ -333,10 +287,9 @@ fn describe(config: &Config, kinds: &[FaultKind], workloads: &[WorkloadKind]) ->
 /// All phases in order. Returns what came of the faults, if they began, and why the run does not count.
 async fn phases(
     arena: &Arc<Arena>,
-    kinds: Vec<FaultKind>,
+    kinds: Vec<AnyFault>,
     workloads: &[WorkloadKind],
     fleet: Option<&Arc<RealFleet>>,
-    hosts: Option<&Hosts>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(Option<Tally>, Vec<String>)> {
     begin_phase(arena, Phase::Begin);
@@ -358,7 +311,7 @@ async fn phases(
     }
     let operating = fleet.zip(fleet.map(RealFleet::start).transpose()?);
     let faults_end = CancellationToken::new();
-    let hurting = hurt_and_heal(arena, kinds.clone(), hosts, &faults_end, &mut stop);
+    let hurting = hurt_and_heal(arena, kinds.clone(), &faults_end, &mut stop);
     let (healed, rotated) = tokio::select! {
         both = join(hurting, rotation::run(arena, &faults_end)) => both,
         error = load.failed() => return Err(error),
@@ -392,7 +345,7 @@ async fn phases(
 /// The part of a run that follows its history.
 async fn restore_and_check(
     arena: &Arc<Arena>,
-    kinds: Vec<FaultKind>,
+    kinds: Vec<AnyFault>,
     fleet: &RealFleet,
     operating: Operating,
     tally: &mut Tally,
@@ -415,18 +368,17 @@ async fn restore_and_check(
 /// The two phases under load. The guard keeps the operator away from the healed masters.
 async fn hurt_and_heal<'a>(
     arena: &'a Arc<Arena>,
-    kinds: Vec<FaultKind>,
-    hosts: Option<&Hosts>,
+    kinds: Vec<AnyFault>,
     faults_end: &CancellationToken,
     stop: &mut watch::Receiver<bool>,
 ) -> Result<(Tally, RwLockWriteGuard<'a, ()>)> {
     let faults = faults_end.clone().drop_guard();
     begin_phase(arena, Phase::Faults);
     let nemesis = Nemesis::new(Arc::clone(arena), kinds, Dice::new(arena.config.seed));
-    let mut tally = match hosts {
+    let mut tally = match &arena.plan.partial {
         None => nemesis.run(arena.config.duration, stop).await,
-        Some(hosts) => tokio::select! {
-            done = hosts.run(arena) => done.map(|()| Tally::default())?,
+        Some(kinds) => tokio::select! {
+            done = partial::one_at_a_time::run(arena, kinds) => done.map(|()| Tally::default())?,
             _ = stop.wait_for(|stop| *stop) => bail!("interrupted"),
         },
     };

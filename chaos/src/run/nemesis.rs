@@ -15,7 +15,7 @@ use super::arena::Arena;
 use super::deck::Deck;
 use super::dice::Dice;
 use super::faults::{self, Begun, FaultError, Lane};
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 use crate::history::{FaultRecord, Record};
 
 /// Limit of ending one fault; what needs longer does not end.
@@ -34,8 +34,8 @@ const IDLE: Duration = Duration::from_millis(50);
 /// What came of all faults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
-    /// How often each kind began and ended.
-    pub(crate) done: BTreeMap<FaultKind, u64>,
+    /// How often each kind began and ended, by its name.
+    pub(crate) done: BTreeMap<&'static str, u64>,
     /// How many of the kills hit the leader.
     pub(crate) leader_kills: u64,
     /// What the cluster did that it must not do.
@@ -43,7 +43,7 @@ pub(crate) struct Tally {
     /// Failures of this harness.
     pub(crate) failures: Vec<String>,
     /// Why a kind was not possible, the last reason.
-    pub(crate) not_possible: BTreeMap<FaultKind, String>,
+    pub(crate) not_possible: BTreeMap<&'static str, String>,
 }
 
 impl Tally {
@@ -68,7 +68,7 @@ pub(crate) struct Nemesis {
     arena: Arc<Arena>,
     dice: Dice,
     deck: Deck,
-    kinds: Vec<FaultKind>,
+    kinds: Vec<AnyFault>,
     tally: Arc<Mutex<Tally>>,
     busy: BTreeMap<u64, Lane>,
     running: JoinSet<u64>,
@@ -78,7 +78,7 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<FaultKind>, dice: Dice) -> Self {
+    pub(crate) fn new(arena: Arc<Arena>, kinds: Vec<AnyFault>, dice: Dice) -> Self {
         Nemesis {
             arena,
             dice,
@@ -140,7 +140,7 @@ impl Nemesis {
     fn is_free(&self, lane: Lane) -> bool {
         let masters = |lane: Lane| matches!(lane, Lane::Masters | Lane::MastersInCalm);
         !self.busy.values().any(|busy| match (lane, *busy) {
-            (Lane::MastersInCalm, Lane::Network) | (Lane::Network, Lane::MastersInCalm) => true,
+            (Lane::MastersInCalm, Lane::Network) | (Lane::Network | Lane::Partial, Lane::MastersInCalm) => true,
             (wanted, busy) => wanted == busy || (masters(wanted) && masters(busy)),
         })
     }
@@ -167,7 +167,7 @@ impl Nemesis {
                 }
                 Err(FaultError::NotNow(reason)) => {
                     tracing::debug!(%kind, reason, "fault postponed");
-                    lock(&self.tally).not_possible.insert(kind, reason);
+                    lock(&self.tally).not_possible.insert(kind.name(), reason);
                     self.deck.reject(kind);
                 }
                 Err(error) => return note(&self.tally, kind, error),
@@ -181,19 +181,19 @@ impl Nemesis {
         let (config, tally) = (&self.arena.config, lock(&self.tally));
         config.cluster.is_none()
             && !config.has_explicit_timers()
-            && self.kinds.iter().all(|kind| tally.done.contains_key(kind))
+            && self.kinds.iter().all(|kind| tally.done.contains_key(kind.name()))
             && self.lasting_since.is_none_or(|since| since.elapsed() >= LASTING_EVERY)
     }
 
-    fn hold(&mut self, kind: FaultKind, lane: Lane, mut begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
-        if self.is_time_to_last() && faults::may_last(kind, &begun) {
+    fn hold(&mut self, kind: AnyFault, lane: Lane, mut begun: Begun, mut hold_no_more: watch::Receiver<bool>) {
+        if self.is_time_to_last() && faults::may_last(kind.recorded_as(), &begun) {
             begun.hold = LASTING;
             self.lasting_since = Some(Instant::now());
         }
         let number = self.next;
         self.next += 1;
         self.busy.insert(number, lane);
-        if kind == FaultKind::Kill && begun.detail == faults::whether_leads(true) {
+        if kind == AnyFault::Basic(FaultKind::Kill) && begun.detail == faults::whether_leads(true) {
             lock(&self.tally).leader_kills += 1;
         }
         tracing::info!(%kind, targets = ?begun.targets, detail = begun.detail, hold = ?begun.hold, "fault");
@@ -201,7 +201,7 @@ impl Nemesis {
         let record = FaultRecord {
             at: recorder.now(),
             number,
-            kind,
+            kind: kind.recorded_as(),
             targets: begun.targets,
             detail: begun.detail,
             ended: false,
@@ -214,7 +214,7 @@ impl Nemesis {
                 _ = hold_no_more.wait_for(|enough| *enough) => {}
             }
             match timeout(END_LIMIT, begun.end).await {
-                Ok(Ok(())) => *lock(&tally).done.entry(kind).or_default() += 1,
+                Ok(Ok(())) => *lock(&tally).done.entry(kind.name()).or_default() += 1,
                 Ok(Err(error)) => note(&tally, kind, error),
                 Err(_) => note(
                     &tally,
@@ -233,10 +233,10 @@ impl Nemesis {
     }
 }
 
-fn note(tally: &Mutex<Tally>, kind: FaultKind, error: FaultError) {
+fn note(tally: &Mutex<Tally>, kind: AnyFault, error: FaultError) {
     let mut tally = lock(tally);
     match error {
-        FaultError::NotNow(reason) => drop(tally.not_possible.insert(kind, reason)),
+        FaultError::NotNow(reason) => drop(tally.not_possible.insert(kind.name(), reason)),
         error => tally.note(kind.name(), error),
     }
 }

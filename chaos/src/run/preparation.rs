@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 
-use super::cluster::{disk_directory, places};
+use super::cluster::disk_directory;
 use super::config::Config;
 use super::disks::{Disk, Small, Volume};
 use super::faults::{Surroundings, clock};
@@ -38,20 +38,25 @@ fn wish(place: usize, kinds: &[FaultKind], around: &Surroundings) -> Wish {
 }
 
 /// Connects all places, where the network is the system's own.
-pub(super) async fn wires(config: &Config) -> Result<Option<Arc<Wires>>> {
+pub(super) async fn wires(config: &Config, places: usize) -> Result<Option<Arc<Wires>>> {
     if config.network == NetworkKind::Proxies {
         return Ok(None);
     }
-    let (masters, agents) = (places(config), config.real_agents);
-    let built = tokio::task::spawn_blocking(move || Wires::build(masters, agents));
+    let agents = config.real_agents;
+    let built = tokio::task::spawn_blocking(move || Wires::build(places, agents));
     let wires = built.await.context("the network was not set up")??;
     Ok(Some(Arc::new(wires)))
 }
 
 /// Makes the disk of each place.
-pub(super) async fn disks(config: &Config, kinds: &[FaultKind], around: &Surroundings) -> Result<Vec<Disk>> {
+pub(super) async fn disks(
+    config: &Config,
+    places: usize,
+    kinds: &[FaultKind],
+    around: &Surroundings,
+) -> Result<Vec<Disk>> {
     let mut disks = Vec::new();
-    for place in 0..places(config) {
+    for place in 0..places {
         let at = disk_directory(&config.directory, place);
         disks.push(match wish(place, kinds, around) {
             Wish::Volume => Disk::Volume(Box::new(Volume::start(&config.harness, &at).await?)),
@@ -68,6 +73,7 @@ pub(super) async fn disks(config: &Config, kinds: &[FaultKind], around: &Surroun
 /// Sets the clock of each place right; returns what each needs in its environment for it to be set otherwise.
 pub(super) fn clocks(
     config: &Config,
+    places: usize,
     kinds: &[FaultKind],
     around: &Surroundings,
 ) -> Result<Vec<Vec<(String, String)>>> {
@@ -77,9 +83,7 @@ pub(super) fn clocks(
     let Some(library) = around.faketime.as_ref().filter(|_| needed) else {
         return Ok(Vec::new());
     };
-    let files: Vec<PathBuf> = (0..places(config))
-        .map(|place| clock::file(&config.directory, place))
-        .collect();
+    let files: Vec<PathBuf> = (0..places).map(|place| clock::file(&config.directory, place)).collect();
     files.iter().try_for_each(|file| clock::set_right(file))?;
     Ok(files.iter().map(|file| clock::environment(library, file)).collect())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::nemesis::Tally;
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 
 /// A run of this length has time for everything.
 const LONG: Duration = Duration::from_secs(600);
@@ -91,29 +91,32 @@ pub(super) fn missing_commands(duration: Duration, counted: &BTreeMap<String, u6
 
 /// Why the run does not count: faults that never came, and what a long run did not reach.
 pub(super) fn missing(
-    kinds: &[FaultKind],
+    kinds: &[AnyFault],
     duration: Duration,
     tally: &Tally,
     counted: &BTreeMap<String, u64>,
 ) -> Vec<String> {
-    let absent = kinds.iter().filter(|kind| !tally.done.contains_key(kind));
+    let absent = kinds.iter().filter(|kind| !tally.done.contains_key(kind.name()));
     let mut missing: Vec<String> = absent
         .map(|kind| {
-            let reason = tally.not_possible.get(kind).map(|reason| format!(": {reason}"));
+            let reason = tally.not_possible.get(kind.name()).map(|reason| format!(": {reason}"));
             format!(
                 "run too short: fault '{kind}' never completed{}",
                 reason.unwrap_or_default()
             )
         })
         .collect();
-    let drops_packets = |kind: &FaultKind| kind.name().starts_with("partition") || *kind == FaultKind::Loss;
+    let drops_packets = |name: &&str| name.starts_with("partition") || *name == FaultKind::Loss.name();
     if counted.get(PACKETS_DROPPED) == Some(&0) && tally.done.keys().any(drops_packets) {
         missing.push("network faults were injected, but no packet was dropped".to_owned());
     }
     if duration >= LONG {
-        let expected = EXPECTED
-            .iter()
-            .filter(|expected| expected.after.iter().any(|kind| kinds.contains(kind)));
+        let expected = EXPECTED.iter().filter(|expected| {
+            expected
+                .after
+                .iter()
+                .any(|kind| kinds.contains(&AnyFault::Basic(*kind)))
+        });
         let unreached = expected.filter(|expected| counted.get(expected.counter).copied().unwrap_or(0) == 0);
         missing.extend(unreached.map(|expected| format!("not reached: {}", expected.counter)));
     }
@@ -145,9 +148,9 @@ mod tests {
 
     #[test]
     fn a_fault_that_never_came_and_what_a_long_run_did_not_reach_are_named() {
-        let kinds = [FaultKind::Kill, FaultKind::Snapshot];
+        let kinds = [FaultKind::Kill, FaultKind::Snapshot].map(AnyFault::Basic);
         let mut tally = Tally::default();
-        tally.done.insert(FaultKind::Kill, 3);
+        tally.done.insert(FaultKind::Kill.name(), 3);
         let counted = BTreeMap::from([("raft/elections_by_takeover".to_owned(), 1)]);
         tally.leader_kills = 1;
         assert_eq!(missing_kills(1, &tally), None);
@@ -155,8 +158,8 @@ mod tests {
         let short = missing(&kinds, Duration::from_secs(60), &tally, &counted);
         assert_eq!(short.len(), 1);
         assert!(short[0].contains("'snapshot'"), "{short:?}");
-        tally.done.insert(FaultKind::Snapshot, 1);
-        tally.done.insert(FaultKind::Partition, 1);
+        tally.done.insert(FaultKind::Snapshot.name(), 1);
+        tally.done.insert(FaultKind::Partition.name(), 1);
         let deaf = BTreeMap::from([(PACKETS_DROPPED.to_owned(), 0)]);
         let cut = missing(&kinds, Duration::from_secs(60), &tally, &deaf);
         assert!(cut.len() == 1 && cut[0].contains("no packet"), "{cut:?}");

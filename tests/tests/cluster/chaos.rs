@@ -194,6 +194,10 @@ fn nonsense_is_refused_with_exit_code_2_and_what_there_is() -> Result<()> {
     expect(&["run", "--faults=kill,kil"], 2, &["'kil'", "partition-majority-ring"])?;
     expect(&["run", "--workloads=task"], 2, &["'task'", "tasks"])?;
     expect(&["run", "--masters=2"], 2, &["--masters=2", "3 to 7"])?;
+    expect(&["run", "--spares=3"], 2, &["--spares=3", "0 to 2"])?;
+    expect(&["run", "--faults=host-outage"], 2, &["needs --spares"])?;
+    expect(&["run", "--faults=one-port"], 2, &["needs --network=namespaces"])?;
+    expect(&["run", "--faults=flipped-memory"], 2, &["simulator only"])?;
     expect(&["run", "--seconds=0"], 2, &["--seconds=0"])?;
     expect(&["run", "--faults_per_minute=0"], 2, &["--faults_per_minute"])?;
     expect(&["run", "--seconds=18446744073709551615"], 2, &["at most 604800"])?;
@@ -205,6 +209,7 @@ fn nonsense_is_refused_with_exit_code_2_and_what_there_is() -> Result<()> {
     expect(&["run", "--other_binary=/nowhere/mesoraft"], 2, &["/nowhere/mesoraft"])?;
     let nobody = format!("--cluster=127.0.0.1:{}", free_port());
     expect(&["run", &nobody], 2, &["there is no cluster", &nobody])?;
+    expect(&["run", &nobody, "--secure"], 2, &["--secure", "existing cluster"])?;
     expect(&["run", &nobody, "--faults=kill"], 2, &["--hook"])
 }
 
@@ -372,6 +377,10 @@ fn a_network_that_lacks_a_tool_is_refused_with_its_package() -> Result<()> {
 
 #[test]
 fn faults_and_workloads_are_listed_with_where_they_work() -> Result<()> {
-    expect(&["faults"], 0, &["kill-all", "partition-ring", "disk-lost", "works"])?;
+    expect(
+        &["faults"],
+        0,
+        &["kill-all", "partition-ring", "disk-lost", "host-outage", "works"],
+    )?;
     expect(&["workloads"], 0, &["tasks", "registers"])
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use local_cluster::Launch;
@@ -24,6 +25,8 @@ pub(crate) struct Agent {
     proxy: Option<Proxy>,
     switchboard: Arc<Switchboard>,
     process: Mutex<Option<Process>>,
+    is_out_of_inodes: AtomicBool,
+    was_started_without_inodes: AtomicBool,
 }
 
 impl Agent {
@@ -48,11 +51,22 @@ impl Agent {
             launch,
             switchboard: Arc::clone(switchboard),
             process: Mutex::new(None),
+            is_out_of_inodes: AtomicBool::new(false),
+            was_started_without_inodes: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn name(&self) -> String {
         Host::Agent(self.place).to_string()
+    }
+
+    pub(crate) fn set_out_of_inodes(&self, is_out: bool) {
+        self.is_out_of_inodes.store(is_out, Ordering::Relaxed);
+    }
+
+    /// Whether its disk has no inodes, or had none at its latest start.
+    pub(crate) fn may_have_failed_to_start(&self) -> bool {
+        self.is_out_of_inodes.load(Ordering::Relaxed) || self.was_started_without_inodes.load(Ordering::Relaxed)
     }
 
     /// Starts it, unless it runs. Its proxy is open from then on: what arrives too early is reset.
@@ -68,6 +82,8 @@ impl Agent {
         }
         let data = &self.address.data;
         fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
+        self.was_started_without_inodes
+            .store(self.is_out_of_inodes.load(Ordering::Relaxed), Ordering::Relaxed);
         let started = Process::spawn(launch)?;
         self.switchboard
             .identities

@@ -2,22 +2,26 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use local_cluster::arguments;
 
 use crate::run::config::Config;
 use crate::run::network::{Host, NetworkKind, wires};
+use crate::run::plan::Plan;
 
 /// Places for masters beyond those of the beginning, for members that are added.
-pub(crate) const SPARE_PLACES: usize = 2;
+pub(crate) const FREE_PLACES: usize = 2;
 /// The name of every cluster under test, told to its members.
 const CLUSTER: &str = "chaos";
 /// So few that every run sees many snapshots, purges and, behind them, installations.
 const SNAPSHOTS: [&str; 2] = ["--snapshot_every=100", "--entries_kept=20"];
 /// An agent that is gone is noticed after five seconds instead of 75.
 const PINGS: [&str; 2] = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
+/// Instead of ten minutes. Most faults are shorter.
+pub(crate) const REPLACE_VOTER_AFTER: Duration = Duration::from_secs(10);
 /// Ports in a network where every host has an address of its own: those of Mesos, and ours for Raft.
-const OWN_PORTS: OwnPorts = OwnPorts {
+pub(crate) const OWN_PORTS: OwnPorts = OwnPorts {
     master: 5050,
     raft: 5150,
     zk: 2181,
@@ -27,12 +31,12 @@ const OWN_PORTS: OwnPorts = OwnPorts {
 /// What each agent offers; tasks of real agents only sleep.
 const AGENT_RESOURCES: &str = "cpus:8;mem:8192;disk:10000";
 
-struct OwnPorts {
-    master: u16,
+pub(crate) struct OwnPorts {
+    pub(crate) master: u16,
     raft: u16,
-    zk: u16,
-    zk_tls: u16,
-    agent: u16,
+    pub(crate) zk: u16,
+    pub(crate) zk_tls: u16,
+    pub(crate) agent: u16,
 }
 
 /// Where one master is, whatever its node id.
@@ -93,20 +97,34 @@ pub(super) fn inner(network: u8, place: usize) -> Ipv4Addr {
 pub(crate) enum Entry<'a> {
     /// With these members, by node id from 1.
     Founding(&'a [MasterAddress]),
-    /// With this `--initial_cluster`, and with default timers: a run with partial failures.
+    /// With this `--initial_cluster`, which has host names: a run with partial failures.
     Named(&'a str),
     /// By asking any of these members.
     Joining(&'a [SocketAddr]),
 }
 
-/// The flags of the configuration take precedence over the defaults of a run, and over `further` ones.
+/// The flags that adapt the masters to the pace of a run.
+pub(super) fn tuning(config: &Config, plan: &Plan) -> Vec<String> {
+    let timers = arguments::SHARED_HOST_TIMERS
+        .iter()
+        .filter(|_| config.has_explicit_timers());
+    // The bounds of `--partial` are those of the default timers.
+    let flags = timers
+        .chain(&PINGS)
+        .filter(|_| plan.partial.is_none())
+        .chain(&SNAPSHOTS);
+    let swaps = (plan.spares > 0).then(|| format!("--replace_voter_after={}secs", REPLACE_VOTER_AFTER.as_secs()));
+    flags.map(|flag| (*flag).to_owned()).chain(swaps).collect()
+}
+
+/// The flags of the configuration take precedence over `defaults`.
 pub(super) fn master_arguments(
     config: &Config,
     address: &MasterAddress,
     node_id: u64,
     data: &Path,
     entry: Entry<'_>,
-    further: &[String],
+    defaults: &[String],
 ) -> Vec<String> {
     let mut arguments = arguments::master(CLUSTER, node_id, address.inner_http(), address.raft.port(), data);
     arguments.push(format!("--advertise_ip={}", address.http.ip()));
@@ -122,15 +140,6 @@ pub(super) fn master_arguments(
         arguments.push(format!("--zk_tls_port={}", zk.port()));
         arguments.extend(["--zk_tls_only", "--zk_require_client_cert"].map(str::to_owned));
     }
-    let timers = arguments::SHARED_HOST_TIMERS
-        .iter()
-        .filter(|_| config.has_explicit_timers());
-    let defaults = timers
-        .chain(&PINGS)
-        .filter(|_| !matches!(entry, Entry::Named(_)))
-        .chain(&SNAPSHOTS)
-        .copied()
-        .chain(further.iter().map(String::as_str));
     let is_given = |flag: &str| {
         let name = flag.split('=').next().unwrap_or(flag);
         config
@@ -138,7 +147,7 @@ pub(super) fn master_arguments(
             .iter()
             .any(|given| given.split('=').next() == Some(name))
     };
-    arguments.extend(defaults.filter(|flag| !is_given(flag)).map(str::to_owned));
+    arguments.extend(defaults.iter().filter(|flag| !is_given(flag)).cloned());
     arguments.extend(config.master_flags.iter().cloned());
     arguments
 }
@@ -153,7 +162,7 @@ pub(crate) struct AgentAddress {
 
 impl AgentAddress {
     /// As [`MasterAddress::reserve`].
-    pub(super) fn reserve(place: usize, network: NetworkKind, directory: &Path) -> Self {
+    pub(super) fn reserve(place: usize, network: NetworkKind, directory: &Path, is_operated: bool) -> Self {
         let (outward, ip) = match network {
             NetworkKind::Proxies => {
                 let outward = (Ipv4Addr::LOCALHOST, test_ports::free_port()).into();
@@ -161,7 +170,13 @@ impl AgentAddress {
             }
             NetworkKind::NameSpaces => {
                 let ip = wires::address(Host::Agent(place));
-                ((ip, OWN_PORTS.agent).into(), ip)
+                // A reboot empties the agent's cgroups, which are named after its port.
+                let port = if is_operated {
+                    test_ports::free_port()
+                } else {
+                    OWN_PORTS.agent
+                };
+                ((ip, port).into(), ip)
             }
         };
         AgentAddress {

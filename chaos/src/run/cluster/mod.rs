@@ -6,6 +6,7 @@ pub(crate) mod layout;
 pub(crate) mod master;
 pub(crate) mod process;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,7 +20,7 @@ use local_cluster::{Launch, arguments};
 use tokio::time::{sleep, timeout};
 
 use self::agent::Agent;
-use self::layout::{Entry, MasterAddress, SPARE_PLACES};
+use self::layout::{Entry, FREE_PLACES, MasterAddress};
 use self::master::Master;
 use super::config::Config;
 use super::network::wires::Wires;
@@ -36,10 +37,10 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const REREGISTER_TIMEOUT: &str = "--agent_reregister_timeout=20secs";
 
 /// Places for masters; none for a cluster that is given.
-pub(crate) fn places(config: &Config) -> usize {
+pub(crate) fn places(config: &Config, plan: &Plan) -> usize {
     match config.cluster {
         Some(_) => 0,
-        None => config.masters + SPARE_PLACES,
+        None => config.masters + plan.spares + FREE_PLACES,
     }
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct Said {
 pub(crate) struct Cluster {
     config: Arc<Config>,
     directory: PathBuf,
-    /// Places for masters, the spare ones last.
+    /// Places for masters, those of the founders first.
     pub(crate) masters: Vec<Master>,
     /// The real agents, unless they belong to an operator.
     pub(crate) agents: Vec<Agent>,
@@ -74,6 +75,10 @@ pub(crate) struct Cluster {
     /// See [`Entry::Named`].
     pub(crate) named_founders: Option<String>,
     next_node_id: AtomicU64,
+    spares: usize,
+    /// The nodes that have the flag `--spare`, whatever their role is by now.
+    spare_ids: Mutex<BTreeSet<u64>>,
+    tuning: Vec<String>,
     /// Which of the two programs each place runs.
     programs: Mutex<Vec<PathBuf>>,
     /// Ends that nobody had planned, one sentence each.
@@ -97,7 +102,7 @@ impl Cluster {
         has_store: bool,
     ) -> Result<Cluster> {
         let directory = config.directory.clone();
-        let places = places(&config);
+        let places = places(&config, plan);
         let (agent_count, below, network) = (config.real_agents, directory.clone(), config.network);
         let (is_secure, is_operated) = (plan.secure.is_some(), plan.lifecycle.is_some());
         // Where there is no port left the reservation panics; that is a failure of this harness like any other.
@@ -106,7 +111,7 @@ impl Cluster {
                 .map(|place| MasterAddress::reserve(place, network, has_store, is_secure))
                 .collect();
             let agents: Vec<_> = (0..agent_count)
-                .map(|place| layout::AgentAddress::reserve(place, network, &below))
+                .map(|place| layout::AgentAddress::reserve(place, network, &below, is_operated))
                 .collect();
             (masters, agents)
         });
@@ -144,6 +149,9 @@ impl Cluster {
             security: None,
             founders,
             named_founders: None,
+            spares: plan.spares,
+            spare_ids: Mutex::default(),
+            tuning: layout::tuning(&config, plan),
             config,
             programs: Mutex::new(programs),
             deaths: Mutex::default(),
@@ -172,17 +180,23 @@ impl Cluster {
 
     /// Starts masters and agents; does not wait for them.
     pub(crate) async fn start(&self) -> Result<()> {
-        self.start_founders(&[]).await?;
+        self.start_masters(&[]).await?;
         for agent in &self.agents {
             agent.start().await?;
         }
         Ok(())
     }
 
-    async fn start_founders(&self, flags: &[String]) -> Result<()> {
+    /// Starts the founders with `flags`, and the spares.
+    async fn start_masters(&self, flags: &[String]) -> Result<()> {
         for (master, node_id) in self.masters.iter().zip(1..).take(self.founders.len()) {
             master.set_node_id(node_id);
             self.start_master_with(master, flags).await?;
+            master.keep(true);
+        }
+        for master in self.masters.iter().skip(self.founders.len()).take(self.spares) {
+            master.set_node_id(self.fresh_node_id(true));
+            self.start_master(master).await?;
             master.keep(true);
         }
         Ok(())
@@ -203,7 +217,7 @@ impl Cluster {
         if !given.any(|flag| flag.contains("_reregister_timeout")) {
             *lock(&self.restored_flags) = vec![REREGISTER_TIMEOUT.to_owned()];
         }
-        self.start_founders(&[format!("--initial_state={}", snapshot.display())])
+        self.start_masters(&[format!("--initial_state={}", snapshot.display())])
             .await
     }
 
@@ -218,13 +232,15 @@ impl Cluster {
     }
 
     /// A place without a member.
-    pub(crate) fn spare(&self) -> Option<&Master> {
+    pub(crate) fn free_place(&self) -> Option<&Master> {
         self.masters.iter().find(|master| !master.is_member())
     }
 
     /// A node id that was never used.
-    pub(crate) fn fresh_node_id(&self) -> u64 {
-        self.next_node_id.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn fresh_node_id(&self, is_spare: bool) -> u64 {
+        let node_id = self.next_node_id.fetch_add(1, Ordering::Relaxed);
+        lock(&self.spare_ids).extend(is_spare.then_some(node_id));
+        node_id
     }
 
     /// Which program the master at this place runs from its next start on.
@@ -255,9 +271,11 @@ impl Cluster {
                 .map_or(Entry::Founding(&self.founders), Entry::Named),
             false => Entry::Joining(&others),
         };
-        let further = Vec::from_iter(self.security.iter().flat_map(|it| it.flags(Host::Master(master.place))));
+        let mut defaults = self.tuning.clone();
+        defaults.extend(lock(&self.spare_ids).contains(&node_id).then(|| "--spare".to_owned()));
+        defaults.extend(self.security.iter().flat_map(|it| it.flags(Host::Master(master.place))));
         let mut arguments =
-            layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry, &further);
+            layout::master_arguments(&self.config, &master.address, node_id, &master.data(), entry, &defaults);
         arguments.extend(lock(&self.restored_flags).iter().chain(flags).cloned());
         let log = self.directory.join(format!("{}.log", master.name()));
         let mut launch = Launch::new(master.name(), self.program(master.place), arguments, log);
@@ -268,11 +286,11 @@ impl Cluster {
         master.start(&launch).await
     }
 
-    /// Runs `mesoraft members` with these arguments, as an operator would.
-    pub(crate) async fn members_command(&self, arguments: &[&str]) -> Result<Said> {
+    /// Runs a command that uses the Raft ports, as an operator would.
+    pub(crate) async fn raft_command(&self, name: &str, arguments: &[&str]) -> Result<Said> {
         let raft = arguments::list(self.members().map(|member| member.address.raft));
         let raft = format!("--raft={raft}");
-        self.command(&[&["members", &raft], arguments].concat()).await
+        self.command(&[&[name, &raft], arguments].concat()).await
     }
 
     /// Runs a command of the program under test.

@@ -12,7 +12,7 @@ use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host};
 
 /// Longest silence of an agent: beyond that after which the masters of a run hold it for unreachable.
-const PAUSE_MAX: Duration = Duration::from_secs(9);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(9);
 
 /// `kill -9` of an agent, which is started again; connections of all hollow agents are reset where there are only those.
 pub(super) async fn kill(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
+use crate::partial::Kind;
 use crate::run::network::{NetworkKind, wires};
 
 /// Where distributions put the library that fakes the clock.
@@ -11,6 +12,8 @@ const FAKETIME: [&str; 3] = [
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
     "/usr/lib64/faketime/libfaketimeMT.so.1",
 ];
+
+pub(super) const ONLY_SIMULATED: &str = "works in the simulator only";
 
 /// What there is on this machine.
 #[derive(Clone, Debug)]
@@ -50,7 +53,25 @@ impl Surroundings {
 }
 
 /// Why a fault cannot be injected into processes started here; `None` when it can.
-pub(crate) fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'static str> {
+pub(crate) fn obstacle(kind: AnyFault, around: &Surroundings, spares: usize) -> Option<&'static str> {
+    use AnyFault as F;
+    match kind {
+        F::Basic(kind) => unavailable(kind, around),
+        F::Partial(_) if around.wires.is_none() => Some("needs --network=namespaces"),
+        F::Partial(Kind::Descriptors) => lack_of_prlimit(),
+        F::HostOutage if spares == 0 => Some("needs --spares"),
+        F::Partial(_) | F::HostOutage | F::IsolatedMasters | F::PauseAutopilot | F::UnmountedVolume => None,
+        F::Restore => Some("is an operation of --lifecycle"),
+        _ => Some(ONLY_SIMULATED),
+    }
+}
+
+pub(crate) fn lack_of_prlimit() -> Option<&'static str> {
+    let is_missing = local_cluster::run("prlimit", &["--version"], "").is_err();
+    is_missing.then_some("needs the program 'prlimit' (package util-linux)")
+}
+
+fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'static str> {
     use FaultKind as K;
     if let Some(wires) = around.wires {
         match kind {
@@ -68,7 +89,7 @@ pub(crate) fn unavailable(kind: FaultKind, around: &Surroundings) -> Option<&'st
             Some("needs FUSE: /dev/fuse, and root or fusermount3")
         }
         _ if !kind.in_processes(around.is_root) && kind.in_processes(true) => Some("needs root"),
-        _ if !kind.in_processes(true) => Some("works in the simulator only"),
+        _ if !kind.in_processes(true) => Some(ONLY_SIMULATED),
         _ => None,
     }
 }

@@ -41,10 +41,11 @@ pub(super) async fn corrupt(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
     Ok(begun(arena, victim, &detail, None, dice))
 }
 
-/// A master loses its directory. Half of the time the directory returns later, as a volume that had failed to mount.
-pub(super) async fn wipe(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+/// A master loses its directory. Half of the time, or if it `always_returns`, the directory returns later,
+/// as a volume that had failed to mount.
+pub(super) async fn wipe(arena: &Arc<Arena>, always_returns: bool, mut dice: Dice) -> Result<Begun, FaultError> {
     let (victim, leads) = stop_victim(arena, &mut dice).await?;
-    let image = (dice.coin() && repairs_itself(arena)).then(|| victim.disk.join("image"));
+    let image = ((dice.coin() || always_returns) && repairs_itself(arena)).then(|| victim.disk.join("image"));
     if let Some(image) = &image {
         rename(&victim.data(), image)?;
     }
@@ -118,7 +119,7 @@ fn begun(arena: &Arc<Arena>, victim: &Master, detail: &str, image: Option<PathBu
     )
 }
 
-/// Starts the master with unchanged flags. It has to catch up as a voter, without any command.
+/// Starts the master with unchanged flags. It has to catch up as a voter or a spare, without any command.
 async fn recover(
     arena: &Arc<Arena>,
     victim: &Master,
@@ -150,7 +151,9 @@ async fn recover(
     let has_recovered = arena.await_statuses(BACK_LIMIT, |statuses| {
         let own = statuses.iter().find(|(master, _)| master.place == victim.place);
         own.is_some_and(|(_, it)| {
-            it.leader.is_some() && it.voters.contains_key(&it.node_id) && it.applied.map(|at| at.index) >= committed
+            let is_spare = it.learners.contains_key(&it.node_id) && it.learners.len() <= arena.plan.spares;
+            let has_role = is_spare || it.voters.contains_key(&it.node_id);
+            it.leader.is_some() && has_role && it.applied.map(|at| at.index) >= committed
         })
     });
     match has_recovered.await {

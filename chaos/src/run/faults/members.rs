@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::kill::restart;
 use super::{BACK_LIMIT, Begun, FaultError, not_now, whether_leads};
 use crate::history::{Operation, Outcome};
 use crate::run::arena::Arena;
@@ -23,7 +24,7 @@ async fn command(arena: &Arena, change: &str, node: u64, arguments: &[&str]) -> 
         node,
     };
     let call = arena.recorder.begin("operator", operation);
-    let said = arena.cluster.members_command(arguments).await?;
+    let said = arena.cluster.raft_command("members", arguments).await?;
     let outcome = match said.well {
         true => Outcome::Ok { value: String::new() },
         // The texts are documented: `cannot …` changed nothing.
@@ -46,27 +47,35 @@ pub(super) fn master(arena: &Arena, place: usize) -> Result<&Master, FaultError>
         .ok_or_else(|| not_now("no such master slot"))
 }
 
-/// Whether the leader counts this node among the voters; `None` without a leader.
-async fn votes(arena: &Arena, node_id: u64) -> Option<bool> {
-    let statuses = arena.statuses().await;
-    let leader = statuses
-        .iter()
-        .filter(|(_, status)| status.role == "leader")
-        .max_by_key(|(_, status)| status.term);
-    leader.map(|(_, status)| status.voters.contains_key(&node_id))
+/// A running voter, and whether it leads.
+pub(super) async fn pick_voter<'a>(arena: &'a Arena, dice: &mut Dice) -> Result<(&'a Master, bool), FaultError> {
+    let voters = arena.voters().await;
+    let picked = arena.pick_master(dice).await;
+    picked
+        .filter(|(master, _)| voters.iter().any(|it| it.place == master.place))
+        .ok_or_else(|| not_now("no running voter was drawn"))
 }
 
-/// Removes a member, whatever elections come in between.
-async fn remove_until_gone(arena: &Arena, node_id: u64) -> Result<(), FaultError> {
+/// Waits before the next try. A partial failure may have begun before the change, which need not succeed under it.
+async fn pause(arena: &Arena) {
+    drop(arena.partial_failures.write().await);
+    sleep(PAUSE).await;
+}
+
+/// Removes a member, whatever elections come in between. Returns how many spares remain.
+async fn remove_until_gone(arena: &Arena, node_id: u64) -> Result<usize, FaultError> {
     let mut last = String::new();
     for _ in 0..TRIES {
         last = command(arena, "remove", node_id, &["remove", &node_id.to_string()])
             .await?
             .text;
-        if votes(arena, node_id).await == Some(false) {
-            return Ok(());
+        if let Some((_, status)) = arena.leadership().await
+            && !status.voters.contains_key(&node_id)
+            && !status.learners.contains_key(&node_id)
+        {
+            return Ok(status.learners.len());
         }
-        sleep(PAUSE).await;
+        pause(arena).await;
     }
     Err(FaultError::Defect(format!(
         "node {node_id} cannot be removed from a fault-free cluster: {last}"
@@ -76,7 +85,7 @@ async fn remove_until_gone(arena: &Arena, node_id: u64) -> Result<(), FaultError
 /// Starts a master with an empty directory under a node id that was never used, and waits until it votes.
 async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
     let master = master(arena, place)?;
-    let node_id = arena.cluster.fresh_node_id();
+    let node_id = arena.cluster.fresh_node_id(false);
     master.set_node_id(node_id);
     let call = arena.recorder.begin(
         "operator",
@@ -114,12 +123,12 @@ async fn join(arena: &Arena, place: usize) -> Result<(), FaultError> {
 async fn complete_promotion(arena: &Arena, node_id: u64) -> Result<(), FaultError> {
     let (node, mut last) = (node_id.to_string(), String::new());
     for _ in 0..TRIES {
-        let said = arena.cluster.members_command(&["promote", &node]).await?;
+        let said = arena.cluster.raft_command("members", &["promote", &node]).await?;
         if said.well {
             return Ok(());
         }
         last = said.text;
-        sleep(PAUSE).await;
+        pause(arena).await;
     }
     let sentence = format!("the promotion of node {node_id} does not complete: {last}");
     Err(FaultError::Defect(sentence))
@@ -129,8 +138,9 @@ async fn complete_promotion(arena: &Arena, node_id: u64) -> Result<(), FaultErro
 pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
     let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
     let others: Vec<u64> = arena
-        .cluster
-        .members()
+        .voters()
+        .await
+        .into_iter()
         .filter(|member| member.place != leader.place)
         .map(Master::node_id)
         .collect();
@@ -150,12 +160,15 @@ pub(super) async fn transfer(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun
 
 /// One master more, as long as there is a place and only one more than at the beginning.
 pub(super) async fn add(arena: &Arc<Arena>, _dice: Dice) -> Result<Begun, FaultError> {
-    if arena.cluster.members().count() > arena.config.masters {
+    if arena.voter_count() > arena.config.masters {
         return Err(not_now("a member was already added"));
     }
-    let spare = arena.cluster.spare().ok_or_else(|| not_now("no free master slot"))?;
-    let (place, name) = (spare.place, spare.name());
-    spare.wipe()?;
+    let free = arena
+        .cluster
+        .free_place()
+        .ok_or_else(|| not_now("no free master slot"))?;
+    let (place, name) = (free.place, free.name());
+    free.wipe()?;
     let arena = Arc::clone(arena);
     let end = async move { join(&arena, place).await };
     Ok(Begun::new(vec![name], "", Duration::ZERO, end))
@@ -163,13 +176,10 @@ pub(super) async fn add(arena: &Arc<Arena>, _dice: Dice) -> Result<Begun, FaultE
 
 /// One master less, as long as there are more than at the beginning.
 pub(super) async fn remove(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
-    if arena.cluster.members().count() <= arena.config.masters {
+    if arena.voter_count() <= arena.config.masters {
         return Err(not_now("no member was added yet"));
     }
-    let (victim, leads) = arena
-        .pick_master(&mut dice)
-        .await
-        .ok_or_else(|| not_now("no master is running"))?;
+    let (victim, leads) = pick_voter(arena, &mut dice).await?;
     let (place, name) = (victim.place, victim.name());
     let arena = Arc::clone(arena);
     let end = async move { retire(&arena, place).await };
@@ -183,17 +193,17 @@ async fn retire(arena: &Arena, place: usize) -> Result<(), FaultError> {
     victim.kill().await?;
     victim.wipe()?;
     victim.set_node_id(0);
-    removed
+    removed.map(drop)
 }
 
 /// A master joins and leaves again, if there is a place for it.
 pub(super) async fn add_and_remove(arena: &Arena) -> Result<(), FaultError> {
-    let Some(spare) = arena.cluster.spare() else {
+    let Some(free) = arena.cluster.free_place() else {
         return Ok(());
     };
-    spare.wipe()?;
-    join(arena, spare.place).await?;
-    retire(arena, spare.place).await
+    free.wipe()?;
+    join(arena, free.place).await?;
+    retire(arena, free.place).await
 }
 
 /// A master dies for good, is removed, and another takes its place.
@@ -211,9 +221,14 @@ pub(super) async fn replace(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
 }
 
 /// Removes the member of this place, whose process is gone, and lets another join in its place.
-pub(super) async fn replace_dead(arena: &Arena, place: usize) -> Result<(), FaultError> {
+pub(super) async fn replace_dead(arena: &Arc<Arena>, place: usize) -> Result<(), FaultError> {
     let victim = master(arena, place)?;
-    remove_until_gone(arena, victim.node_id()).await?;
+    let spares = remove_until_gone(arena, victim.node_id()).await?;
     victim.wipe()?;
-    join(arena, place).await
+    if spares >= arena.plan.spares {
+        return join(arena, place).await;
+    }
+    // It was a spare, or a spare has replaced it meanwhile.
+    victim.set_node_id(arena.cluster.fresh_node_id(true));
+    restart(Arc::clone(arena), vec![place]).await
 }

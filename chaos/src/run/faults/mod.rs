@@ -4,6 +4,7 @@
 //! the system, rules are ours, and mounts belong to a name space of ours.
 
 mod agents;
+mod autopilot;
 mod availability;
 pub(crate) mod clock;
 mod damage;
@@ -12,6 +13,7 @@ mod hook;
 mod kill;
 mod links;
 mod members;
+mod partial;
 mod partition;
 mod pause;
 mod upgrade;
@@ -22,13 +24,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-pub(crate) use self::availability::{Surroundings, unavailable};
+pub(crate) use self::availability::{Surroundings, lack_of_prlimit, obstacle};
 pub(crate) use self::upgrade::rolling_restart;
 use super::arena::Arena;
 use super::dice::Dice;
 use crate::conditions::Conditions;
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 use crate::history::{FaultRecord, Record};
+use crate::partial::Kind;
 
 /// Shortest and longest time that most faults hold: some elections long.
 const HOLD_MIN: Duration = Duration::from_millis(300);
@@ -91,13 +94,21 @@ pub(crate) enum Lane {
     Network,
     /// Masters, and the links must be whole meanwhile: changes of the membership, which have to succeed.
     MastersInCalm,
+    /// Firewalls, name servers and logs. Any fault may begin under these, but they do not begin during `MastersInCalm`.
+    Partial,
     /// Agents and frameworks.
     Others,
 }
 
 /// The lane of a kind.
-pub(crate) fn lane(kind: FaultKind) -> Lane {
+pub(crate) fn lane(kind: AnyFault) -> Lane {
     use FaultKind as K;
+    let kind = match kind {
+        // A master need not start, or repair itself, under these.
+        AnyFault::Partial(Kind::Descriptors | Kind::Inodes) | AnyFault::PauseAutopilot => return Lane::Masters,
+        AnyFault::Partial(_) => return Lane::Partial,
+        other => other.recorded_as(),
+    };
     match kind {
         K::Partition
         | K::PartitionOneWay
@@ -132,10 +143,10 @@ pub(crate) fn lane(kind: FaultKind) -> Lane {
 }
 
 /// How often a kind is in the deck from which faults are drawn: the commonest ones are drawn most.
-pub(crate) fn weight(kind: FaultKind) -> usize {
+pub(crate) fn weight(kind: AnyFault) -> usize {
     match kind {
-        FaultKind::Kill => 4,
-        FaultKind::Pause | FaultKind::Partition => 2,
+        AnyFault::Basic(FaultKind::Kill) => 4,
+        AnyFault::Basic(FaultKind::Pause | FaultKind::Partition) => 2,
         _ => 1,
     }
 }
@@ -150,10 +161,27 @@ pub(crate) fn may_last(kind: FaultKind, begun: &Begun) -> bool {
 }
 
 /// Begins a fault.
-pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
+    let mut begun = match kind {
+        _ if arena.config.cluster.is_some() => hook::begin(kind, arena, dice).await?,
+        AnyFault::Basic(kind) => begin_basic(kind, arena, dice).await?,
+        AnyFault::Partial(kind) => return partial::begin(kind, arena, dice).await,
+        AnyFault::HostOutage => autopilot::host_outage(arena, dice).await?,
+        AnyFault::PauseAutopilot => autopilot::pause(arena, dice).await?,
+        AnyFault::IsolatedMasters => partition::isolate_masters(arena, dice),
+        AnyFault::UnmountedVolume => damage::wipe(arena, true, dice).await?,
+        _ => return Err(not_now(availability::ONLY_SIMULATED)),
+    };
+    // The history has it under another kind.
+    if !matches!(kind, AnyFault::Basic(_)) {
+        begun.detail = format!("{kind}, {}", begun.detail).trim_end_matches(", ").to_owned();
+    }
+    Ok(begun)
+}
+
+async fn begin_basic(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Result<Begun, FaultError> {
     use FaultKind as K;
     match kind {
-        _ if arena.config.cluster.is_some() => hook::begin(kind, arena, dice).await,
         K::Kill => kill::kill(arena, dice).await,
         K::KillAll => kill::kill_all(arena, dice).await,
         K::Stop => kill::stop(arena, dice).await,
@@ -175,7 +203,7 @@ pub(crate) async fn begin(kind: FaultKind, arena: &Arc<Arena>, dice: Dice) -> Re
         K::AddMember => members::add(arena, dice).await,
         K::RemoveMember => members::remove(arena, dice).await,
         K::ReplaceMember => members::replace(arena, dice).await,
-        K::Wipe => damage::wipe(arena, dice).await,
+        K::Wipe => damage::wipe(arena, false, dice).await,
         K::Upgrade => Ok(upgrade::begin(arena, dice)),
         K::Corrupt => damage::corrupt(arena, dice).await,
         K::Snapshot => damage::snapshot(arena, dice).await,

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Begun, FaultError, hold, not_now};
+use super::agents::PAUSE_MAX;
+use super::{Begun, FaultError, HOLD_MIN, hold, not_now};
 use crate::conditions::Conditions;
 use crate::fault::PartialPartition;
 use crate::run::arena::Arena;
 use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host, RuleId};
 
-/// Places of the members, in an order drawn anew; the leader first in half of the cases.
+/// Places of the voters, in an order drawn anew; the leader first in half of the cases.
 async fn members(arena: &Arena, dice: &mut Dice) -> Result<Vec<usize>, FaultError> {
-    let mut places: Vec<usize> = arena.cluster.members().map(|master| master.place).collect();
+    let mut places: Vec<usize> = arena.voters().await.iter().map(|master| master.place).collect();
     if places.len() < 3 {
-        return Err(not_now("fewer than three members"));
+        return Err(not_now("fewer than three voters are known"));
     }
     dice.shuffle(&mut places);
     if dice.coin()
@@ -130,4 +131,16 @@ pub(super) async fn clients(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun,
         "leads".to_owned(),
         rule,
     ))
+}
+
+/// No master reaches an agent, a framework or an operator.
+pub(super) fn isolate_masters(arena: &Arc<Arena>, mut dice: Dice) -> Begun {
+    let rule = arena
+        .switchboard
+        .add(Effect::Block, |from, to| from.is_master() != to.is_master());
+    let targets = names(arena.cluster.members().map(|master| master.place));
+    Begun {
+        hold: dice.between(HOLD_MIN, PAUSE_MAX),
+        ..begun(arena, &mut dice, targets, String::new(), rule)
+    }
 }

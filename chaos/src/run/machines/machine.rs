@@ -37,6 +37,8 @@ struct State {
     is_disk_full: bool,
     /// Whether the running agent has had a reason to fail: a full disk, or being the previous release.
     may_fail: bool,
+    /// Whether it has responded since its start.
+    has_started: bool,
     deaths: Vec<String>,
 }
 
@@ -103,7 +105,8 @@ impl RealMachine {
     async fn take_exit(&self) -> Option<String> {
         let (status, words) = self.agent().take_ended().await?;
         let mut state = self.state();
-        if !status.success() && !state.may_fail {
+        let is_explained = state.may_fail || (!state.has_started && self.agent().may_have_failed_to_start());
+        if !status.success() && !is_explained {
             let name = self.agent().name();
             state
                 .deaths
@@ -125,6 +128,7 @@ impl RealMachine {
         {
             let mut state = self.state();
             state.may_fail = state.is_disk_full || state.previous.is_some();
+            state.has_started = false;
             launch.program = state.previous.clone().unwrap_or(launch.program);
             let flags = &mut launch.arguments;
             flags.retain(|flag| !flag.starts_with("--work_dir=") && !flag.starts_with("--resources="));
@@ -156,6 +160,7 @@ impl RealMachine {
             }
             sleep(START_POLL).await;
         }
+        self.state().has_started = true;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 
 use super::{RealFleet, harness};
-use crate::fault::FaultKind;
+use crate::fault::{AnyFault, FaultKind};
 use crate::lifecycle::{FleetError, MasterAction};
 use crate::run::dice::Dice;
 use crate::run::faults::{self, BACK_LIMIT, FaultError};
@@ -32,7 +32,12 @@ impl RealFleet {
                 Ok(faults::complete_procedure(arena, FaultKind::Upgrade, begun).await?)
             }
             MasterAction::Replace(number) => {
-                let begun = faults::begin(FaultKind::ReplaceMember, arena, Dice::new(number as u64)).await?;
+                let begun = faults::begin(
+                    AnyFault::Basic(FaultKind::ReplaceMember),
+                    arena,
+                    Dice::new(number as u64),
+                )
+                .await?;
                 Ok(faults::complete_procedure(arena, FaultKind::ReplaceMember, begun).await?)
             }
             MasterAction::Backup => self.back_up().await,
@@ -74,7 +79,7 @@ impl RealFleet {
         arena.cluster.restore(&self.backup()).await.map_err(harness)?;
         let is_back = arena.await_statuses(BACK_LIMIT, |statuses| {
             let ready = statuses.iter().filter(|(_, status)| status.leader.is_some());
-            ready.count() == arena.config.masters
+            ready.count() == arena.cluster.members().count()
         });
         match is_back.await {
             true => Ok(()),

@@ -61,8 +61,11 @@ impl Lifecycle {
         workloads: &[WorkloadKind],
     ) -> Result<Vec<(Operation, String)>, UsageError> {
         let fail = |text: &str| Err(UsageError(text.to_owned()));
-        if config.cluster.is_some() || config.network != NetworkKind::Proxies {
-            return fail("--lifecycle cannot be used with --cluster or --network=namespaces");
+        if config.cluster.is_some() {
+            return fail("--lifecycle cannot be used with --cluster");
+        }
+        if self.image.is_some() && config.network != NetworkKind::Proxies {
+            return fail("--image cannot be used with --network=namespaces");
         }
         if config.real_agents == 0 {
             return fail("--lifecycle needs at least one real agent");
@@ -169,10 +172,14 @@ impl RealFleet {
 
     pub(super) fn start(self: &Arc<Self>) -> Result<Operating> {
         let arena = &self.arena;
-        let (seams, _) = super::endpoints::of(arena, Host::Clients)?;
+        let (seams, ip) = super::endpoints::of(arena, Host::Clients)?;
         let faults_end = CancellationToken::new();
         let mut task = JoinSet::new();
-        let (fleet, masters, settings) = (Arc::clone(self), arena.masters.clone(), self.settings.clone());
+        let (fleet, masters) = (Arc::clone(self), arena.masters.clone());
+        let settings = Settings {
+            ip,
+            ..self.settings.clone()
+        };
         task.spawn(lifecycle::run(fleet, masters, seams, settings, faults_end.clone()));
         Ok(Operating { faults_end, task })
     }

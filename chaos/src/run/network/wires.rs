@@ -1,8 +1,8 @@
 //! The network of `--network=namespaces`: each master and each agent is a host of a [`Network`], whose links follow the rules
 //! of the [`Switchboard`]. The masters' own TCP has to cope with them: it retransmits, backs off and times out.
 //!
-//! This process has entered a namespace at its start ([`enter_name_spaces`](crate::run::enter_name_spaces)), and has three
-//! addresses there: as the observer, for the hollow agents, and for the clients.
+//! This process has entered a namespace at its start ([`enter_name_spaces`](crate::run::enter_name_spaces)), and has
+//! addresses there: as the observer, for the hollow agents, for the clients, and for two name servers.
 
 use std::convert::Infallible;
 use std::io::{ErrorKind, Read};
@@ -20,6 +20,8 @@ use super::switchboard::Switchboard;
 
 /// Where this process observes the masters from. No rule applies to it.
 pub(crate) const OBSERVER: Ipv4Addr = network::address(1);
+/// No rule applies to these either.
+pub(crate) const NAME_SERVERS: [Ipv4Addr; 2] = [network::address(4), network::address(5)];
 /// The hosts that are part of this process.
 const OWN: [Host; 2] = [Host::Hollow, Host::Clients];
 /// A connection that was killed reports it at once.
@@ -33,7 +35,7 @@ pub(crate) fn address(host: Host) -> Ipv4Addr {
         Host::Master(place) => 10 + place,
         Host::Agent(place) => 100 + place,
     };
-    network::address(u8::try_from(last).expect("there are at most 9 masters and 20 agents"))
+    network::address(u8::try_from(last).expect("there are at most 11 masters and 20 agents"))
 }
 
 pub(crate) struct Wires {
@@ -49,7 +51,11 @@ impl Wires {
             .map(Host::Master)
             .chain((0..agents).map(Host::Agent))
             .collect();
-        let own: Vec<Ipv4Addr> = [OBSERVER].into_iter().chain(OWN.map(address)).collect();
+        let own: Vec<Ipv4Addr> = [OBSERVER]
+            .into_iter()
+            .chain(OWN.map(address))
+            .chain(NAME_SERVERS)
+            .collect();
         let others: Vec<Ipv4Addr> = hosts.iter().copied().map(address).collect();
         let network = Network::build(&own, &others)?;
         Ok(Wires { hosts, network })

@@ -1,159 +1,209 @@
 //! [Partial failures](crate::partial) of real processes, each in a network namespace.
-//!
-//! The framework has this process's default address, so that it uses the product's own sockets. `status` runs on a spare host.
 
+mod firewall;
 mod log_pipe;
 mod name_server;
+pub(super) mod one_at_a_time;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
-use client::MasterList;
-use futures_util::future::BoxFuture;
 use local_cluster::arguments;
-use local_cluster::network::{Filter, Packet};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statvfs::statvfs;
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use self::log_pipe::LogPipe;
 pub(super) use self::name_server::name_of;
 use super::arena::Arena;
 use super::cluster::Cluster;
-use super::config::{Config, UsageError};
-use super::network::wires::{self, Wires};
-use super::network::{Host, NetworkKind};
-use crate::check::live::{EXAMINED, remark};
-use crate::history::{Coverage, Record, Remark, RemarkKind};
-use crate::partial::{self, CHECKS, Fault, Kind, Node, SMALL_PACKET_BYTES, Settings, Site};
+use super::cluster::agent::Agent;
+use super::config::Config;
+use super::disks::Disk;
+use super::network::{Host, wires};
+use super::plan::Plan;
+use crate::partial::{Fault, Kind, Node};
 
 /// Enough for the sandboxes of several hours; then the agents remove old ones.
 const INODES: u64 = 200_000;
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// Checks that a run can have partial failures.
-///
-/// # Errors
-/// The reason why not.
-pub fn validate_partial(config: &Config) -> Result<(), UsageError> {
-    let problem = if config.cluster.is_some() || config.network != NetworkKind::NameSpaces {
-        "needs --network=namespaces"
-    } else if config.real_agents < 3 || config.hollow_agents > 0 {
-        "needs at least three real agents, and no hollow ones"
-    } else if local_cluster::run("prlimit", &["--version"], "").is_err() {
-        "needs the program 'prlimit' (package util-linux)"
-    } else {
-        return Ok(());
-    };
-    Err(UsageError(format!("--partial {problem}")))
-}
-
 struct Machine {
     node: Node,
-    address: Ipv4Addr,
+    host: Host,
     disk: PathBuf,
     log: LogPipe,
-    /// Its limit on open files before the fault.
-    open_files: Mutex<String>,
+    /// The process that is out of descriptors, and its former limit.
+    limited: Mutex<Option<(i32, String)>>,
 }
 
 /// The disks, logs and name servers of the masters and agents.
-pub(super) struct Hosts {
-    kinds: Vec<Kind>,
+pub(crate) struct Hosts {
     machines: Vec<Machine>,
+    /// The hosts whose packets can be dropped.
+    nodes: BTreeMap<Ipv4Addr, Node>,
+    mounts: Vec<PathBuf>,
     _name_servers: JoinSet<io::Result<()>>,
 }
 
 impl Hosts {
-    /// Must be called before the cluster starts.
-    pub(super) async fn prepare(config: &Config, cluster: &mut Cluster, kinds: &[Kind]) -> Result<Hosts> {
+    /// Must be called before other disks are mounted, and before the cluster starts.
+    pub(super) async fn prepare(config: &Config, plan: &Plan, cluster: &mut Cluster) -> Result<Hosts> {
         let name_servers = name_server::start(&config.directory).await?;
-        let mut machines = Vec::new();
+        let (places, mut nodes) = match plan.partial {
+            Some(_) => (config.masters, BTreeMap::from([(wires::OBSERVER, Node::Framework)])),
+            None => {
+                let own = [
+                    (Host::Clients, Node::Framework),
+                    (Host::Hollow, Node::Agent(config.real_agents)),
+                ];
+                (
+                    cluster.masters.len(),
+                    own.map(|(host, node)| (wires::address(host), node)).into(),
+                )
+            }
+        };
+        let (mut machines, mut mounts) = (Vec::new(), vec![PathBuf::from(name_server::RESOLV_CONF)]);
         let mut add = |node, host: Host, disk: &Path| {
             std::fs::create_dir_all(disk)?;
             mount_disk(disk, INODES, MsFlags::empty())?;
+            mounts.push(disk.to_owned());
+            nodes.insert(wires::address(host), node);
             let log = LogPipe::open(&config.directory.join(format!("{host}.log")))?;
             let output = log.writer.clone();
             machines.push(Machine {
                 node,
-                address: wires::address(host),
+                host,
                 disk: disk.to_owned(),
                 log,
-                open_files: Mutex::default(),
+                limited: Mutex::default(),
             });
             anyhow::Ok(Some(output))
         };
         let mut members = Vec::new();
-        for master in &mut cluster.masters[..config.masters] {
+        for master in &mut cluster.masters[..places] {
             master.output = add(Node::Master(master.place), Host::Master(master.place), &master.disk)?;
-            let (name, port) = (name_server::name_of(master.address.ip), master.address.raft.port());
+            let (name, port) = (name_of(master.address.ip), master.address.raft.port());
             members.push(format!("{}={name}:{port}", master.place + 1));
         }
-        cluster.named_founders = Some(arguments::list(members));
-        for agent in &mut cluster.agents {
+        cluster.named_founders = Some(arguments::list(&members[..config.masters]));
+        for agent in cluster.agents.iter_mut().chain(&mut cluster.operated) {
             agent.launch.output = add(Node::Agent(agent.place), Host::Agent(agent.place), &agent.address.data)?;
         }
-        // Agents name their cgroups after their port, which is the same for all here.
-        mount_disk(Path::new(CGROUPS), INODES, MsFlags::empty())?;
+        // Agents name their cgroups after their port, which is the same for all unless they have an operator.
+        if cluster.operated.is_empty() {
+            mount_disk(Path::new(CGROUPS), INODES, MsFlags::empty())?;
+            mounts.push(CGROUPS.into());
+        }
         Ok(Hosts {
-            kinds: if kinds.is_empty() { Kind::ALL } else { kinds }.to_vec(),
             machines,
+            nodes,
+            mounts,
             _name_servers: name_servers,
         })
     }
 
-    /// Injects the faults, and records the results in the history and in `faults.log`.
-    pub(super) async fn run(&self, arena: &Arena) -> Result<()> {
-        let Arena { config, recorder, .. } = arena;
-        let settings = Settings {
-            duration: config.duration,
-            shares_host: true,
-            ..Settings::new(config.seed, config.masters, config.real_agents, self.kinds.clone())
+    fn victims(&self, arena: &Arena, fault: Fault) -> Vec<&Machine> {
+        let is_possible = |machine: &Machine| match machine.node {
+            // A volume has no limit on inodes.
+            Node::Master(place) => fault.kind() != Kind::Inodes || !matches!(arena.disks[place], Disk::Volume(_)),
+            _ => true,
         };
-        let site = RealSite {
-            arena,
-            wires: arena.wires.as_ref().context("there are no network namespaces")?,
-            machines: &self.machines,
-            masters: arguments::list(arena.cluster.members().map(|it| it.address.http)),
-        };
-        let masters = site
-            .masters
-            .parse::<MasterList>()?
-            .with_credential(arena.masters.credential().cloned());
-        let report = partial::run(&site, masters, arena.masters.seams(), &settings).await?;
-        let examined = |check| {
-            (
-                format!("{EXAMINED}{check}"),
-                report.examined.get(check).copied().unwrap_or(0),
-            )
-        };
-        let (mut counts, mut log) = (BTreeMap::from(CHECKS.map(examined)), String::new());
-        for (fault, gap) in &report.faults {
-            *counts.entry(format!("partial/{}", fault.kind().name())).or_default() += 1;
-            log += &format!("{:5.1} s without a launch: {fault}\n", gap.as_secs_f64());
+        self.machines
+            .iter()
+            .filter(|it| fault.hits(it.node) && is_possible(it))
+            .collect()
+    }
+
+    /// The names of the members and real agents that a fault would hit.
+    pub(super) fn targets(&self, arena: &Arena, fault: Fault) -> Vec<String> {
+        let mut victims = self.victims(arena, fault);
+        victims.retain(|it| !matches!(it.node, Node::Master(place) if !arena.cluster.masters[place].is_member()));
+        victims.iter().map(|it| it.host.to_string()).collect()
+    }
+
+    /// Injects a fault, or repairs it. Only one at a time can drop packets.
+    pub(super) async fn set(&self, arena: &Arena, fault: Fault, is_active: bool) -> Result<()> {
+        if !matches!(fault.kind(), Kind::StalledLog | Kind::Descriptors | Kind::Inodes) {
+            let wires = arena.wires.as_ref().context("there are no network namespaces")?;
+            wires.set_filter(is_active.then(|| firewall::filter(fault, self.nodes.clone())));
         }
-        for (name, count) in counts {
-            recorder.record(Record::Coverage(Coverage { name, count }));
+        for machine in self.victims(arena, fault) {
+            match fault.kind() {
+                Kind::StalledLog => machine.log.set_stalled(is_active).await?,
+                Kind::Descriptors => machine.limit_descriptors(&arena.cluster, is_active).await?,
+                Kind::Inodes => machine.limit_inodes(&arena.cluster, is_active).await?,
+                _ => {}
+            }
         }
-        for (check, what) in &report.violations {
-            let (kind, text) = (RemarkKind::Defect, remark(check, what));
-            recorder.record(Record::Remark(Remark { kind, text }));
-        }
-        std::fs::write(config.directory.join("faults.log"), log).context("cannot write faults.log")
+        Ok(())
     }
 
     /// Removes the mounts. The processes have ended.
     pub(super) fn end(&self) -> Result<()> {
-        let disks = self.machines.iter().map(|it| it.disk.as_path());
-        disks
-            .chain([name_server::RESOLV_CONF, CGROUPS].map(Path::new))
-            .try_for_each(|path| {
-                umount2(path, MntFlags::MNT_DETACH).with_context(|| format!("cannot unmount {}", path.display()))
-            })
+        self.mounts.iter().try_for_each(|path| {
+            umount2(path, MntFlags::MNT_DETACH).with_context(|| format!("cannot unmount {}", path.display()))
+        })
+    }
+}
+
+impl Machine {
+    fn agent<'a>(&self, cluster: &'a Cluster) -> Option<&'a Agent> {
+        cluster.all_agents().find(|it| self.node == Node::Agent(it.place))
+    }
+
+    async fn pid(&self, cluster: &Cluster) -> Option<i32> {
+        match self.node {
+            Node::Master(place) => cluster.masters[place].pid().await,
+            _ => self.agent(cluster)?.pid().await,
+        }
+    }
+
+    /// The fault ends with its process, which something else may restart at any time.
+    async fn limit_descriptors(&self, cluster: &Cluster, is_active: bool) -> Result<()> {
+        let mut limited = self.limited.lock().await;
+        let Some(pid) = self.pid(cluster).await else {
+            return Ok(());
+        };
+        let process = format!("--pid={pid}");
+        let set = |limit: &str| local_cluster::run("prlimit", &[&process, &format!("--nofile={limit}:")], "");
+        let result = match limited.take() {
+            _ if is_active => {
+                let former =
+                    local_cluster::run("prlimit", &[&process, "--nofile", "--output=SOFT", "--noheadings"], "");
+                former.and_then(|former| {
+                    *limited = Some((pid, former));
+                    // Those that are open stay so, and the standard streams occupy the first three.
+                    set("3")
+                })
+            }
+            Some((victim, former)) if victim == pid => set(former.trim()),
+            _ => return Ok(()),
+        };
+        if self.pid(cluster).await == Some(pid) {
+            result?;
+        }
+        Ok(())
+    }
+
+    async fn limit_inodes(&self, cluster: &Cluster, is_active: bool) -> Result<()> {
+        let agent = self.agent(cluster);
+        if is_active {
+            agent.inspect(|it| it.set_out_of_inodes(true));
+            return exhaust_inodes(&self.disk);
+        }
+        mount_disk(&self.disk, INODES, MsFlags::MS_REMOUNT)?;
+        let Some(agent) = agent else { return Ok(()) };
+        agent.set_out_of_inodes(false);
+        // Without an operator, nothing else retries a start that has failed.
+        if cluster.operated.is_empty() && agent.may_have_failed_to_start() && agent.take_ended().await.is_some() {
+            agent.start().await?;
+        }
+        Ok(())
     }
 }
 
@@ -167,67 +217,6 @@ fn mount_disk(at: &Path, inodes: u64, flags: MsFlags) -> nix::Result<()> {
     )
 }
 
-struct RealSite<'a> {
-    arena: &'a Arena,
-    wires: &'a Wires,
-    machines: &'a [Machine],
-    masters: String,
-}
-
-impl RealSite<'_> {
-    fn filter(&self, fault: Fault) -> Filter {
-        let machines = self.machines.iter().map(|it| (it.address, it.node));
-        let nodes = BTreeMap::from_iter(machines.chain([(wires::OBSERVER, Node::Framework)]));
-        let mut opened = BTreeSet::new();
-        Filter::new(
-            move |&Packet {
-                      from,
-                      to,
-                      bytes,
-                      is_syn,
-                      ..
-                  }| {
-                let Some(&sender) = nodes.get(from.ip()) else {
-                    return false;
-                };
-                let is_covered = nodes
-                    .get(to.ip())
-                    .is_some_and(|it| fault.covers(sender, *it, to.port()));
-                let is_lookup = fault.hits(sender) && to.port() == name_server::PORT;
-                match fault.kind() {
-                    Kind::FirstNameServer => is_lookup && *to.ip() == name_server::addresses()[0],
-                    Kind::AllNameServers => is_lookup,
-                    Kind::LargePackets => is_covered && bytes > SMALL_PACKET_BYTES,
-                    Kind::Forgotten => {
-                        opened.extend(is_syn.then_some((from, to)));
-                        is_covered && !opened.contains(&(from, to))
-                    }
-                    _ => is_covered,
-                }
-            },
-        )
-    }
-
-    async fn limit_descriptors(&self, machine: &Machine, is_active: bool) -> Result<()> {
-        let pid = match machine.node {
-            Node::Master(place) => self.arena.cluster.masters[place].pid().await,
-            Node::Agent(place) => self.arena.cluster.agents[place].pid().await,
-            Node::Framework => None,
-        };
-        let pid = format!(
-            "--pid={}",
-            pid.with_context(|| format!("{:?} does not run", machine.node))?
-        );
-        let mut former = machine.open_files.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_active {
-            *former = local_cluster::run("prlimit", &[&pid, "--nofile", "--output=SOFT", "--noheadings"], "")?;
-        }
-        // Those that are open stay so, and the standard streams occupy the first three.
-        let limit = format!("--nofile={}:", if is_active { "3" } else { former.trim() });
-        local_cluster::run("prlimit", &[&pid, &limit], "").map(drop)
-    }
-}
-
 /// Lowers the limit to what is in use, and retries if a file was created meanwhile.
 fn exhaust_inodes(disk: &Path) -> Result<()> {
     for _ in 0..100 {
@@ -237,40 +226,4 @@ fn exhaust_inodes(disk: &Path) -> Result<()> {
         }
     }
     bail!("cannot lower the limit on inodes of {}", disk.display())
-}
-
-impl Site for RealSite<'_> {
-    fn set(&self, fault: Fault, is_active: bool) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            self.wires.set_filter(is_active.then(|| self.filter(fault)));
-            for machine in self.machines.iter().filter(|it| fault.hits(it.node)) {
-                match fault.kind() {
-                    Kind::StalledLog => machine.log.set_stalled(is_active).await?,
-                    Kind::Descriptors => self.limit_descriptors(machine, is_active).await?,
-                    Kind::Inodes if is_active => exhaust_inodes(&machine.disk)?,
-                    Kind::Inodes => mount_disk(&machine.disk, INODES, MsFlags::MS_REMOUNT)?,
-                    _ => {}
-                }
-            }
-            Ok(())
-        })
-    }
-
-    fn restart(&self, master: usize) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            let master = &self.arena.cluster.masters[master];
-            master.kill().await?;
-            self.arena.cluster.start_master(master).await
-        })
-    }
-
-    fn is_healthy(&self) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
-            let spare = self.wires.namespace(Host::Master(self.arena.config.masters))?;
-            let arguments = ["status", "--master", &self.masters];
-            let said = self.arena.cluster.command_in(Some(spare), &arguments).await?;
-            tracing::debug!(status = said.text, "asked for the status");
-            Ok(said.well)
-        })
-    }
 }

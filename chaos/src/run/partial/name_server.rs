@@ -10,17 +10,13 @@ use nix::mount::{MsFlags, mount};
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use crate::run::network::{Host, wires};
+use crate::run::network::wires::NAME_SERVERS;
 
 pub(super) const PORT: u16 = 53;
 pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 const HEADER_BYTES: usize = 12;
 /// Type A, class IN.
 const ADDRESS_QUERY: [u8; 4] = [0, 1, 0, 1];
-
-pub(super) fn addresses() -> [Ipv4Addr; 2] {
-    [Host::Hollow, Host::Clients].map(wires::address)
-}
 
 pub(crate) fn name_of(address: Ipv4Addr) -> String {
     format!("h{}.test", address.octets()[3])
@@ -29,7 +25,7 @@ pub(crate) fn name_of(address: Ipv4Addr) -> String {
 /// Makes them the name servers of this process and its children. They run until the result is dropped.
 pub(super) async fn start(directory: &Path) -> Result<JoinSet<io::Result<()>>> {
     let (mut servers, mut settings) = (JoinSet::new(), String::new());
-    for address in addresses() {
+    for address in NAME_SERVERS {
         servers.spawn(serve(UdpSocket::bind((address, PORT)).await?));
         settings += &format!("nameserver {address}\n");
     }

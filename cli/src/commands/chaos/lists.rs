@@ -1,7 +1,7 @@
 //! What there is to choose from.
 
-use chaos::fault::FaultKind;
-use chaos::run::{NetworkKind, UsageError};
+use chaos::fault::AnyFault;
+use chaos::run::{NetworkKind, Selection, UsageError};
 use chaos::workload::WorkloadKind;
 
 use crate::output::{say, table};
@@ -12,9 +12,12 @@ use crate::output::{say, table};
 /// Why there can be no such network here.
 pub(super) fn faults(network: NetworkKind) -> Result<(), UsageError> {
     let mut rows = vec![["fault", "description", "here"].map(str::to_owned).to_vec()];
-    let reasons = chaos::run::unavailable(network)?;
-    for kind in FaultKind::ALL {
-        let here = reasons.get(kind).copied().unwrap_or("works");
+    let reasons = Selection::available(network)?.left_out;
+    for kind in AnyFault::all() {
+        let here = reasons
+            .iter()
+            .find(|(it, _)| *it == kind)
+            .map_or("works", |(_, reason)| reason);
         rows.push([kind.name(), kind.what(), here].map(str::to_owned).to_vec());
     }
     print(rows);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use chaos::check::Conclusion;
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use chaos::history::{History, Progress, Record};
 use chaos::lifecycle::Operation;
 use chaos::partial::Kind;
-use chaos::run::{Config, Deck, Lifecycle, NetworkKind, Plan, UsageError};
+use chaos::run::{Config, Lifecycle, NetworkKind, Plan, Selection, UsageError};
 use chaos::workload::WorkloadKind;
 use client::{Encoding, MasterList, Operator};
 use credentials::Credential;
@@ -41,6 +41,10 @@ pub(super) struct Args {
     #[arg(long = "masters", value_name = "N", default_value_t = 3)]
     masters: usize,
 
+    /// Number of further masters that start as spares, and replace a voter that is down for 10 seconds
+    #[arg(long = "spares", value_name = "N", default_value_t = 0)]
+    spares: usize,
+
     /// Number of hollow agents, which simulate the agent protocol and run no processes
     #[arg(long = "agents", value_name = "N", default_value_t = 10, conflicts_with = "partial")]
     agents: usize,
@@ -51,7 +55,7 @@ pub(super) struct Args {
 
     /// Start the cluster with TLS, authentication, ACLs, audit logs and encrypted task secrets, as the installation guide
     /// does, and renew certificates and rotate secrets during the faults
-    #[arg(long = "secure", conflicts_with = "cluster")]
+    #[arg(long = "secure")]
     secure: bool,
 
     /// Also carry out routine operations on the real agents, on frameworks and on the masters, and check that everything
@@ -104,9 +108,13 @@ pub(super) struct Args {
     #[arg(long = "seed", value_name = "S")]
     seed: Option<u64>,
 
-    /// Comma-separated faults to inject; see 'mesoraft chaos faults' [default: all available]
+    /// Comma-separated faults to inject; see 'mesoraft chaos faults' [default: the available ones up to 'corrupt']
     #[arg(long = "faults", value_name = "NAMES", value_delimiter = ',')]
-    faults: Vec<FaultKind>,
+    faults: Vec<AnyFault>,
+
+    /// Inject every available fault, including partial failures (with --network=namespaces) and outages (with --spares)
+    #[arg(long = "all_faults", conflicts_with = "faults")]
+    all_faults: bool,
 
     /// Comma-separated workloads to run; see 'mesoraft chaos workloads' [default: all]
     #[arg(long = "workloads", value_name = "NAMES", value_delimiter = ',')]
@@ -189,8 +197,8 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     } = &plan;
     let config = args.into_config()?;
     let bad = |error: UsageError| Failure::BadInput(error.to_string());
-    config.validate().map_err(bad)?;
-    let deck = chaos::run::faults_of(&config).map_err(bad)?;
+    plan.validate(&config).map_err(bad)?;
+    let deck = Selection::of(&config, &plan).map_err(bad)?;
     let left_out = lifecycle.as_ref().map(|it| it.left_out(&config, workloads));
     let left_out = left_out.transpose().map_err(bad)?;
     if partial.is_some() {
@@ -214,12 +222,9 @@ pub(super) fn main(args: Args) -> Result<ExitCode, Failure> {
     home.map(|home| home.come_back()).transpose()?;
     let outcome = ended?;
     let verdicts = porcupine.judge(&outcome.history, &history);
-    let faults: Vec<String> = outcome
-        .faults
-        .iter()
-        .map(|(kind, count)| format!("{kind} {count}"))
-        .chain(counts(&outcome.history, "partial/"))
-        .collect();
+    let faults = ["fault/", "partial/"]
+        .map(|prefix| counts(&outcome.history, prefix))
+        .concat();
     say(&format!("faults: {}", faults.join(", ")));
     if lifecycle.is_some() {
         say(&format!(
@@ -271,7 +276,7 @@ fn clear(directory: &Path, history: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn announce(config: &Config, deck: Option<&Deck>) {
+fn announce(config: &Config, deck: Option<&Selection>) {
     match &config.cluster {
         Some(cluster) => say(&format!(
             "cluster {}, seed {}",
@@ -370,6 +375,9 @@ impl Args {
     fn plan(&self) -> anyhow::Result<Plan> {
         let mut plan = Plan::default();
         plan.workloads.clone_from(&self.workloads);
+        plan.faults.clone_from(&self.faults);
+        plan.all_faults = self.all_faults;
+        plan.spares = self.spares;
         plan.partial.clone_from(&self.partial);
         plan.secure = self.secure.then_some(add_tls);
         plan.lifecycle = self.lifecycle.then(|| {
@@ -432,7 +440,7 @@ impl Args {
             duration,
             leader_kills: self.leader_kills,
             seed: self.seed.unwrap_or_else(|| Seams::real().random_u64() >> 16),
-            faults: self.faults,
+            faults: Vec::new(),
             workloads: Vec::new(),
             faults_per_minute: self.faults_per_minute,
             history: self.history.unwrap_or_else(|| directory.join("history.jsonl")),

@@ -1,0 +1,49 @@
+//! Partial failures that overlap with other faults.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+
+use super::{Begun, FaultError, not_now};
+use crate::partial::{Fault, Kind, Settings};
+use crate::run::arena::Arena;
+use crate::run::dice::Dice;
+
+/// From too short for the masters to notice, to long enough for a handover and for the timeouts of connections.
+const HOLD_MIN: Duration = Duration::from_secs(2);
+const HOLD_MAX: Duration = Duration::from_secs(15);
+/// Victims are drawn from all places, of which some are empty.
+const DRAWS: usize = 20;
+
+pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
+    let hosts = arena
+        .hosts
+        .clone()
+        .context("the hosts were not prepared for partial failures")?;
+    let leader = arena.leader().await.ok_or_else(|| not_now("there is no leader"))?;
+    // All hollow agents together count as the last one.
+    let agents = arena.config.real_agents + arena.config.hollow_agents.min(1);
+    let draw = |_| {
+        let settings = Settings::new(dice.next(), arena.cluster.masters.len(), agents, vec![kind]);
+        let fault = Fault::overlapping(kind, leader.place, &settings);
+        let targets = hosts.targets(arena, fault);
+        (!targets.is_empty()).then_some((fault, targets))
+    };
+    let (fault, targets) = (0..DRAWS)
+        .find_map(draw)
+        .ok_or_else(|| not_now("no host can have it"))?;
+    let in_force = Arc::clone(&arena.partial_failures).read_owned().await;
+    hosts.set(arena, fault, true).await?;
+    let arena = Arc::clone(arena);
+    let end = async move {
+        let _until_it_has_ended = in_force;
+        Ok(hosts.set(&arena, fault, false).await?)
+    };
+    Ok(Begun::new(
+        targets,
+        fault.to_string(),
+        dice.between(HOLD_MIN, HOLD_MAX),
+        end,
+    ))
+}
