@@ -51,7 +51,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::arena::Arena;
-use self::cluster::Cluster;
 pub use self::config::{Config, UsageError};
 use self::dice::Dice;
 pub use self::disks::serve_volume;
@@ -61,12 +60,11 @@ pub use self::machines::Lifecycle;
 use self::machines::{Operating, RealFleet};
 use self::nemesis::{Nemesis, Tally};
 pub use self::network::NetworkKind;
-use self::network::Switchboard;
 use self::partial::Hosts;
 pub use self::partial::one_at_a_time::validate_partial;
 pub use self::plan::{AddTls, Plan};
 use self::sampler::Sampler;
-use self::security::{Security, rotation};
+use self::security::rotation;
 pub use self::selection::Selection;
 pub use crate::compat::{faults_of, run, run_partial, run_with, run_workloads, unavailable};
 use crate::conditions::Conditions;
@@ -141,7 +139,11 @@ pub async fn run_plan(
     }
     let kinds = Selection::of(&config, plan)?.kinds;
     let config = Arc::new(config);
-    let arena = Arc::new(prepare(&config, plan, &kinds, &workloads).await?);
+    fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
+    let recorder = recorder(&config)?;
+    recorder.record(Record::Run(describe(&config, &kinds, &workloads)));
+    let has_store = workloads.iter().any(WorkloadKind::needs_store);
+    let arena = Arc::new(preparation::arena(&config, plan, &kinds, has_store, recorder).await?);
     let fleet = lifecycle.map(|lifecycle| RealFleet::new(Arc::clone(&arena), lifecycle).map(Arc::new));
     let fleet = fleet.transpose()?;
     let sampler = Sampler::new(Arc::clone(&arena));
@@ -194,52 +196,6 @@ pub async fn run_plan(
         history,
         faults: FaultKind::ALL.iter().filter_map(count).collect(),
     })
-}
-
-/// Sets up everything but the processes.
-async fn prepare(config: &Arc<Config>, plan: &Plan, kinds: &[AnyFault], workloads: &[WorkloadKind]) -> Result<Arena> {
-    fs::create_dir_all(&config.directory).with_context(|| format!("cannot create {}", config.directory.display()))?;
-    let recorder = recorder(config)?;
-    recorder.record(Record::Run(describe(config, kinds, workloads)));
-    let (switchboard, around) = (Switchboard::new(), selection::look(config.network)?);
-    let (places, basic) = (
-        cluster::places(config, plan),
-        Vec::from_iter(kinds.iter().map(|it| it.recorded_as())),
-    );
-    let environment = preparation::clocks(config, places, &basic, &around)?;
-    let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
-    let wires = preparation::wires(config, places).await?;
-    let has_store = workloads.iter().any(WorkloadKind::needs_store);
-    let mut cluster = Cluster::lay_out(
-        Arc::clone(config),
-        plan,
-        &switchboard,
-        wires.clone(),
-        environment,
-        has_store,
-    )
-    .await?;
-    if let Some(add_tls) = plan.secure {
-        let security = Security::create(config, &cluster, add_tls, faketime).await?;
-        cluster.secure(security);
-    }
-    let has_partial = plan.partial.is_some() || kinds.iter().any(|it| matches!(it, AnyFault::Partial(_)));
-    let hosts = match has_partial && config.cluster.is_none() {
-        true => Some(Arc::new(Hosts::prepare(config, plan, &mut cluster).await?)),
-        false => None,
-    };
-    let disks = preparation::disks(config, places, &basic, &around).await?;
-    let mut arena = Arena::new(
-        Arc::clone(config),
-        plan.clone(),
-        cluster,
-        switchboard,
-        wires,
-        disks,
-        recorder,
-    )?;
-    arena.hosts = hosts;
-    Ok(arena)
 }
 
 async fn tell_progress(recorder: &Recorder, tell: impl Fn(Progress)) {
@@ -300,7 +256,7 @@ async fn phases(
     }
     let (mut load, mut achievements) = Load::start(arena, workloads).await?;
     let mut not_valid = tokio::select! {
-        (idle, ()) = join(achievements.await_first(), sleep(CALM)) => idle,
+        idle = achievements.await_first() => idle,
         error = load.failed() => return Err(error),
         _ = stop.wait_for(|stop| *stop) => vec!["interrupted".to_owned()],
     };
@@ -310,6 +266,7 @@ async fn phases(
         return Ok((None, not_valid));
     }
     let operating = fleet.zip(fleet.map(RealFleet::start).transpose()?);
+    pause(CALM, &mut stop).await;
     let faults_end = CancellationToken::new();
     let hurting = hurt_and_heal(arena, kinds.clone(), &faults_end, &mut stop);
     let (healed, rotated) = tokio::select! {

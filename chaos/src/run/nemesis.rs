@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use seams::Peek;
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockReadGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -155,16 +155,14 @@ impl Nemesis {
                 self.deck.postpone(kind);
                 continue;
             }
-            let dice = self.dice.split();
-            match faults::begin(kind, &self.arena, dice).await {
-                Ok(mut begun) => {
-                    let (end, calm) = (begun.end, calm.filter(|_| lane != Lane::Others));
-                    begun.end = Box::pin(async move {
-                        let _until_it_has_ended = calm;
-                        end.await
-                    });
-                    return self.hold(kind, lane, begun, hold_no_more.clone());
-                }
+            if lane == Lane::MastersInCalm {
+                self.begin_partial_failure(hold_no_more).await;
+            }
+            match self
+                .begin(kind, calm.filter(|_| lane != Lane::Others), hold_no_more)
+                .await
+            {
+                Ok(()) => return,
                 Err(FaultError::NotNow(reason)) => {
                     tracing::debug!(%kind, reason, "fault postponed");
                     lock(&self.tally).not_possible.insert(kind.name(), reason);
@@ -174,6 +172,42 @@ impl Nemesis {
             }
         }
         sleep(IDLE).await;
+    }
+
+    async fn begin(
+        &mut self,
+        kind: AnyFault,
+        calm: Option<OwnedRwLockReadGuard<()>>,
+        hold_no_more: &watch::Receiver<bool>,
+    ) -> Result<(), FaultError> {
+        let mut begun = faults::begin(kind, &self.arena, self.dice.split()).await?;
+        let end = begun.end;
+        begun.end = Box::pin(async move {
+            let _until_it_has_ended = calm;
+            end.await
+        });
+        self.hold(kind, faults::lane(kind), begun, hold_no_more.clone());
+        Ok(())
+    }
+
+    /// Half of the time, begins one outside the deck. Repairs and changes of the membership take longest, so they would
+    /// otherwise come after the partial failures of each round, and rarely meet one.
+    async fn begin_partial_failure(&mut self, hold_no_more: &watch::Receiver<bool>) {
+        let kinds = Vec::from_iter(
+            self.kinds
+                .iter()
+                .copied()
+                .filter(|it| faults::lane(*it) == Lane::Partial),
+        );
+        if !kinds.is_empty()
+            && self.is_free(Lane::Partial)
+            && self.dice.coin()
+            && let Some(kind) = self.dice.pick(&kinds)
+            && let Ok(calm) = Arc::clone(&self.arena.calm).try_read_owned()
+            && let Err(error) = self.begin(kind, Some(calm), hold_no_more).await
+        {
+            note(&self.tally, kind, error);
+        }
     }
 
     /// Explicit timers need not tolerate a lasting fault, and nothing is known of those of a hook.

@@ -1,17 +1,71 @@
-//! What has to be there before the masters: their network, their disks and their clocks.
+//! What has to be there before the masters: their network, disks, clocks and certificates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 
-use super::cluster::disk_directory;
+use super::arena::Arena;
+use super::cluster::{self, Cluster, disk_directory};
 use super::config::Config;
 use super::disks::{Disk, Small, Volume};
 use super::faults::{Surroundings, clock};
-use super::network::NetworkKind;
 use super::network::wires::Wires;
-use crate::fault::FaultKind;
+use super::network::{NetworkKind, Switchboard};
+use super::partial::Hosts;
+use super::plan::Plan;
+use super::security::Security;
+use super::selection;
+use crate::fault::{AnyFault, FaultKind};
+use crate::history::Recorder;
+
+/// Sets up everything but the processes.
+pub(super) async fn arena(
+    config: &Arc<Config>,
+    plan: &Plan,
+    kinds: &[AnyFault],
+    has_store: bool,
+    recorder: Recorder,
+) -> Result<Arena> {
+    let (switchboard, around) = (Switchboard::new(), selection::look(config.network)?);
+    let (places, basic) = (
+        cluster::places(config, plan),
+        Vec::from_iter(kinds.iter().map(|it| it.recorded_as())),
+    );
+    let environment = clocks(config, places, &basic, &around)?;
+    let faketime = around.faketime.clone().filter(|_| !environment.is_empty());
+    let wires = wires(config, places).await?;
+    let mut cluster = Cluster::lay_out(
+        Arc::clone(config),
+        plan,
+        &switchboard,
+        wires.clone(),
+        environment,
+        has_store,
+    )
+    .await?;
+    if let Some(add_tls) = plan.secure {
+        let security = Security::create(config, &cluster, add_tls, faketime).await?;
+        cluster.secure(security);
+    }
+    let has_partial = plan.partial.is_some() || kinds.iter().any(|it| matches!(it, AnyFault::Partial(_)));
+    let hosts = match has_partial && config.cluster.is_none() {
+        true => Some(Arc::new(Hosts::prepare(config, plan, &mut cluster).await?)),
+        false => None,
+    };
+    let disks = disks(config, places, &basic, &around).await?;
+    let mut arena = Arena::new(
+        Arc::clone(config),
+        plan.clone(),
+        cluster,
+        switchboard,
+        wires,
+        disks,
+        recorder,
+    )?;
+    arena.hosts = hosts;
+    Ok(arena)
+}
 
 /// What the disk of a place is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +92,7 @@ fn wish(place: usize, kinds: &[FaultKind], around: &Surroundings) -> Wish {
 }
 
 /// Connects all places, where the network is the system's own.
-pub(super) async fn wires(config: &Config, places: usize) -> Result<Option<Arc<Wires>>> {
+async fn wires(config: &Config, places: usize) -> Result<Option<Arc<Wires>>> {
     if config.network == NetworkKind::Proxies {
         return Ok(None);
     }
@@ -49,12 +103,7 @@ pub(super) async fn wires(config: &Config, places: usize) -> Result<Option<Arc<W
 }
 
 /// Makes the disk of each place.
-pub(super) async fn disks(
-    config: &Config,
-    places: usize,
-    kinds: &[FaultKind],
-    around: &Surroundings,
-) -> Result<Vec<Disk>> {
+async fn disks(config: &Config, places: usize, kinds: &[FaultKind], around: &Surroundings) -> Result<Vec<Disk>> {
     let mut disks = Vec::new();
     for place in 0..places {
         let at = disk_directory(&config.directory, place);
@@ -71,7 +120,7 @@ pub(super) async fn disks(
 }
 
 /// Sets the clock of each place right; returns what each needs in its environment for it to be set otherwise.
-pub(super) fn clocks(
+fn clocks(
     config: &Config,
     places: usize,
     kinds: &[FaultKind],

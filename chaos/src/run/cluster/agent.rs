@@ -26,7 +26,7 @@ pub(crate) struct Agent {
     switchboard: Arc<Switchboard>,
     process: Mutex<Option<Process>>,
     is_out_of_inodes: AtomicBool,
-    was_started_without_inodes: AtomicBool,
+    has_been_starved: AtomicBool,
 }
 
 impl Agent {
@@ -52,7 +52,7 @@ impl Agent {
             switchboard: Arc::clone(switchboard),
             process: Mutex::new(None),
             is_out_of_inodes: AtomicBool::new(false),
-            was_started_without_inodes: AtomicBool::new(false),
+            has_been_starved: AtomicBool::new(false),
         }
     }
 
@@ -60,13 +60,19 @@ impl Agent {
         Host::Agent(self.place).to_string()
     }
 
+    /// Processes that start meanwhile are starved.
     pub(crate) fn set_out_of_inodes(&self, is_out: bool) {
         self.is_out_of_inodes.store(is_out, Ordering::Relaxed);
     }
 
-    /// Whether its disk has no inodes, or had none at its latest start.
-    pub(crate) fn may_have_failed_to_start(&self) -> bool {
-        self.is_out_of_inodes.load(Ordering::Relaxed) || self.was_started_without_inodes.load(Ordering::Relaxed)
+    /// Notes that the current process gets no inodes or no descriptors.
+    pub(crate) fn starve(&self) {
+        self.has_been_starved.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the latest process has lacked either, which explains a failed start.
+    pub(crate) fn has_been_starved(&self) -> bool {
+        self.has_been_starved.load(Ordering::Relaxed)
     }
 
     /// Starts it, unless it runs. Its proxy is open from then on: what arrives too early is reset.
@@ -82,7 +88,7 @@ impl Agent {
         }
         let data = &self.address.data;
         fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
-        self.was_started_without_inodes
+        self.has_been_starved
             .store(self.is_out_of_inodes.load(Ordering::Relaxed), Ordering::Relaxed);
         let started = Process::spawn(launch)?;
         self.switchboard

@@ -38,7 +38,15 @@ pub(super) async fn begin(kind: Kind, arena: &Arc<Arena>, mut dice: Dice) -> Res
     let arena = Arc::clone(arena);
     let end = async move {
         let _until_it_has_ended = in_force;
-        Ok(hosts.set(&arena, fault, false).await?)
+        hosts.set(&arena, fault, false).await?;
+        // Without an operator, nothing else retries a start that has failed.
+        for agent in arena.cluster.agents.iter().filter(|it| it.has_been_starved()) {
+            if let Some((status, words)) = agent.take_ended().await {
+                tracing::info!(agent = agent.name(), %status, words, "restarting a starved agent");
+                agent.start().await?;
+            }
+        }
+        Ok(())
     };
     Ok(Begun::new(
         targets,

@@ -105,7 +105,7 @@ impl RealMachine {
     async fn take_exit(&self) -> Option<String> {
         let (status, words) = self.agent().take_ended().await?;
         let mut state = self.state();
-        let is_explained = state.may_fail || (!state.has_started && self.agent().may_have_failed_to_start());
+        let is_explained = state.may_fail || (!state.has_started && self.agent().has_been_starved());
         if !status.success() && !is_explained {
             let name = self.agent().name();
             state

@@ -135,8 +135,7 @@ impl Hosts {
         for machine in self.victims(arena, fault) {
             match fault.kind() {
                 Kind::StalledLog => machine.log.set_stalled(is_active).await?,
-                Kind::Descriptors => machine.limit_descriptors(&arena.cluster, is_active).await?,
-                Kind::Inodes => machine.limit_inodes(&arena.cluster, is_active).await?,
+                Kind::Descriptors | Kind::Inodes => machine.starve(&arena.cluster, fault.kind(), is_active).await?,
                 _ => {}
             }
         }
@@ -190,18 +189,20 @@ impl Machine {
         Ok(())
     }
 
-    async fn limit_inodes(&self, cluster: &Cluster, is_active: bool) -> Result<()> {
+    /// Takes its descriptors or inodes away, or returns them.
+    async fn starve(&self, cluster: &Cluster, kind: Kind, is_active: bool) -> Result<()> {
         let agent = self.agent(cluster);
-        if is_active {
-            agent.inspect(|it| it.set_out_of_inodes(true));
-            return exhaust_inodes(&self.disk);
+        if let Some(agent) = agent.filter(|_| is_active) {
+            agent.set_out_of_inodes(kind == Kind::Inodes);
+            agent.starve();
         }
-        mount_disk(&self.disk, INODES, MsFlags::MS_REMOUNT)?;
-        let Some(agent) = agent else { return Ok(()) };
-        agent.set_out_of_inodes(false);
-        // Without an operator, nothing else retries a start that has failed.
-        if cluster.operated.is_empty() && agent.may_have_failed_to_start() && agent.take_ended().await.is_some() {
-            agent.start().await?;
+        match kind {
+            Kind::Inodes if is_active => exhaust_inodes(&self.disk)?,
+            Kind::Inodes => mount_disk(&self.disk, INODES, MsFlags::MS_REMOUNT)?,
+            _ => self.limit_descriptors(cluster, is_active).await?,
+        }
+        if let Some(agent) = agent.filter(|_| !is_active) {
+            agent.set_out_of_inodes(false);
         }
         Ok(())
     }

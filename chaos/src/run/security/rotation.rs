@@ -41,12 +41,16 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
         return Ok(());
     };
     let rotation = Rotation { arena, security };
-    let (mut current, mut rounds, mut keys) = (security.secrets.first.clone(), 0, 0);
+    let mut current = security.secrets.first.clone();
+    let (mut rounds, mut renewals, mut keys) = (0, 0, 0);
     loop {
         rounds += 1;
-        let days = LIFETIMES[rounds % LIFETIMES.len()];
-        (current, ()) = tokio::try_join!(rotation.rotate_secrets(&current), rotation.renew_certificates(days))?;
-        tracing::info!(rounds, "renewed the certificates and rotated the secrets");
+        let renewal =
+            rotation.renew_certificates(LIFETIMES[rounds % LIFETIMES.len()], (rounds > 1).then_some(faults_end));
+        let (next, is_renewed) = tokio::try_join!(rotation.rotate_secrets(&current), renewal)?;
+        current = next;
+        renewals += usize::from(is_renewed);
+        tracing::info!(rounds, is_renewed, "rotated the secrets");
         if faults_end.run_until_cancelled(sleep(ROUND_PAUSE)).await.is_none() {
             break;
         }
@@ -61,7 +65,11 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
             keys += 1;
         }
     }
-    for (what, count) in [("certificates", rounds), ("credentials", rounds), ("secrets-key", keys)] {
+    for (what, count) in [
+        ("certificates", renewals),
+        ("credentials", rounds),
+        ("secrets-key", keys),
+    ] {
         let (name, count) = (format!("rotation/{what}"), count as u64);
         arena.recorder.record(Record::Coverage(Coverage { name, count }));
     }
@@ -115,13 +123,17 @@ impl Rotation<'_> {
         Operator::new(&masters, Encoding::Json, masters.seams()).with_limit(REQUEST_LIMIT)
     }
 
-    async fn renew_certificates(&self, days: u32) -> Result<(), FaultError> {
+    /// Generating keys is slow on a busy machine, so it gives up at `end`. Returns whether it has completed.
+    async fn renew_certificates(&self, days: u32, end: Option<&CancellationToken>) -> Result<bool, FaultError> {
         let (cluster, authority) = (&self.arena.cluster, &self.security.authority);
         let client = self.client(self.security.client_credential());
         let masters = Vec::from_iter(cluster.members());
         let mut servers = Vec::from_iter(masters.iter().map(|it| (Server::Master(it), Holder::master(it))));
         servers.extend(cluster.all_agents().map(|it| (Server::Agent(it), Holder::agent(it))));
         for (server, holder) in servers {
+            if end.is_some_and(CancellationToken::is_cancelled) {
+                return Ok(false);
+            }
             authority.issue(&holder, days).await?;
             // One that is starting could read a new key with the old certificate.
             await_step(server, &client, "respond", Response::is_ok).await?;
@@ -133,7 +145,7 @@ impl Rotation<'_> {
             let is_renewed = |response: &Response| has_lifetime(response, days);
             await_step(Server::Master(master), &client, "use its new certificates", is_renewed).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn rotate_secrets(&self, old: &Generation) -> Result<Generation, FaultError> {
