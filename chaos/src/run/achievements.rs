@@ -45,7 +45,7 @@ impl Achievements {
     }
 
     /// Waits for a success of each workload. Returns why some have none.
-    pub(super) async fn await_first(&mut self) -> Vec<String> {
+    pub(super) async fn await_first(&self) -> Vec<String> {
         let began = Instant::now();
         while self.idle().next().is_some() {
             let lacks_agents = self.rejection().is_some() && self.idle().any(|it| needs_agents(it.kind));
@@ -60,13 +60,17 @@ impl Achievements {
             }
             sleep(POLL).await;
         }
-        for index in 0..self.workloads.len() {
-            self.workloads[index].earlier = self.successes(&self.workloads[index]);
-        }
         Vec::new()
     }
 
-    /// Why some workloads have had no success since [`Self::await_first`].
+    /// Only later successes count from now on.
+    pub(super) fn reset(&mut self) {
+        for index in 0..self.workloads.len() {
+            self.workloads[index].earlier = self.successes(&self.workloads[index]);
+        }
+    }
+
+    /// Why some workloads have had no success since [`Self::reset`].
     pub(super) fn missing_since(&self) -> Vec<String> {
         self.explain("after the faults began")
     }

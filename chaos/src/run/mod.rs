@@ -267,6 +267,7 @@ async fn phases(
     }
     let operating = fleet.zip(fleet.map(RealFleet::start).transpose()?);
     pause(CALM, &mut stop).await;
+    achievements.reset();
     let faults_end = CancellationToken::new();
     let hurting = hurt_and_heal(arena, kinds.clone(), &faults_end, &mut stop);
     let (healed, rotated) = tokio::select! {
