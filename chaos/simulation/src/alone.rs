@@ -52,7 +52,7 @@ pub(crate) fn run_alone(request: &Request, bug: Option<Defect>) -> Result<(Repor
     let seen = panicked.clone();
     panic::set_hook(Box::new(move |info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
-        let ours = place.starts_with("src/") || place.contains("chaos/simulation/") || place.contains("/turmoil-");
+        let ours = place.starts_with("src/") || place.contains("chaos/simulation/");
         let payload = info.payload();
         let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
         let text = text
@@ -115,12 +115,7 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_run_twice_to_the_last_byte() {
-        for seed in [
-            3,
-            crate::lifecycle::FIRST_SEED,
-            crate::partial::FIRST_SEED,
-            crate::storage::FIRST_SEED,
-        ] {
+        for seed in 1..=4 {
             let request = Request {
                 seed,
                 ..Request::default()

@@ -1,22 +1,26 @@
-//! The simulated machines with their masters: starting, killing and watching them.
-//!
-//! Must never decide when; that is for the faults.
+//! The simulated machines that may run a master, and their flags.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use client::MasterList;
 use master_server::{DetectionConfig, Master, MasterConfig, RelaySettings, StoreSettings};
-use replicated_log::MemoryStore;
+use proto::v1::DomainInfo;
+use proto::v1::domain_info::FaultDomain;
+use replicated_log::{MemoryStore, Repair, Status};
 use seams::Seams;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
+use crate::checks::{Harm, Severity};
+use crate::faults::Image;
 use crate::imported;
-use crate::network::{Net, WallClock, seams};
-use crate::plan::Plan;
+use crate::network::{HostId, Net, WallClock, address_of, seams};
+use crate::plan::{Plan, RealAgents};
 use crate::random::Random;
 
 /// HTTP APIs and libprocess messages.
@@ -27,8 +31,23 @@ pub(crate) const RAFT_PORT: u16 = 5150;
 pub(crate) const ZK_PORT: u16 = 2181;
 /// Short enough for sessions to expire within a short run.
 pub(crate) const ZK_SESSION_TIMEOUT: Duration = millis(1_500);
+/// In place of ten minutes.
+const REPLACE_VOTER_AFTER: Duration = millis(5_000);
 
-/// How a master ended that nobody killed.
+/// A number of milliseconds.
+pub(crate) const fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+pub(crate) fn http_address(host: HostId) -> String {
+    format!("{}:{HTTP_PORT}", address_of(host))
+}
+
+pub(crate) fn master_list(hosts: impl IntoIterator<Item = HostId>) -> Result<MasterList> {
+    Ok(Vec::from_iter(hosts.into_iter().map(http_address)).join(",").parse()?)
+}
+
+/// How a master ended that was not killed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     /// It did not start.
@@ -39,263 +58,234 @@ pub(crate) enum Ended {
     Stopped,
 }
 
-/// What is known of one machine from outside.
-#[derive(Debug)]
-pub(crate) struct Machine {
-    /// Name in turmoil.
-    pub(crate) name: String,
-    /// Its address.
-    pub(crate) address: Ipv4Addr,
-    /// Node id of its master.
-    pub(crate) node: u64,
-    /// Its disk.
-    pub(crate) store: MemoryStore,
-    /// Its wall clock.
-    pub(crate) clock: Arc<WallClock>,
-    /// Counts starts of its master.
-    pub(crate) start: u64,
-    /// Counts wipes of its disk.
-    pub(crate) disk: u64,
-    /// Whether a master is to run here.
-    pub(crate) up: bool,
-    /// Whether its master is, or is to be, a member of the cluster.
-    pub(crate) is_member: bool,
-    /// Why its disk may be to blame if its master fails; empty for no reason.
-    pub(crate) disk_fault: String,
-    /// How its master ended, if it did by itself.
-    pub(crate) ended: Option<Ended>,
-    /// The master while it runs.
-    pub(crate) master: Option<Arc<Master>>,
-    stop: Arc<Notify>,
-    pub(crate) config: MasterConfig,
-    is_relay: bool,
-    has_store: bool,
-    /// Whether the other members know it by name.
-    is_named: bool,
-    seams: Seams,
+/// One run of `mesoraft master`.
+#[derive(Default)]
+pub(crate) struct Process {
+    pub(crate) started_at: u64,
+    /// From the end of its start until it stops.
+    pub(crate) master: RefCell<Option<(Rc<Master>, watch::Receiver<Status>)>>,
+    pub(crate) repair: Repair,
+    /// Set whenever a repair may have advanced, and taken by the sampler.
+    pub(crate) is_repairing: Cell<bool>,
+    pub(crate) has_flipped_bit: Cell<bool>,
+    pub(crate) has_led: Cell<bool>,
+    pub(crate) is_stopping: Cell<bool>,
+    pub(crate) stop: Notify,
+    pub(crate) ended: Cell<Option<Ended>>,
 }
 
-/// A machine, shared with the software that runs on it.
-#[derive(Clone, Debug)]
-pub(crate) struct Shared(Arc<Mutex<Machine>>);
-
-impl Shared {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// All machines that may run a master, by number in the network.
-#[derive(Clone, Debug)]
-pub(crate) struct Cluster {
-    pub(crate) machines: Vec<Shared>,
-}
-
-/// A number of milliseconds.
-pub(crate) const fn millis(count: u64) -> Duration {
-    Duration::from_millis(count)
-}
-
-fn config(plan: &Plan) -> MasterConfig {
-    let mut config = MasterConfig::default();
-    config.cluster = "simulated".to_owned();
-    config.port = HTTP_PORT;
-    config.raft_port = RAFT_PORT;
-    config.updates_ahead = plan.updates_ahead;
-    config.snapshot_every = plan.snapshot_every;
-    config.entries_kept = plan.entries_kept;
-    if let Some(timers) = plan.timers {
-        config.raft_heartbeat = millis(timers.heartbeat);
-        config.raft_election_min = millis(timers.election_min);
-        config.raft_election_max = millis(timers.election_max);
-    }
-    if let Some(lifecycle) = &plan.lifecycle {
-        return lifecycle.timeouts(config);
-    }
-
-    config.agent_ping_timeout = millis(300);
-    config.max_agent_ping_timeouts = 3;
-    config.agent_reregister_timeout = millis(2_500);
-    config.allocation_interval = millis(150);
-    config.heartbeat_interval = millis(1_000);
-    config.follower_wait = millis(500);
-    config.propose_timeout = plan.timers.map_or(config.propose_timeout, |_| millis(1_500));
-    config
-}
-
-impl Cluster {
-    /// Machines at the first addresses of the network; the first `plan.masters` are members.
-    pub(crate) fn new(plan: &Plan, addresses: &[IpAddr], names: &[String], net: &Net) -> Result<Cluster> {
-        let has_store = !plan.zk_workloads.is_empty();
-        let detection =
-            Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?)).filter(|_| has_store || plan.partial.is_some());
-        let mut machines = Vec::new();
-        for (host, (address, name)) in addresses.iter().zip(names).enumerate() {
-            let IpAddr::V4(address) = *address else {
-                bail!("{name} has the address {address}: expected IPv4")
-            };
-            let node = host as u64 + 1;
-            let store = MemoryStore::with_seed(Random::of(plan.seed, &format!("disk/{name}")).next());
-            store.set_latency(Duration::ZERO..=Duration::from_micros(plan.sync_max));
-            let clock = Arc::new(WallClock::default());
-            let random = Random::of(plan.seed, &format!("host/{name}"));
-            machines.push(Shared(Arc::new(Mutex::new(Machine {
-                name: name.clone(),
-                address,
-                node,
-                store: store.clone(),
-                seams: seams(net, host, &clock, random),
-                clock,
-                start: 0,
-                disk: 0,
-                up: false,
-                is_member: false,
-                disk_fault: String::new(),
-                ended: None,
-                master: None,
-                stop: Arc::new(Notify::new()),
-                has_store,
-                is_named: plan.partial.is_some(),
-                is_relay: plan.lifecycle.as_ref().is_some_and(|it| it.settings.has_relays),
-                config: {
-                    let mut config = config(plan);
-                    config.node_id = node;
-                    config.ip = address;
-                    config.memory_store = Some(store);
-                    config.detection = detection.clone();
-                    config
-                },
-            }))));
-        }
-        let cluster = Cluster { machines };
-        let members: BTreeMap<u64, String> = cluster.machines[..plan.masters]
-            .iter()
-            .map(|machine| machine.lock().raft_address())
-            .collect();
-        let initial_state = plan.imports.then(imported::state).transpose()?;
-        for machine in &cluster.machines[..plan.masters] {
-            let config = &mut machine.lock().config;
-            config.initial_cluster = members.clone();
-            config.initial_state.clone_from(&initial_state);
-        }
-        Ok(cluster)
-    }
-
-    /// All machines, as clients are told of them.
-    pub(crate) fn master_list(&self) -> Result<MasterList> {
-        Ok(self.addresses().join(",").parse()?)
-    }
-
-    /// The HTTP address of each machine.
-    pub(crate) fn addresses(&self) -> Vec<String> {
-        self.machines
-            .iter()
-            .map(|machine| machine.lock().http_address())
-            .collect()
-    }
-
-    /// What runs on a machine: its master, if one is to run. Never ends by itself; the simulator ends it.
-    pub(crate) async fn software(shared: Shared) -> turmoil::Result {
-        let begun = {
-            let machine = shared.lock();
-            let begin = || (machine.config.clone(), machine.seams.clone(), machine.stop.clone());
-            machine.up.then(begin)
+impl Process {
+    pub(crate) async fn run(self: Rc<Self>, mut config: MasterConfig, seams: Seams) {
+        config.repair = Some(self.repair.clone());
+        let mut opening = Master::open(config, seams);
+        let opening = poll_fn(|context| {
+            let poll = opening.as_mut().poll(context);
+            self.is_repairing.update(|was| was || self.repair.progress().is_some());
+            poll
+        });
+        let ended = tokio::select! {
+            biased;
+            opened = opening => match opened {
+                Ok(master) => self.serve(Rc::new(master)).await,
+                Err(error) => Ended::Refused(format!("{:#}", anyhow::Error::new(error))),
+            },
+            () = self.stop.notified() => Ended::Stopped,
         };
-        let Some((mut config, seams, stop)) = begun else {
-            return std::future::pending().await;
-        };
-        let mut settings = StoreSettings::default();
-        settings.session_timeout_min = ZK_SESSION_TIMEOUT;
+        self.ended.set(Some(ended));
+    }
 
-        config.store = shared.lock().has_store.then_some(settings);
-        config.relay = shared.lock().is_relay.then(RelaySettings::default);
-        let ended = match Master::open(config, seams).await {
-            Err(error) => Ended::Refused(format!("{:#}", anyhow::Error::new(error))),
-            Ok(master) => {
-                let master = Arc::new(master);
-                shared.lock().master = Some(master.clone());
-                let failed = tokio::select! {
-                    biased;
-                    reason = master.failed() => Some(reason),
-                    () = stop.notified() => None,
-                };
-                match failed {
-                    Some(reason) => Ended::Failed(reason),
-                    None => {
-                        shared.lock().master = None;
-                        alone(master).await.shutdown(true).await;
-                        Ended::Stopped
-                    }
-                }
+    async fn serve(&self, mut master: Rc<Master>) -> Ended {
+        let mut status = master.status();
+        status.mark_changed();
+        self.master.replace(Some((master.clone(), status)));
+        tokio::select! {
+            biased;
+            reason = master.failed() => return Ended::Failed(reason),
+            () = self.stop.notified() => self.master.take(),
+        };
+        // A request for a snapshot may still hold it.
+        loop {
+            match Rc::try_unwrap(master) {
+                Ok(master) => break master.shutdown(true).await,
+                Err(shared) => master = shared,
             }
-        };
-        shared.lock().ended = Some(ended);
-        std::future::pending().await
+            tokio::time::sleep(millis(5)).await;
+        }
+        Ended::Stopped
     }
 }
 
-/// Waits until nobody else looks at a master.
-async fn alone(mut master: Arc<Master>) -> Master {
-    loop {
-        match Arc::try_unwrap(master) {
-            Ok(master) => return master,
-            Err(shared) => master = shared,
-        }
-        tokio::time::sleep(millis(1)).await;
-    }
+pub(crate) struct Machine {
+    pub(crate) raft_address: String,
+    pub(crate) store: MemoryStore,
+    pub(crate) clock: Arc<WallClock>,
+    pub(crate) seams: Seams,
+    pub(crate) config: MasterConfig,
+    /// What it had before its present role, oldest first.
+    pub(crate) former_configs: Vec<MasterConfig>,
+    /// What it starts with by mistake.
+    pub(crate) outdated_config: Option<MasterConfig>,
+    /// Whether the operator counts it as a member.
+    pub(crate) is_member: bool,
+    /// Whether its service stays enabled although it is no member.
+    pub(crate) is_forgotten: bool,
+    pub(crate) process: Option<Rc<Process>>,
+    /// When the service manager starts it again.
+    pub(crate) restart_at: Option<u64>,
+    pub(crate) starts: u64,
+    /// Counts the times that its data may have gone back.
+    pub(crate) disks: u64,
+    /// Counts the repairs that have superseded all earlier images.
+    pub(crate) incarnation: u64,
+    /// The last one that was seen, perhaps of an earlier process.
+    pub(crate) status: Status,
+    /// The counts of the events that the sampler follows, in this process.
+    pub(crate) events: [u64; 5],
+    pub(crate) last_exit: String,
+    /// What it has not yet recovered from.
+    pub(crate) harm: Option<Harm>,
+    /// Whether it has not run since it lost power.
+    pub(crate) may_be_torn: bool,
+    pub(crate) has_failing_disk: bool,
+    /// The writes of the ledger whose commit its disk has recorded. Only faults and the operator remove any.
+    pub(crate) kept: BTreeSet<u64>,
+    pub(crate) images: Vec<Image>,
+    pub(crate) unmounted: Option<Image>,
+    /// Since when it has been running without any fault.
+    pub(crate) well_since: Option<u64>,
 }
 
 impl Machine {
-    /// Whether it starts as one that joins.
-    pub(crate) fn is_joining(&self) -> bool {
-        !self.config.join.is_empty()
+    pub(crate) fn node(&self) -> u64 {
+        self.config.node_id
     }
 
-    /// Node id and Raft address.
-    pub(crate) fn raft_address(&self) -> (u64, String) {
-        let host = if self.is_named {
-            self.name.clone()
-        } else {
-            self.address.to_string()
-        };
-        (self.node, format!("{host}:{RAFT_PORT}"))
+    /// While it serves.
+    pub(crate) fn master(&self) -> Option<Rc<Master>> {
+        let master = self.process.as_ref()?.master.borrow();
+        Some(master.as_ref().filter(|_| self.status.running)?.0.clone())
     }
 
-    /// HTTP address.
-    pub(crate) fn http_address(&self) -> String {
-        format!("{}:{HTTP_PORT}", self.address)
+    pub(crate) fn leads(&self) -> bool {
+        self.status.is_leader() && self.master().is_some()
     }
 
-    /// Before its master is started.
-    pub(crate) fn prepare(&mut self) {
-        self.up = true;
-        self.start += 1;
-        self.ended = None;
-        self.master = None;
-        self.stop = Arc::new(Notify::new());
+    pub(crate) fn severity(&self) -> Option<Severity> {
+        self.harm.as_ref().map(|harm| harm.severity)
     }
 
-    /// After its master was killed.
-    pub(crate) fn down(&mut self) {
-        self.up = false;
-        self.ended = None;
-        self.master = None;
-    }
-
-    /// Asks its master to stop.
-    pub(crate) fn ask_to_stop(&self) {
-        self.stop.notify_one();
-    }
-
-    /// The next start is that of a new member with this id, which joins through any of `members` (Raft addresses).
-    pub(crate) fn become_new_member(&mut self, node: u64, members: Vec<String>) {
-        self.node = node;
-        self.disk += 1;
-        self.disk_fault.clear();
+    /// Empties it for a new role.
+    pub(crate) fn reinstall(&mut self) {
+        self.former_configs.push(self.config.clone());
         self.store.wipe();
-        self.config.node_id = node;
-        self.config.initial_cluster = BTreeMap::new();
-        self.config.initial_state = None;
-        self.config.join = members;
+        self.disks += 1;
+        (self.kept, self.images, self.unmounted, self.harm) = Default::default();
+        (self.status, self.outdated_config) = Default::default();
+        (self.config.initial_cluster, self.config.initial_state, self.config.join) = Default::default();
     }
+}
+
+/// The flags that all masters share.
+fn shared_config(plan: &Plan) -> Result<MasterConfig> {
+    let mut config = MasterConfig::default();
+    config.cluster = "simulated".to_owned();
+    config.updates_ahead = plan.updates_ahead;
+    (config.snapshot_every, config.entries_kept) = (plan.snapshot_every, plan.entries_kept);
+    config.replace_voter_after = REPLACE_VOTER_AFTER;
+    config.supported_version -= u32::from(plan.topology.is_outdated);
+    config.relay = plan.topology.has_relays.then(RelaySettings::default);
+    if !plan.zk_workloads.is_empty() {
+        config.store.insert(StoreSettings::default()).session_timeout_min = ZK_SESSION_TIMEOUT;
+    }
+    if config.store.is_some() || matches!(plan.real_agents, RealAgents::Canary(_)) {
+        config.detection = Some(DetectionConfig::at(ZK_PORT, "/mesos".parse()?));
+    }
+    if let Some(timers) = plan.timers {
+        [
+            config.raft_heartbeat,
+            config.raft_election_min,
+            config.raft_election_max,
+        ] = timers;
+    }
+    let timeouts = match plan.real_agents {
+        RealAgents::Operated(_) => [1_000, 5_000, 300],
+        RealAgents::None if !plan.workloads.is_empty() => {
+            (config.heartbeat_interval, config.follower_wait) = (millis(1_000), millis(500));
+            config.propose_timeout = plan.timers.map_or(config.propose_timeout, |_| millis(1_500));
+            [300, 2_500, 150]
+        }
+        _ => return Ok(config),
+    };
+    [
+        config.agent_ping_timeout,
+        config.agent_reregister_timeout,
+        config.allocation_interval,
+    ] = timeouts.map(millis);
+    config.max_agent_ping_timeouts = 3;
+    Ok(config)
+}
+
+fn domain(zone: usize) -> DomainInfo {
+    let mut domain = FaultDomain::default();
+    (domain.region.name, domain.zone.name) = ("region".to_owned(), format!("zone-{zone}"));
+    DomainInfo {
+        fault_domain: Some(domain),
+    }
+}
+
+/// All machines, none of them running.
+pub(crate) fn machines(plan: &Plan, net: &Net) -> Result<Vec<Machine>> {
+    let (topology, shared) = (&plan.topology, shared_config(plan)?);
+    let initial_state = plan.imports.then(imported::state).transpose()?;
+    let raft_address = |host| match topology.has_names {
+        true => format!("{}:{RAFT_PORT}", net.name(host)),
+        false => format!("{}:{RAFT_PORT}", address_of(host)),
+    };
+    let machine = |host: HostId| {
+        let store = MemoryStore::with_seed(Random::of(plan.seed, &format!("disk/{host}")).next());
+        store.set_latency(Duration::ZERO..=Duration::from_micros(plan.sync_max));
+        let (mut config, clock) = (shared.clone(), Arc::default());
+        (config.node_id, config.ip, config.memory_store) = (host as u64 + 1, address_of(host), Some(store.clone()));
+        config.raft_advertise = Some(raft_address(host));
+        config.domain = topology.zone(host).map(domain);
+        config.hold_cluster_version = topology.holder == Some(host);
+        if host >= topology.founders {
+            config.join = (0..topology.voters)
+                .filter(|other| *other != host)
+                .map(raft_address)
+                .collect();
+            config.spare = (topology.voters..topology.voters + topology.spares).contains(&host);
+            config.is_learner = host >= topology.voters + topology.spares;
+        } else {
+            config.initial_state.clone_from(&initial_state);
+            config.initial_cluster = (1..).zip((0..topology.founders).map(raft_address)).collect();
+        }
+        Machine {
+            raft_address: raft_address(host),
+            seams: seams(net, host, &clock, Random::of(plan.seed, &format!("host/{host}"))),
+            store,
+            clock,
+            config,
+            former_configs: Vec::new(),
+            outdated_config: None,
+            is_member: host < topology.members(),
+            is_forgotten: false,
+            process: None,
+            restart_at: None,
+            starts: 0,
+            disks: 0,
+            incarnation: 0,
+            status: Status::default(),
+            events: Default::default(),
+            last_exit: String::new(),
+            harm: None,
+            may_be_torn: false,
+            has_failing_disk: false,
+            kept: BTreeSet::new(),
+            images: Vec::new(),
+            unmounted: None,
+            well_since: None,
+        }
+    };
+    Ok(plan.hosts().machines.map(machine).collect())
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use chaos::check::RULES;
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use chaos::lifecycle::{Check, Operation};
 
-use crate::plan::injectable;
-use crate::{lifecycle, partial, storage};
+use crate::plan::kinds_or_all;
+use crate::{checks, lifecycle, mechanisms};
 
 /// Things to be reached besides the faults.
 const EVENTS: &[&str] = &[
@@ -21,8 +21,17 @@ const EVENTS: &[&str] = &[
     "conditions/one-peer-only",
     "conditions/chain",
     "master/stopped",
-    "master/failed-after-disk-fault",
-    "master/replaced",
+    "master/failed-after-fault",
+    "master/repaired",
+    "master/scrub-repaired",
+    "damage/db",
+    "damage/journal",
+    "damage/reached",
+    "damage/large",
+    "damage/snapshot",
+    "end/stopped",
+    "end/recovered",
+    "membership/promoted",
     "membership/removed",
     "membership/transferred",
     "network/reset",
@@ -51,43 +60,27 @@ const NOT_SIMULATED: &[&str] = &["memory-and-descriptors-return"];
 const COUNTED: &[&str] = &["master/commands_applied/", "raft/"];
 
 const NOT_COUNTED: &[&str] = &[
-    // Only leaders of releases up to 0.4.0 begin a joint consensus.
-    "raft/joint_memberships",
-    "raft/membership_changes_finished",
-    // These need flags, relays or resource providers that not every kind of run has.
+    // These need flags or resource providers that no run has.
     "master/commands_applied/update_settings",
     "master/commands_applied/prune_agents",
     "master/commands_applied/update_providers",
-    "master/commands_applied/subscribe_relayed",
-    "master/commands_applied/accept_relayed",
 ];
 
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.
-pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[FaultKind]) -> Vec<String> {
+pub(crate) fn missing(coverage: &BTreeMap<String, u64>, kinds: &[AnyFault]) -> Vec<String> {
     let reached = |name: &String| coverage.get(name).is_some_and(|count| *count > 0);
-    let has = |prefix: &str| coverage.keys().any(|name| name.starts_with(prefix));
-    let mut names = Vec::new();
-    if has(lifecycle::COUNTERS) {
+    let mut names = Vec::from_iter(kinds_or_all(kinds).iter().map(|kind| format!("fault/{kind}")));
+    if kinds.is_empty() {
         let operations = Operation::ALL.iter().map(|it| format!("done/{}", it.name()));
         let events = operations.chain(["agent/interrupted-commit".to_owned()]);
         names.extend(events.map(|name| format!("{}{name}", lifecycle::COUNTERS)));
-        names.extend(Check::ALL.iter().map(|check| format!("check/{}", check.name())));
-    }
-    if has(partial::COUNTERS) {
-        names.extend(partial::KINDS.map(|(kind, _)| format!("{}{}", partial::COUNTERS, kind.name())));
-        names.extend(chaos::partial::CHECKS.map(|check| format!("check/{check}")));
-    }
-    if has(storage::COUNTERS) {
-        names.extend(storage::expected());
-    }
-    if !names.is_empty() && !has("workload/") {
-        names.retain(|name| !reached(name));
-        return names;
-    }
-    let faults = injectable();
-    let faults = if kinds.is_empty() { faults.as_slice() } else { kinds };
-    names.extend(faults.iter().map(|kind| format!("fault/{kind}")));
-    if kinds.is_empty() {
+        let checks = Check::ALL
+            .iter()
+            .map(|check| check.name())
+            .chain(chaos::partial::CHECKS)
+            .chain(checks::ALL);
+        names.extend(checks.map(|check| format!("check/{check}")));
+        names.extend(mechanisms::TRIGGERS.map(|trigger| format!("struck/{}", trigger.name())));
         names.extend(EVENTS.iter().map(|name| (*name).to_owned()));
         let rules = RULES.iter().map(|rule| rule.name);
         let judged = rules.filter(|name| !NOT_SIMULATED.contains(name));

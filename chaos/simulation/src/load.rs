@@ -1,21 +1,20 @@
 //! What uses the cluster during a run: hollow agents, and the workloads of `chaos::workload`.
 
-use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Result, bail};
 use chaos::history::Recorder;
 use chaos::hollow::Fleet;
 use chaos::workload::{Options, Running, Workload, World, ZkOptions, ZkWorkload, fleet};
-use client::{MasterList, Notice, Scheduler, SchedulerConfig};
-use proto::v1::FrameworkInfo;
+use client::MasterList;
 use seams::Seams;
 
-use crate::cluster::{ZK_SESSION_TIMEOUT, millis};
+use crate::cluster::{ZK_PORT, ZK_SESSION_TIMEOUT, millis};
 use crate::coverage::Counters;
 use crate::imported;
-use crate::jobs::Jobs;
-use crate::plan::{PACE, Plan};
+use crate::network::{HostId, address_of};
+use crate::plan::{Hosts, PACE, Plan};
+use crate::scheduler::Scheduler;
 
 /// Time the workloads get to finish what is open, after they were stopped. What is stuck then has been repeated often enough
 /// for the checkers to say so.
@@ -35,9 +34,7 @@ struct State {
 pub(crate) struct Load {
     world: World,
     agents_world: World,
-    jobs: Jobs,
-    pub(crate) agents_jobs: Jobs,
-    agents_ip: Ipv4Addr,
+    hosts: Hosts,
     agents: usize,
     scale: f64,
     workloads: Vec<Workload>,
@@ -49,44 +46,10 @@ pub(crate) struct Load {
     state: Arc<Mutex<State>>,
 }
 
-/// Where the load runs.
-pub(crate) struct Places {
-    /// Seams of the host of the clients.
-    pub(crate) clients: Seams,
-    /// What does the clients' work.
-    pub(crate) client_jobs: Jobs,
-    /// Seams of the host of the agents.
-    pub(crate) agents: Seams,
-    /// What does the agents' work.
-    pub(crate) agents_jobs: Jobs,
-    /// Address of the host of the agents.
-    pub(crate) agents_ip: Ipv4Addr,
-    /// The ZooKeeper address of each machine.
-    pub(crate) zk_servers: Vec<String>,
-}
-
-/// One write: a framework that was not there before subscribes. Returns when it is acknowledged.
-pub(crate) async fn write(masters: MasterList, seams: Seams) {
-    let framework = FrameworkInfo {
-        user: "root".to_owned(),
-        name: "probe".to_owned(),
-        ..FrameworkInfo::default()
-    };
-    let config = SchedulerConfig::new(masters, framework);
-    let Ok((_scheduler, mut notices)) = Scheduler::start(config, seams) else {
-        return;
-    };
-    while let Some(notice) = notices.next().await {
-        if matches!(notice, Notice::Subscribed { .. }) {
-            return;
-        }
-    }
-}
-
 impl Load {
     pub(crate) fn new(
         masters: &MasterList,
-        places: Places,
+        seams: impl Fn(HostId, &str) -> Seams,
         recorder: &Recorder,
         plan: &Plan,
         counters: &Counters,
@@ -95,7 +58,12 @@ impl Load {
             pace: PACE,
             ..World::new(masters.clone(), seams, recorder.clone(), plan.seed)
         };
-        let mut zk_options = ZkOptions::new(places.zk_servers);
+        let hosts = plan.hosts();
+        let servers = hosts
+            .machines
+            .clone()
+            .map(|host| format!("{}:{ZK_PORT}", address_of(host)));
+        let mut zk_options = ZkOptions::new(servers.collect());
         // On the slow links and disks of a long run, a short session could not even connect.
         if !plan.is_long() {
             zk_options.session_timeout = ZK_SESSION_TIMEOUT;
@@ -104,12 +72,10 @@ impl Load {
         Load {
             zk_options,
             zk_workloads: plan.zk_workloads.clone(),
-            world: world(places.clients),
-            agents_world: world(places.agents),
-            jobs: places.client_jobs,
-            agents_jobs: places.agents_jobs,
-            agents_ip: places.agents_ip,
-            agents: plan.agents,
+            world: world(seams(hosts.clients, "clients")),
+            agents_world: world(seams(hosts.hollow, "agents")),
+            hosts,
+            agents: plan.hollow_agents,
             scale: plan.load,
             workloads: plan.workloads.clone(),
             imports: plan.imports,
@@ -124,15 +90,18 @@ impl Load {
     }
 
     /// Begins.
-    pub(crate) fn start(&self) -> Result<()> {
+    pub(crate) fn start(&self, scheduler: &Scheduler) -> Result<()> {
+        if self.workloads.is_empty() {
+            return Ok(());
+        }
         let options = Options {
             name: AGENTS.to_owned(),
-            ip: self.agents_ip,
+            ip: address_of(self.hosts.hollow),
             ..Workload::Agents.options()
         };
         let config = fleet(&self.agents_world, &options, self.agents);
         let (seams, state) = (self.agents_world.seams.clone(), self.state.clone());
-        self.agents_jobs.give(async move {
+        scheduler.spawn(self.hosts.hollow, async move {
             let started = Fleet::start(config, seams).await;
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
             match started {
@@ -146,9 +115,9 @@ impl Load {
             recorder,
             ..
         } = self.world.clone();
-        self.jobs.give(chaos::probe::run(masters, seams, recorder))?;
+        scheduler.spawn(self.hosts.clients, chaos::probe::run(masters, seams, recorder))?;
         if self.imports {
-            self.jobs.give(imported::watch(self.world.clone()))?;
+            scheduler.spawn(self.hosts.clients, imported::watch(self.world.clone()))?;
         }
         for workload in self.workloads.iter().copied() {
             let usual = workload.options();
@@ -168,18 +137,18 @@ impl Load {
                 checkpoint: self.checkpoint,
                 ..usual
             };
-            self.spawn(workload.run(self.world.clone(), options))?;
+            self.spawn(scheduler, workload.run(self.world.clone(), options))?;
         }
         for workload in &self.zk_workloads {
-            self.spawn(workload.run(self.world.clone(), self.zk_options.clone()))?;
+            self.spawn(scheduler, workload.run(self.world.clone(), self.zk_options.clone()))?;
         }
         Ok(())
     }
 
-    fn spawn(&self, running: Running) -> Result<()> {
+    fn spawn(&self, scheduler: &Scheduler, running: Running) -> Result<()> {
         self.state().running += 1;
         let (state, counters) = (self.state.clone(), self.counters.clone());
-        self.jobs.give(async move {
+        scheduler.spawn(self.hosts.clients, async move {
             let ended = running.await;
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
             state.running -= 1;
@@ -200,23 +169,40 @@ impl Load {
     }
 
     /// An agent dies, or takes leave and a new one comes in its place; `true` if there are agents.
-    pub(crate) fn kill_agent(&self, number: u64) -> Result<bool> {
+    pub(crate) fn kill_agent(&self, scheduler: &Scheduler, number: u64) -> Result<bool> {
         if number.is_multiple_of(5) {
-            return self.with_agent(number, |fleet, agent| async move { fleet.replace(agent).await });
+            return self.with_agent(
+                scheduler,
+                number,
+                |fleet, agent| async move { fleet.replace(agent).await },
+            );
         }
-        self.with_agent(number, |fleet, agent| async move { fleet.kill(agent).await })
+        self.with_agent(scheduler, number, |fleet, agent| async move { fleet.kill(agent).await })
     }
 
     /// It comes back: with its tasks, or, after a reboot, without.
-    pub(crate) fn restart_agent(&self, number: u64) -> Result<bool> {
+    pub(crate) fn restart_agent(&self, scheduler: &Scheduler, number: u64) -> Result<bool> {
         if number.is_multiple_of(3) {
-            self.with_agent(number, |fleet, agent| async move { fleet.reboot(agent).await })
+            self.with_agent(
+                scheduler,
+                number,
+                |fleet, agent| async move { fleet.reboot(agent).await },
+            )
         } else {
-            self.with_agent(number, |fleet, agent| async move { fleet.restart(agent).await })
+            self.with_agent(
+                scheduler,
+                number,
+                |fleet, agent| async move { fleet.restart(agent).await },
+            )
         }
     }
 
-    fn with_agent<F>(&self, number: u64, work: impl FnOnce(Arc<Fleet>, usize) -> F) -> Result<bool>
+    fn with_agent<F>(
+        &self,
+        scheduler: &Scheduler,
+        number: u64,
+        work: impl FnOnce(Arc<Fleet>, usize) -> F,
+    ) -> Result<bool>
     where
         F: Future<Output = std::io::Result<()>> + 'static,
     {
@@ -225,7 +211,7 @@ impl Load {
         };
         let agent = usize::try_from(number % self.agents.max(1) as u64)?;
         let (state, working) = (self.state.clone(), work(fleet, agent));
-        self.agents_jobs.give(async move {
+        scheduler.spawn(self.hosts.hollow, async move {
             if let Err(error) = working.await {
                 let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
                 state.failed = Some(format!("an agent cannot be killed or restarted: {error}"));

@@ -5,22 +5,23 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod alone;
+mod checks;
 mod cluster;
 mod commands;
 mod coverage;
 mod expected;
 mod faults;
 mod imported;
-mod jobs;
 mod lifecycle;
 mod load;
+mod mechanisms;
 mod network;
 mod oracle;
 mod partial;
 mod plan;
 mod random;
 mod run;
-mod storage;
+mod scheduler;
 mod time;
 mod trace;
 

@@ -1,9 +1,7 @@
-//! The network of the simulated hosts: turmoil's, with gates in front of every connection.
+//! TCP between the simulated hosts.
 //!
-//! A TCP connection across a cut loses nothing for as long as its kernel repeats what was not acknowledged. turmoil drops
-//! segments at a cut and repeats none, which would stall every connection for ever; here a cut is a gate instead: what
-//! was sent waits before it is read, and goes on when the gate opens. A connection that has waited longer than
-//! [`PATIENCE`] is reset when the gate opens, as by a kernel that has given up.
+//! A connection across a cut loses nothing for as long as its kernel retransmits. So a cut is a gate: what was sent waits, and
+//! is read when the gate opens. A connection that has waited longer than [`PATIENCE`] is reset then.
 //!
 //! Must never know what the bytes mean.
 
@@ -13,18 +11,24 @@ mod seam;
 mod shaping;
 mod stream;
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use bytes::Bytes;
 use seams::NameCache;
 
-use self::firewall::Firewall;
+use self::firewall::{Firewall, Socket};
+use self::listener::Backlog;
 pub(crate) use self::seam::{WallClock, seams};
 pub(crate) use self::shaping::{Effect, Shape};
 use crate::coverage::Counters;
+use crate::random::Random;
+use crate::time::{MILLISECOND, now_micros};
 use crate::trace::Trace;
 
 /// For how long a kernel repeats what is not acknowledged. Linux takes 15 minutes by default, and keep-alive probes one;
@@ -37,6 +41,10 @@ const REPLAY_BYTES_MAX: usize = 256 << 10;
 /// Number of a host.
 pub(crate) type HostId = usize;
 
+pub(crate) fn address_of(host: HostId) -> Ipv4Addr {
+    Ipv4Addr::new(192, 168, 0, 1 + host as u8)
+}
+
 /// The network. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]
 pub(crate) struct Net(Arc<Mutex<State>>);
@@ -44,12 +52,13 @@ pub(crate) struct Net(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     hosts: Vec<Host>,
-    ids: BTreeMap<IpAddr, HostId>,
+    listeners: BTreeMap<Socket, Backlog>,
     /// Closed directions, from and to, with how many faults close them and since when.
     closed: BTreeMap<(HostId, HostId), Closed>,
     /// Distance, loss and bandwidth, by the number of their fault.
     shapes: BTreeMap<u64, Shape>,
-    firewall: Option<Firewall>,
+    /// Partial failures, by the number of their fault.
+    firewalls: BTreeMap<u64, Firewall>,
     ends: BTreeMap<u64, End>,
     next_end: u64,
     /// The port whose connections are kept to be said again, while that is asked for.
@@ -57,15 +66,17 @@ struct State {
     recordings: Vec<Recording>,
     counters: Counters,
     trace: Trace,
-    now: u64,
+    /// Of a packet without faults, in microseconds.
+    latency_max: u64,
+    random: Random,
 }
 
 #[derive(Debug)]
 struct Host {
-    /// Neither reads nor writes: its process stands still.
-    frozen: bool,
-    /// No process listens there, and its kernel says so to whoever connects. (turmoil would leave that one waiting.)
-    refuses: bool,
+    name: String,
+    last_port: u16,
+    /// When which of its ends receives a packet.
+    arrivals: BinaryHeap<Reverse<(u64, u64)>>,
     /// Of its present process.
     names: Arc<NameCache<IpAddr>>,
 }
@@ -76,6 +87,13 @@ struct Closed {
     since: u64,
 }
 
+#[derive(Debug)]
+enum Packet {
+    Data(Bytes),
+    Fin,
+    Reset,
+}
+
 /// One end of a connection.
 #[derive(Debug, Default)]
 struct End {
@@ -84,7 +102,11 @@ struct End {
     /// The own one and the peer's.
     ports: (u16, u16),
     is_client: bool,
-    /// Nothing is read before this microsecond.
+    /// Each with the time of its arrival.
+    inbox: VecDeque<(u64, Packet)>,
+    /// Bytes in it.
+    unread: usize,
+    /// No further packet arrives before this time.
     held_until: u64,
     /// Under a partial failure.
     has_sent: bool,
@@ -110,34 +132,28 @@ pub(crate) struct Recording {
 }
 
 impl Net {
-    /// A network of hosts at these addresses, whose numbers are their places.
-    pub(crate) fn new(addresses: Vec<IpAddr>, counters: Counters, trace: Trace) -> Self {
-        let ids = addresses
-            .iter()
-            .enumerate()
-            .map(|(id, address)| (*address, id))
-            .collect();
-        let hosts = addresses
-            .iter()
-            .map(|_| Host {
-                frozen: false,
-                refuses: false,
-                names: Arc::new(NameCache::new()),
-            })
-            .collect();
+    /// A network of hosts with these names, whose numbers are their places.
+    pub(crate) fn new(names: Vec<String>, latency_max: u64, random: Random, counters: Counters, trace: Trace) -> Self {
+        let host = |name| Host {
+            name,
+            last_port: 0,
+            arrivals: BinaryHeap::new(),
+            names: Arc::new(NameCache::new()),
+        };
         Net(Arc::new(Mutex::new(State {
-            hosts,
-            ids,
+            hosts: names.into_iter().map(host).collect(),
+            listeners: BTreeMap::new(),
             closed: BTreeMap::new(),
             shapes: BTreeMap::new(),
-            firewall: None,
+            firewalls: BTreeMap::new(),
             ends: BTreeMap::new(),
             next_end: 0,
             recorded_port: None,
             recordings: Vec::new(),
             counters,
             trace,
-            now: 0,
+            latency_max,
+            random,
         })))
     }
 
@@ -145,17 +161,35 @@ impl Net {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the time, in microseconds since the run began.
-    pub(crate) fn tick(&self, now: u64) {
-        let mut state = self.state();
-        state.now = now;
-        state.time_out_connections();
+    pub(crate) fn hosts(&self) -> Range<HostId> {
+        0..self.state().hosts.len()
+    }
+
+    pub(crate) fn name(&self, host: HostId) -> String {
+        self.state().hosts[host].name.clone()
+    }
+
+    /// Wakes the readers of the packets that have arrived at a host. Returns whether there were any, and when the next one is due.
+    pub(crate) fn deliver(&self, host: HostId) -> (bool, Option<u64>) {
+        let (state, mut has_input) = (&mut *self.state(), false);
+        let arrivals = &mut state.hosts[host].arrivals;
+        while let Some(&Reverse((due, id))) = arrivals.peek() {
+            if due > now_micros() {
+                return (has_input, Some(due));
+            }
+            arrivals.pop();
+            if let Some(reader) = state.ends.get_mut(&id).and_then(|end| end.reader.take()) {
+                has_input = true;
+                reader.wake();
+            }
+        }
+        (has_input, None)
     }
 
     /// Closes the direction from one host to another; counted, so that faults may overlap.
     pub(crate) fn close(&self, from: HostId, to: HostId) {
         let mut state = self.state();
-        let since = state.now;
+        let since = now_micros();
         state
             .closed
             .entry((from, to))
@@ -166,7 +200,7 @@ impl Net {
     /// Takes one closing back. Connections that waited too long are reset.
     pub(crate) fn open(&self, from: HostId, to: HostId) {
         let mut state = self.state();
-        let now = state.now;
+        let now = now_micros();
         let Some(closed) = state.closed.get_mut(&(from, to)) else {
             return;
         };
@@ -192,31 +226,20 @@ impl Net {
         self.state().shapes.remove(&number);
     }
 
-    /// Lets the process of a host stand still, or go on.
-    pub(crate) fn freeze(&self, host: HostId, frozen: bool) {
-        let mut state = self.state();
-        state.hosts[host].frozen = frozen;
-        if !frozen {
-            state.wake(false, |end| end.me == host);
-        }
-    }
-
-    /// Whether connections to a host are refused, because no process runs there.
-    pub(crate) fn refuse(&self, host: HostId, refuses: bool) {
-        let host = &mut self.state().hosts[host];
-        (host.refuses, host.names) = (refuses, Arc::new(NameCache::new()));
+    pub(crate) fn clear_name_cache(&self, host: HostId) {
+        self.state().hosts[host].names = Arc::new(NameCache::new());
     }
 
     /// Delays what arrives on the connections that `from` has opened to `to`, until that time has passed.
     pub(crate) fn hold(&self, from: HostId, to: HostId, time: std::time::Duration) {
-        let until = crate::time::now_micros() + time.as_micros() as u64;
+        let until = now_micros() + time.as_micros() as u64;
         for end in self
             .state()
             .ends
             .values_mut()
             .filter(|end| (end.peer, end.me, end.is_client) == (from, to, false))
         {
-            end.held_until = until;
+            end.held_until = end.held_until.max(until);
         }
     }
 
@@ -258,22 +281,49 @@ impl State {
         woken
     }
 
-    /// Microseconds by which a packet that is sent now is late.
-    fn lateness(&mut self, from: HostId, to: HostId, bytes: usize) -> u64 {
-        let now = crate::time::now_micros();
-        let shapes = self.shapes.values_mut();
-        shapes.map(|shape| shape.lateness((from, to), bytes, now)).sum()
+    /// Microseconds that so many bytes take if they are sent now. Most take the least.
+    fn latency(&mut self, from: HostId, to: HostId, bytes: usize) -> u64 {
+        let usual = (0..3)
+            .map(|_| self.random.between(1, self.latency_max))
+            .fold(u64::MAX, u64::min);
+        let shaped: u64 = self
+            .shapes
+            .values_mut()
+            .map(|shape| shape.lateness((from, to), bytes, now_micros()))
+            .sum();
+        (usual + shaped).next_multiple_of(MILLISECOND)
+    }
+
+    /// Sends a packet to an end, if that still exists.
+    fn send(&mut self, id: u64, mut packet: Packet) {
+        let Some((from, to)) = self.ends.get(&id).map(|end| (end.peer, end.me)) else {
+            return;
+        };
+        let mut length = 0;
+        if let Packet::Data(bytes) = &mut packet {
+            while bytes.len() > shaping::PACKET_BYTES && self.shapes.values().any(|shape| shape.covers((from, to))) {
+                self.send(id, Packet::Data(bytes.split_to(shaping::PACKET_BYTES)));
+            }
+            length = bytes.len();
+        }
+        let due = now_micros() + self.latency(from, to, length);
+        if let Some(end) = self.ends.get_mut(&id) {
+            end.held_until = end.held_until.max(due);
+            end.inbox.push_back((end.held_until, packet));
+            end.unread += length;
+            self.hosts[to].arrivals.push(Reverse((end.held_until, id)));
+        }
     }
 
     /// Whether nothing arrives at this end.
-    fn is_deaf(&self, end: &End) -> bool {
-        let (own, peer) = end.sockets();
-        self.is_closed(end.peer, end.me) || self.drops(peer, own)
+    fn is_deaf(&self, id: u64) -> bool {
+        let (own, peer) = self.ends[&id].sockets();
+        self.is_closed(peer.0, own.0) || self.drops(peer, own)
     }
 
-    /// Whether `me` cannot open or accept connections with `peer` just now.
+    /// Whether a cut keeps two hosts from opening a connection.
     fn is_shut(&self, me: HostId, peer: HostId) -> bool {
-        self.hosts[me].frozen || self.is_closed(me, peer) || self.is_closed(peer, me)
+        self.is_closed(me, peer) || self.is_closed(peer, me)
     }
 
     fn is_closed(&self, from: HostId, to: HostId) -> bool {

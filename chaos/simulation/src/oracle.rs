@@ -24,6 +24,10 @@ pub(crate) struct Oracle {
     hashes: BTreeMap<u64, (String, u64)>,
     /// Who led, by term.
     leaders: BTreeMap<u64, u64>,
+    /// Why this run may lose or contradict acknowledged writes: a fault that the manual lists as undetectable.
+    pub(crate) excuse: Option<&'static str>,
+    /// Whether a majority has lost data, so that the cluster may stop for good.
+    pub(crate) may_stop: bool,
     /// The first broken rules.
     pub(crate) violations: Vec<Violation>,
 }
@@ -35,10 +39,25 @@ impl Oracle {
     /// A rule is broken.
     pub(crate) fn violated(&mut self, rule: &str, what: String) {
         if self.violations.len() < VIOLATIONS_MAX {
+            tracing::error!(rule, "{what}");
             self.violations.push(Violation {
                 rule: rule.to_owned(),
                 what,
             });
+        }
+    }
+
+    /// A rule is broken that holds only while members do not forget unnoticed.
+    pub(crate) fn violated_unless_excused(&mut self, rule: &str, what: String) {
+        if self.excuse.is_none() {
+            self.violated(rule, what);
+        }
+    }
+
+    pub(crate) fn excuse(&mut self, reason: &'static str) {
+        if self.excuse.is_none() {
+            tracing::warn!(reason, "writes may be lost from now on");
+            (self.excuse, self.may_stop) = (Some(reason), true);
         }
     }
 
@@ -86,7 +105,7 @@ impl Oracle {
                     "node {}: {what} went from {before:?} to {after:?} at {} us",
                     sample.node, sample.at
                 );
-                self.violated("never-goes-back", text);
+                self.violated_unless_excused("never-goes-back", text);
             }
         }
     }
@@ -104,7 +123,7 @@ impl Oracle {
                     "at index {index} node {node} has the state {known}, node {} has {hash}",
                     sample.node
                 );
-                self.violated("same-state", text);
+                self.violated_unless_excused("same-state", text);
             }
             Some(_) => {}
         }
@@ -114,7 +133,7 @@ impl Oracle {
         let first = *self.leaders.entry(sample.term).or_insert(sample.node);
         if first != sample.node {
             let text = format!("nodes {first} and {} both lead in term {}", sample.node, sample.term);
-            self.violated("one-leader-per-term", text);
+            self.violated_unless_excused("one-leader-per-term", text);
         }
     }
 }

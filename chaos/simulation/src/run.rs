@@ -2,50 +2,43 @@
 
 mod machines;
 mod phases;
+mod sampling;
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use chaos::conditions::Conditions;
-use chaos::fault::FaultKind;
-use chaos::history::{FORMAT, History, Micros, Phase, PhaseBegun, Record, Recorder};
+use chaos::fault::AnyFault;
+use chaos::history::{FORMAT, History, Record, Recorder};
 use seams::Seams;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, Shared, ZK_PORT};
+use crate::checks::Checks;
+use crate::cluster::{self, Machine, http_address};
 use crate::coverage::Counters;
-use crate::faults::{Active, Loss, Replacement, SlowDisk};
-use crate::jobs::{Jobs, jobs};
-use crate::lifecycle::{AgentMachine, Lifecycle};
-use crate::load::{Load, Places};
-use crate::network::{HostId, Net, WallClock, seams};
+use crate::faults::{Backups, Faults};
+use crate::lifecycle::{AgentMachine, Agents};
+use crate::load::Load;
+use crate::mechanisms::Meetings;
+use crate::network::{HostId, Net, address_of, seams};
 use crate::oracle::{Oracle, Violation};
-use crate::plan::{Fault, PACE, Plan};
+use crate::plan::{Fault, Hosts, PACE, Plan};
 use crate::random::Random;
-use crate::time::{now_micros, rising_micros, set_step};
+use crate::scheduler::Scheduler;
+use crate::time::{MILLISECOND, now_micros};
 use crate::trace::Trace;
 
-/// Machines without a master at the beginning, for new members.
-const SPARES: usize = 2;
-/// Machines at most: each host costs time in every step.
-const MACHINES_MAX: usize = 6;
-/// A step of the simulation: hosts run one after the other for so long. Longer than it, twice, no answer can take that a
-/// voter waits for when a leader is dead (5 ms).
-const TICK: Duration = Duration::from_millis(2);
-/// The same for lifecycle seeds, whose cost is mostly in idle steps.
-const LIFECYCLE_TICK: Duration = Duration::from_millis(20);
-/// Least time a message takes.
-const LATENCY_MIN: Duration = Duration::from_micros(200);
-/// Far longer than any run: the phases bound themselves.
-const FOREVER: Duration = Duration::from_secs(3600);
+/// Between two steps, replicas are sampled and faults begin or end.
+const STEP: u64 = 5 * MILLISECOND;
+/// How often the checks run that need no such precision.
+const CHECK_INTERVAL: u64 = 100 * MILLISECOND;
+/// How long a process other than a master may sleep; see [`Scheduler::start`].
+pub(crate) const CLIENT_SLEEP_MAX: u64 = 16 * MILLISECOND;
 /// Beginning of the names of the counters of what checkers left undecided.
 const UNDECIDED: &str = "undecided/";
-/// Segments that a connection, and connections that a listener, may hold.
-const TCP_CAPACITY: usize = 4_096;
 
 /// What is asked of a run.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +48,7 @@ pub(crate) struct Request {
     /// Masters, if the seed is not to decide.
     pub(crate) masters: Option<usize>,
     /// Faults to draw from; all if empty.
-    pub(crate) kinds: Vec<FaultKind>,
+    pub(crate) kinds: Vec<AnyFault>,
     /// Numbers of the only faults to inject.
     pub(crate) only: Option<Vec<u64>>,
     /// Where the history is written.
@@ -94,81 +87,120 @@ impl Report {
 }
 
 /// A run under way.
-pub(crate) struct Run<'a> {
+pub(crate) struct Run {
     pub(crate) plan: Plan,
-    pub(crate) sim: turmoil::Sim<'a>,
+    pub(crate) hosts: Hosts,
+    /// By host.
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) scheduler: Scheduler,
     pub(crate) net: Net,
-    pub(crate) cluster: Cluster,
-    /// Names of all hosts, by number; machines first.
-    pub(crate) names: Vec<String>,
-    pub(crate) agents_host: HostId,
-    pub(crate) clients_host: HostId,
-    pub(crate) jobs: Jobs,
-    pub(crate) operator_seams: Seams,
+    pub(crate) observer_seams: Seams,
     pub(crate) load: Load,
-    pub(crate) lifecycle: Option<Lifecycle>,
+    pub(crate) agents: Agents,
+    pub(crate) backups: Backups,
+    pub(crate) faults: Faults,
+    /// Masters that are still to be restarted, one at a time.
+    pub(crate) rolling_restart: VecDeque<HostId>,
     pub(crate) recorder: Recorder,
     pub(crate) trace: Trace,
     pub(crate) counters: Counters,
+    pub(crate) meetings: Meetings,
     pub(crate) oracle: Oracle,
-    /// Place in the plan of the next fault.
-    pub(crate) next_fault: usize,
-    /// Faults that wait until all members are well.
-    pub(crate) postponed: Vec<Fault>,
-    /// When that is looked at again.
-    pub(crate) next_look: u64,
-    pub(crate) active: Vec<Active>,
-    /// Faults that are taken back, but whose masters do not take part yet.
-    pub(crate) recovering: Vec<Active>,
-    pub(crate) slow_disks: Vec<SlowDisk>,
-    pub(crate) losses: Vec<Loss>,
-    pub(crate) replacements: Vec<Replacement>,
-    /// Masters still to be replaced by another build.
-    pub(crate) upgrades: Vec<HostId>,
-    /// Masters to be started again, with when.
-    pub(crate) restarts: Vec<(u64, HostId)>,
-    /// Losses of power still to come: when, whose, and what decides what is left.
-    pub(crate) blackouts: Vec<(u64, Vec<HostId>, Random)>,
-    /// Node id of the next new member.
-    pub(crate) next_node: u64,
-    next_sample: u64,
-    /// What each machine's master said last.
-    last_words: Vec<Option<machines::Words>>,
+    pub(crate) checks: Checks,
 }
 
-impl Run<'_> {
-    /// Microseconds since the run began.
-    pub(crate) fn now(&self) -> Micros {
-        u64::try_from(self.sim.elapsed().as_micros()).unwrap_or(u64::MAX)
+impl Run {
+    fn new(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run> {
+        let (hosts, counters) = (plan.hosts(), Counters::default());
+        let random = |purpose: &str| Random::of(plan.seed, purpose);
+        let net = Net::new(
+            hosts.names(),
+            plan.latency_max,
+            random("network"),
+            counters.clone(),
+            trace.clone(),
+        );
+        let host_seams = |host, purpose: &str| seams(&net, host, &Arc::default(), random(purpose));
+        let mut scheduler = Scheduler::new(net.clone(), random("scheduler"));
+        scheduler.start(hosts.observer, CLIENT_SLEEP_MAX)?;
+        if !plan.workloads.is_empty() || !hosts.agents.is_empty() {
+            scheduler.start(hosts.clients, CLIENT_SLEEP_MAX)?;
+        }
+        if !plan.workloads.is_empty() {
+            scheduler.start(hosts.hollow, CLIENT_SLEEP_MAX)?;
+        }
+        let mut agents = Vec::new();
+        for host in hosts.agents.clone() {
+            let (name, masters) = (net.name(host), hosts.machines.clone().map(http_address).collect());
+            let (machine, processes) =
+                AgentMachine::new(host, name.clone(), address_of(host), masters, host_seams(host, &name));
+            let purpose = format!("processes/{name}");
+            let running =
+                machine
+                    .clone()
+                    .run_processes(processes, host_seams(hosts.observer, &purpose), random(&purpose));
+            scheduler.spawn(hosts.observer, running)?;
+            agents.push(machine);
+        }
+        let (masters, observer_seams) = (hosts.master_list()?, host_seams(hosts.observer, "observer"));
+        let backups = Backups::new(masters.clone(), observer_seams.clone());
+        Ok(Run {
+            machines: cluster::machines(&plan, &net)?,
+            load: Load::new(&masters, host_seams, &recorder, &plan, &counters),
+            agents: Agents::new(agents, backups.clone()),
+            checks: Checks::new(&plan, &observer_seams),
+            faults: Faults::new(&plan),
+            rolling_restart: VecDeque::new(),
+            meetings: Meetings::default(),
+            oracle: Oracle::default(),
+            plan,
+            hosts,
+            scheduler,
+            net,
+            observer_seams,
+            backups,
+            recorder,
+            trace,
+            counters,
+        })
+    }
+
+    pub(crate) fn seams(&self, host: HostId, purpose: &str) -> Seams {
+        seams(&self.net, host, &Arc::default(), Random::of(self.plan.seed, purpose))
+    }
+
+    /// Runs a job on the host that has no faults.
+    pub(crate) fn observe(&self, job: impl Future<Output = ()> + 'static) -> Result<()> {
+        self.scheduler.spawn(self.hosts.observer, job)
     }
 
     /// One step of the simulation, with everything that watches it.
     pub(crate) fn step(&mut self) -> Result<()> {
-        let now = self.now();
-        set_step(now);
-        self.net.tick(now);
-        self.sim
-            .step()
-            .map_err(|error| anyhow::anyhow!("a host of the simulation failed: {error}"))?;
-        let now = self.now();
-        set_step(now);
-        self.net.tick(now);
-        self.watch_masters()?;
-        self.load.is_over()?;
-        self.replacements()?;
+        self.scheduler.run_until(now_micros() + STEP);
+        for host in self.hosts.machines.clone() {
+            self.sample(host);
+            self.supervise(host)?;
+        }
+        self.advance_faults()?;
         self.operate()?;
-        self.record_recoveries();
-        if now >= self.next_sample {
-            self.next_sample = now + machines::SAMPLE_EVERY;
-            self.sample();
+        if now_micros().is_multiple_of(CHECK_INTERVAL) {
+            self.net.time_out_connections();
+            self.continue_rolling_restart();
+            self.check()?;
         }
         Ok(())
     }
 
-    fn phase(&self, phase: Phase) {
-        let at = self.recorder.now();
-        self.trace.text(at, "phase", &format_args!("{phase:?}"));
-        self.recorder.record(Record::Phase(PhaseBegun { at, phase }));
+    /// Runs until `is_done`, a violation or the timeout. Returns whether it is done.
+    pub(crate) fn run_until(&mut self, timeout: u64, is_done: impl Fn(&Run) -> bool) -> Result<bool> {
+        let deadline = now_micros() + timeout;
+        while self.oracle.violations.is_empty() && now_micros() < deadline {
+            if is_done(self) {
+                return Ok(true);
+            }
+            self.step()?;
+        }
+        Ok(false)
     }
 }
 
@@ -177,16 +209,13 @@ impl Run<'_> {
 /// # Errors
 /// The harness failed: the run says nothing about the product.
 pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
-    if request.seed >= crate::storage::FIRST_SEED {
-        return Ok((crate::storage::run(request)?, History { records: Vec::new() }));
-    }
     let kinds = crate::plan::kinds_or_all(&request.kinds);
     let mut plan = Plan::of(request.seed, request.masters, &kinds);
     if let Some(only) = &request.only {
         plan.keep_only(only);
     }
     let trace = Trace::new(request.trace.as_deref()).context("cannot write the trace")?;
-    let recorder = Recorder::new(rising_micros);
+    let recorder = Recorder::new(now_micros);
     let recorder = match &request.history {
         None => recorder,
         Some(path) => {
@@ -194,15 +223,21 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
             recorder.with_file(std::io::BufWriter::new(file))
         }
     };
+    tracing::info!("{plan:?}");
     trace.text(0, "plan", &format_args!("{plan:?}"));
     recorder.record(Record::Run(chaos::history::Run {
         format: FORMAT,
         harness: "simulation".to_owned(),
         seed: request.seed,
         network: String::new(),
-        masters: plan.masters,
+        masters: plan.topology.voters,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        machine: baseline(&plan).append_to(""),
+        // The liveness check applies only with conditions, and its probe runs with the workloads.
+        machine: if plan.workloads.is_empty() {
+            String::new()
+        } else {
+            baseline(&plan).append_to("")
+        },
         started_at: 0,
         workloads: plan
             .workloads
@@ -214,147 +249,13 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
         faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
         pace: PACE,
     }));
-    let mut run = build(plan, recorder, trace)?;
+    let mut run = Run::new(plan, recorder, trace)?;
     run.phases()?;
     run.report()
 }
 
-/// The conditions without any fault. A message waits for the next step of its receiver.
+/// The conditions without any fault. A message waits for the next turn of its receiver.
 fn baseline(plan: &Plan) -> Conditions {
-    let one_way = Duration::from_micros(plan.latency_max) + TICK;
+    let one_way = Duration::from_micros(plan.latency_max + plan.master_sleep_max());
     Conditions::slow(2 * one_way, Duration::from_micros(plan.sync_max)).fixed_timers(plan.timers.is_some())
-}
-
-fn ipv4(address: IpAddr) -> Result<Ipv4Addr> {
-    match address {
-        IpAddr::V4(address) => Ok(address),
-        IpAddr::V6(_) => anyhow::bail!("a host has the address {address}: expected IPv4"),
-    }
-}
-
-#[expect(clippy::too_many_lines, reason = "mostly the fields of one value")]
-fn build<'a>(plan: Plan, recorder: Recorder, trace: Trace) -> Result<Run<'a>> {
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(Random::of(plan.seed, "turmoil").next())
-        .simulation_duration(FOREVER)
-        .tick_duration(if plan.lifecycle.is_some() { LIFECYCLE_TICK } else { TICK })
-        .min_message_latency(LATENCY_MIN)
-        .max_message_latency(Duration::from_micros(plan.latency_max))
-        .tcp_capacity(TCP_CAPACITY)
-        .enable_random_order()
-        .build();
-    let spares = if plan.masters > 1 && plan.partial.is_none() {
-        SPARES
-    } else {
-        0
-    };
-    let machines = (plan.masters + spares).min(MACHINES_MAX);
-    let mut names: Vec<String> = (1..=machines).map(|number| format!("m{number}")).collect();
-    names.extend(["agents", "clients"].map(str::to_owned));
-    if plan.lifecycle.is_some() {
-        names.extend((1..=plan.agents).map(|number| format!("a{number}")));
-    }
-    let addresses: Vec<IpAddr> = names.iter().map(|name| sim.lookup(name.as_str())).collect();
-    let counters = Counters::default();
-    let net = Net::new(addresses.clone(), counters.clone(), trace.clone());
-    let cluster = Cluster::new(&plan, &addresses[..machines], &names[..machines], &net)?;
-    for machine in &cluster.machines[..plan.masters] {
-        let mut machine = machine.lock();
-        machine.is_member = true;
-        machine.prepare();
-    }
-    for spare in plan.masters..machines {
-        net.refuse(spare, true);
-    }
-    for machine in &cluster.machines {
-        let shared: Shared = machine.clone();
-        let name = shared.lock().name.clone();
-        sim.host(name, move || Cluster::software(shared.clone()));
-    }
-    // A machine without software costs nothing.
-    for spare in &names[plan.masters..machines] {
-        sim.crash(spare.as_str());
-    }
-    let host_seams = |host: HostId, who: &str| {
-        let random = Random::of(plan.seed, &format!("host/{who}"));
-        seams(&net, host, &Arc::new(WallClock::default()), random)
-    };
-    let (agents_host, clients_host) = (machines, machines + 1);
-    let masters = cluster.master_list()?;
-    let (agents_jobs, worker) = jobs();
-    sim.host("agents", move || worker.clone().run());
-    let (client_jobs, worker) = jobs();
-    sim.host("clients", move || worker.clone().run());
-    // The operator sits where the clients do.
-    let (operator_jobs, operator_seams) = (client_jobs.clone(), host_seams(clients_host, "operator"));
-    let lifecycle = match plan.lifecycle {
-        None => None,
-        Some(_) => {
-            let mut agents = Vec::new();
-            for (host, name) in names.iter().enumerate().skip(clients_host + 1) {
-                let (address, seams) = (ipv4(addresses[host])?, host_seams(host, name));
-                let (machine, processes) = AgentMachine::new(host, name.clone(), address, cluster.addresses(), seams);
-                let software = machine.clone();
-                sim.host(name.as_str(), move || software.clone().software());
-                sim.crash(name.as_str());
-                net.refuse(host, true);
-                // The host that otherwise has the hollow agents runs the processes of all machines.
-                let purpose = format!("processes/{name}");
-                let (seams, random) = (host_seams(agents_host, &purpose), Random::of(plan.seed, &purpose));
-                agents_jobs.give(machine.clone().run_processes(processes, seams, random))?;
-                agents.push(machine);
-            }
-            let seams = host_seams(clients_host, "fleet");
-            Some(Lifecycle::new(
-                agents,
-                masters.clone(),
-                seams,
-                ipv4(addresses[clients_host])?,
-            ))
-        }
-    };
-    let places = Places {
-        clients: host_seams(clients_host, "clients"),
-        client_jobs,
-        agents: host_seams(agents_host, "agents"),
-        agents_jobs,
-        agents_ip: ipv4(addresses[agents_host])?,
-        zk_servers: addresses[..machines]
-            .iter()
-            .map(|ip| format!("{ip}:{ZK_PORT}"))
-            .collect(),
-    };
-    let load = Load::new(&masters, places, &recorder, &plan, &counters);
-    let next_node = machines as u64 + 1;
-    Ok(Run {
-        plan,
-        sim,
-        net,
-        cluster,
-        names,
-        agents_host,
-        clients_host,
-        jobs: operator_jobs,
-        operator_seams,
-        load,
-        lifecycle,
-        recorder,
-        trace,
-        counters,
-        oracle: Oracle::default(),
-        next_fault: 0,
-        postponed: Vec::new(),
-        next_look: 0,
-        active: Vec::new(),
-        recovering: Vec::new(),
-        slow_disks: Vec::new(),
-        losses: Vec::new(),
-        replacements: Vec::new(),
-        upgrades: Vec::new(),
-        restarts: Vec::new(),
-        blackouts: Vec::new(),
-        next_node,
-        next_sample: now_micros(),
-        last_words: vec![None; machines],
-    })
 }

@@ -11,13 +11,7 @@ use crate::shell;
 /// As fast as a release, with every assertion. Tests use the `dev` profile, because for them compiling takes longer than running.
 const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
-const SEEDS: &[&str] = &["--seed=2001", "--seeds=300", "--minutes=1"];
-/// The same with real agents and an operator.
-const LIFECYCLE_SEEDS: &[&str] = &["--seed=1000000", "--seeds=600", "--minutes=1"];
-/// The same with partial failures.
-const PARTIAL_SEEDS: &[&str] = &["--seed=1000000000", "--seeds=300", "--minutes=1"];
-/// The same with damaged disks.
-const STORAGE_SEEDS: &[&str] = &["--seed=2000000000", "--seeds=60", "--minutes=1"];
+const SEEDS: &[&str] = &["--seed=1", "--seeds=200", "--minutes=3"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "snapshot-not-synced",
@@ -84,9 +78,7 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
     let mut results = Vec::new();
     if parts.contains(&Part::Fixed) {
         results.push(shell::succeeds(&mut cargo("test"))?);
-        for seeds in [SEEDS, LIFECYCLE_SEEDS, PARTIAL_SEEDS, STORAGE_SEEDS] {
-            results.push(shell::succeeds(simulator().arg("many").args(seeds))?);
-        }
+        results.push(shell::succeeds(simulator().arg("many").args(SEEDS))?);
     }
     let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);
     let bugs = bugs.chain(BUGS_OF_FAULTS.iter().map(|(bug, faults)| vec![*bug, faults]));

@@ -6,15 +6,15 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use planted::Defect;
 
 use super::VIOLATED;
 use crate::alone::report_of_aborted;
 use crate::run::Report;
 
-/// Wall-clock time after which a seed hangs: hundreds of times what one takes.
-const LIMIT_SECONDS: f64 = 120.0;
+/// Wall-clock time after which a seed hangs: many times what the longest takes in a debug build.
+const LIMIT_SECONDS: f64 = 600.0;
 /// Pause between two looks at the processes.
 const LOOK: Duration = Duration::from_millis(2);
 /// Looks after which the clock is read, too: once a second. It costs far more than a look.
@@ -37,7 +37,7 @@ pub(super) fn wall_seconds() -> Result<f64> {
 pub(super) struct Child {
     pub(super) seed: u64,
     pub(super) masters: Option<u8>,
-    pub(super) faults: Vec<FaultKind>,
+    pub(super) faults: Vec<AnyFault>,
     pub(super) planted: Option<Defect>,
     pub(super) only: Option<Vec<u64>>,
 }
@@ -66,7 +66,11 @@ impl Child {
         }
         if let Some(only) = &self.only {
             let numbers: Vec<String> = only.iter().map(u64::to_string).collect();
-            arguments.push(format!("--only-faults={}", numbers.join(",")));
+            arguments.push(
+                format!("--only-faults={}", numbers.join(","))
+                    .trim_end_matches('=')
+                    .to_owned(),
+            );
         }
         arguments
     }

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::summary::Book;
 use super::{HARNESS, HELD, VIOLATED, shrink};
-use crate::expected;
+use crate::{expected, mechanisms};
 
 /// Seeds from which on a run is long: everything has to have been reached. The rarest event comes once in some 700.
 const LONG: u64 = 5_000;
@@ -23,8 +23,7 @@ pub(crate) struct Arguments {
     /// How many seeds; without it, as many as there is time for
     #[arg(long, required_unless_present = "minutes")]
     seeds: Option<u64>,
-    /// The first seed; those from 1000000 on have real agents and an operator, those from 1000000000 on partial failures,
-    /// and those from 2000000000 on damaged disks
+    /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Begins no further seed after so many minutes
@@ -34,11 +33,11 @@ pub(crate) struct Arguments {
     #[arg(long)]
     jobs: Option<usize>,
     /// Number of masters, if the seeds are not to decide
-    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=5))]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: Option<u8>,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<FaultKind>,
+    faults: Vec<AnyFault>,
     /// A planted bug
     #[arg(long)]
     planted: Option<Defect>,
@@ -141,18 +140,13 @@ fn many(arguments: &Arguments) -> Result<u8> {
                 child.seed, report.violations[0].rule
             );
             for fault in &small.faults {
-                println!(
-                    "  fault {} at {} ms for {} ms: {}",
-                    fault.number, fault.at, fault.lasts, fault.kind
-                );
+                println!("  {fault}");
             }
             println!("  reproduce: {}", small.child.command());
         }
     }
     println!();
-    for (name, count) in &coverage {
-        println!("{count:>12} {name}");
-    }
+    mechanisms::print_coverage(&coverage);
     let missing = expected::missing(&coverage, &arguments.faults);
     let not_valid = done >= LONG && arguments.planted.is_none() && !missing.is_empty();
     for name in &missing {

@@ -1,13 +1,12 @@
 //! `simulate planted`: the test of the tests. Seeds of each planted bug until one finds it.
 
 use anyhow::Result;
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use planted::Defect;
 
 use super::children::{Child, Outcome, Pool, wall_seconds};
 use super::{HARNESS, HELD, VIOLATED};
-use crate::lifecycle;
-use crate::plan::{Plan, kinds_or_all};
+use crate::plan::{Plan, Tempo, kinds_or_all};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -21,7 +20,7 @@ pub(crate) struct Arguments {
     seed: u64,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<FaultKind>,
+    faults: Vec<AnyFault>,
     /// Seeds at once; as many as there are cores by default
     #[arg(long)]
     jobs: Option<usize>,
@@ -79,29 +78,31 @@ fn planted(arguments: &Arguments) -> Result<u8> {
 fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
     let mut pool = Pool::new(arguments.jobs)?;
     let kinds = kinds_or_all(&arguments.faults);
-    // Long seeds take most of the time and have few faults. Only liveness needs them.
+    // Other seeds lack the workload or the checker that the bug needs.
     let is_useful = |seed: &u64| {
         let plan = Plan::of(*seed, None, &kinds);
+        let (is_replicated, has_load) = (plan.topology.voters > 1, !plan.workloads.is_empty());
         match bug {
-            Defect::FixedTimers | Defect::Repair(_) => true,
-            Defect::Zk(_) => !plan.is_long() && !plan.zk_workloads.is_empty(),
+            Defect::Agent(_) => plan.operations().is_some() && !plan.is_long() && !has_load,
             Defect::Partial(planted::PartialBug::SmallProbes) => plan
-                .partial
+                .trial()
                 .is_some_and(|it| it.kinds.contains(&chaos::partial::Kind::LargePackets)),
+            Defect::Partial(_) => plan.trial().is_some(),
+            _ if plan.topology.agents > 0 || !is_replicated => false,
+            Defect::Repair(_) => !has_load,
+            Defect::FixedTimers => has_load && plan.tempo == Tempo::Lasting,
+            _ if plan.is_long() => false,
+            Defect::Zk(_) => !plan.zk_workloads.is_empty(),
             // Every second agent has the rules of Apache Mesos.
             Defect::UnfencedOperation => {
-                plan.agents > 1 && plan.workloads.contains(&chaos::workload::Workload::Reservations)
+                plan.hollow_agents > 1 && plan.workloads.contains(&chaos::workload::Workload::Reservations)
             }
-            _ => !plan.is_long(),
+            _ => has_load,
         }
     };
-    let first = match bug {
-        Defect::Agent(_) => arguments.seed.max(lifecycle::FIRST_SEED),
-        Defect::Partial(_) => arguments.seed.max(crate::partial::FIRST_SEED),
-        Defect::Repair(_) => arguments.seed.max(crate::storage::FIRST_SEED),
-        _ => arguments.seed,
-    };
-    let mut left = (first..).filter(is_useful).take(usize::try_from(arguments.seeds_max)?);
+    let mut left = (arguments.seed..)
+        .filter(is_useful)
+        .take(usize::try_from(arguments.seeds_max)?);
     let mut seeds = 0;
     loop {
         while pool.has_room()

@@ -3,12 +3,15 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use chaos::fault::FaultKind;
+use chaos::fault::AnyFault;
 use planted::Defect;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
 
 use super::{HARNESS, HELD, VIOLATED};
 use crate::alone::run_alone;
 use crate::run::{Report, Request};
+use crate::time::{SECOND, now_micros};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -16,16 +19,16 @@ pub(crate) struct Arguments {
     #[arg(long)]
     seed: u64,
     /// Number of masters, if the seed is not to decide
-    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=5))]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: Option<u8>,
     /// A planted bug
     #[arg(long)]
     planted: Option<Defect>,
     /// Kinds of faults to draw from; all by default
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<FaultKind>,
+    faults: Vec<AnyFault>,
     /// Numbers of the only faults to inject
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
     only_faults: Option<Vec<u64>>,
     /// Writes the history here
     #[arg(long)]
@@ -44,12 +47,20 @@ pub(crate) struct Arguments {
     log: Option<String>,
 }
 
+struct SimulatedTime;
+
+impl FormatTime for SimulatedTime {
+    fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
+        write!(writer, "{:8.3}", now_micros() as f64 / SECOND as f64)
+    }
+}
+
 /// Runs it; the exit code.
 pub(super) fn main(arguments: Arguments) -> u8 {
     if let Some(filter) = &arguments.log {
         tracing_subscriber::fmt()
             .with_env_filter(filter)
-            .without_time()
+            .with_timer(SimulatedTime)
             .with_writer(std::io::stderr)
             .init();
     }
@@ -101,10 +112,7 @@ fn report(arguments: &Arguments) -> Result<Report> {
 
 fn print(report: &Report) {
     for fault in &report.faults {
-        println!(
-            "fault {:>2} at {:>6} ms for {:>5} ms: {}",
-            fault.number, fault.at, fault.lasts, fault.kind
-        );
+        println!("{fault}");
     }
     for (name, count) in &report.coverage {
         println!("{count:>8} {name}");

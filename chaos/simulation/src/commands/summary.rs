@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{HARNESS, HELD, VIOLATED};
-use crate::expected;
 use crate::run::Report;
+use crate::{expected, mechanisms};
 
 /// Seeds between two writes of the file.
 const SEEDS_PER_WRITE: u32 = 100;
@@ -160,6 +160,7 @@ impl Summary {
                 *all.entry(name.clone()).or_default() += count;
             }
         }
+        mechanisms::print_coverage(&all);
         let missing = expected::missing(&all, &[]);
         for name in &missing {
             println!("never reached: {name}");

@@ -8,17 +8,33 @@ use std::time::Duration;
 use chaos::conditions::{Conditions, QUEUEING, RETRANSMISSION, ROUND_TRIP_MAX, SYNC_MAX};
 use chaos::fault::PartialPartition;
 
-use super::{Begun, Loss, Undo, pairs};
+use super::{Begun, Undo};
 use crate::cluster::millis;
-use crate::network::{Effect, HostId, Shape};
+use crate::network::{Effect, HostId, Recording, Shape};
 use crate::plan::{Fault, Span};
 use crate::random::Random;
 use crate::run::Run;
+use crate::time::now_micros;
 
 /// Round trips between racks, zones, cities and continents.
 const ROUND_TRIPS: [Duration; 5] = [millis(16), millis(30), millis(60), millis(120), ROUND_TRIP_MAX];
 /// Syncs of busy SSDs, spinning disks and throttled network volumes.
 const SYNCS: [Duration; 4] = [millis(30), millis(80), millis(200), SYNC_MAX];
+
+/// Longest pause between two bursts of loss, in milliseconds.
+const LOSS_PAUSE: u64 = 120;
+/// Connections that are replayed.
+const REPLAYS_MAX: usize = 6;
+
+/// Bursts of loss on one direction.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    number: u64,
+    links: Vec<(HostId, HostId)>,
+    closed: bool,
+    next: u64,
+    random: Random,
+}
 
 /// A disk whose syncs are slow because of a fault.
 #[derive(Debug)]
@@ -45,14 +61,23 @@ fn hits_all(fault: &Fault, random: &mut Random) -> bool {
     random.percent(if fault.span == Span::Throughout { 75 } else { 30 })
 }
 
+/// Both directions between each of `left` and each of `right`.
+pub(super) fn pairs(left: &[HostId], right: &[HostId]) -> Vec<(HostId, HostId)> {
+    let both = |(a, b): (HostId, HostId)| [(a, b), (b, a)];
+    left.iter()
+        .flat_map(|a| right.iter().map(|b| (*a, *b)))
+        .flat_map(both)
+        .collect()
+}
+
 fn without(hosts: &[HostId], host: HostId) -> Vec<HostId> {
     hosts.iter().copied().filter(|other| *other != host).collect()
 }
 
-impl Run<'_> {
+impl Run {
     /// Includes the spare machines, so that a member that joins is as far away as the others.
     fn machines(&self) -> Vec<HostId> {
-        (0..self.cluster.machines.len()).collect()
+        (0..self.machines.len()).collect()
     }
 
     fn scope(&self, fault: &Fault, victim: HostId, random: &mut Random) -> Scope {
@@ -88,7 +113,7 @@ impl Run<'_> {
     /// Long round trips with or without jitter, or little bandwidth.
     pub(super) fn delay(&mut self, fault: &Fault, victim: HostId, random: &mut Random) -> Begun {
         if is_extreme(fault, random) {
-            return self.scatter(victim, random.between(50, 1_500), &Conditions::erratic());
+            return self.scatter(fault, victim, random.between(50, 1_500), &Conditions::erratic());
         }
         let scope = self.scope(fault, victim, random);
         let slow = |round_trip| Conditions::slow(round_trip, Duration::ZERO).everywhere(scope.targets.is_empty());
@@ -108,14 +133,24 @@ impl Run<'_> {
     }
 
     /// Each segment to and from a master is late by a time of its own, up to `most` milliseconds.
-    pub(super) fn scatter(&mut self, victim: HostId, most: u64, conditions: &Conditions) -> Begun {
-        let mut undo = Vec::new();
-        for other in without(&self.running(), victim) {
-            self.sim
-                .set_link_max_message_latency(self.name(victim), self.name(other), millis(most));
-            undo.push(Undo::Latency(victim, other));
-        }
-        (vec![victim], conditions.append_to(&format!("up to {most} ms")), undo)
+    pub(super) fn scatter(&mut self, fault: &Fault, victim: HostId, most: u64, conditions: &Conditions) -> Begun {
+        let links = pairs(&[victim], &without(&self.machines(), victim));
+        let scope = Scope {
+            targets: vec![victim],
+            links,
+            name: "in both directions",
+            is_one_way: false,
+        };
+        self.shape(
+            fault,
+            scope,
+            Effect::Delay {
+                least: 0,
+                most: most * 1_000,
+            },
+            &format!("up to {most} ms"),
+            conditions,
+        )
     }
 
     /// Loss of single packets, or of all in bursts.
@@ -128,12 +163,16 @@ impl Run<'_> {
             return self.shape(fault, scope, Effect::Loss, "2 % of the packets", &conditions);
         }
         let others = without(&self.running(), victim);
-        let count = if random.percent(50) { others.len() } else { 1 };
-        self.losses.push(Loss {
+        let count = if random.percent(50) {
+            others.len()
+        } else {
+            others.len().min(1)
+        };
+        self.faults.losses.push(Loss {
             number: fault.number,
             links: pairs(&[victim], &others[..count]),
             closed: false,
-            next: self.now(),
+            next: now_micros(),
             random: Random::of(fault.entropy, "loss"),
         });
         let detail = Conditions::erratic().append_to("in bursts");
@@ -149,7 +188,7 @@ impl Run<'_> {
         if hangs {
             self.counters.add("conditions/hung-disk", 1);
             for host in &hosts {
-                self.cluster.machines[*host].lock().store.set_stalled(true);
+                self.machines[*host].store.set_stalled(true);
             }
             let undo = hosts.iter().map(|host| Undo::Unstall(*host)).collect();
             return (hosts, Conditions::hung().append_to("no sync completes"), undo);
@@ -158,7 +197,7 @@ impl Run<'_> {
         let most = *random.one_of(&SYNCS);
         let least = if random.percent(50) { most } else { millis(5) };
         for host in hosts.iter().copied() {
-            self.slow_disks.push(SlowDisk {
+            self.faults.slow_disks.push(SlowDisk {
                 number: fault.number,
                 host,
                 latency: least..=most,
@@ -171,17 +210,17 @@ impl Run<'_> {
     }
 
     pub(super) fn speed_up_disks(&mut self, number: u64) {
-        self.slow_disks.retain(|disk| disk.number != number);
+        self.faults.slow_disks.retain(|disk| disk.number != number);
         self.set_disk_latencies();
     }
 
     /// Of overlapping faults the slowest one applies.
     fn set_disk_latencies(&self) {
         let usual = Duration::ZERO..=Duration::from_micros(self.plan.sync_max);
-        for (host, machine) in self.cluster.machines.iter().enumerate() {
-            let slow = self.slow_disks.iter().filter(|disk| disk.host == host);
+        for (host, machine) in self.machines.iter().enumerate() {
+            let slow = self.faults.slow_disks.iter().filter(|disk| disk.host == host);
             let slowest = slow.map(|disk| &disk.latency).max_by_key(|latency| latency.end());
-            machine.lock().store.set_latency(slowest.unwrap_or(&usual).clone());
+            machine.store.set_latency(slowest.unwrap_or(&usual).clone());
         }
     }
 
@@ -224,8 +263,90 @@ impl Run<'_> {
     /// Cuts directions between masters, and states which.
     pub(super) fn cut_partly(&mut self, targets: Vec<HostId>, masters: &[HostId], shape: PartialPartition) -> Begun {
         let links = shape.cuts(masters);
-        let conditions = Conditions::cut(links.iter().map(|(from, to)| (self.name(*from), self.name(*to))));
+        let conditions = Conditions::cut(
+            links
+                .iter()
+                .map(|(from, to)| (self.net.name(*from), self.net.name(*to))),
+        );
         let (targets, detail, undo) = self.cut(targets, links);
-        (targets, conditions.append_to(&detail), undo)
+        // The liveness check takes every master on a cut link for a voter.
+        match self.plan.topology.members() > self.plan.topology.voters {
+            true => (targets, Conditions::erratic().everywhere(true).append_to(&detail), undo),
+            false => (targets, conditions.append_to(&detail), undo),
+        }
+    }
+
+    pub(super) fn cut(&mut self, targets: Vec<HostId>, links: Vec<(HostId, HostId)>) -> Begun {
+        let detail: Vec<String> = links
+            .iter()
+            .map(|(from, to)| format!("{}>{}", self.net.name(*from), self.net.name(*to)))
+            .collect();
+        for (from, to) in &links {
+            self.net.close(*from, *to);
+        }
+        let undo = links.into_iter().map(|(from, to)| Undo::Open(from, to)).collect();
+        (targets, detail.join(" "), undo)
+    }
+
+    /// Says again, on other connections, what masters said to each other.
+    pub(super) fn replay(&mut self) -> anyhow::Result<()> {
+        let mut random = Random::of(self.plan.seed, &format!("replay/{}", now_micros()));
+        let mut recordings: Vec<Recording> = self.net.take_recordings();
+        recordings.retain(|recording| !recording.bytes.is_empty());
+        while recordings.len() > REPLAYS_MAX {
+            let out = random.between(0, recordings.len() as u64 - 1);
+            recordings.swap_remove(usize::try_from(out).unwrap_or(0));
+        }
+        for recording in recordings {
+            let network = self.observer_seams.network.clone();
+            let counters = self.counters.clone();
+            self.trace.numbers(
+                now_micros(),
+                "replay",
+                &[recording.from as u64, recording.bytes.len() as u64],
+            );
+            self.observe(async move {
+                use tokio::io::{AsyncReadExt, AsyncWriteExt};
+                let said = async {
+                    let mut stream = network.connect(&recording.to.to_string()).await?;
+                    stream.write_all(&recording.bytes).await?;
+                    counters.add("network/said-again", 1);
+                    let mut answer = Vec::new();
+                    stream.read_to_end(&mut answer).await
+                };
+                // Whatever the answer is, nobody wants it.
+                drop(tokio::time::timeout(millis(1_500), said).await);
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop_loss(&mut self, number: u64) {
+        for loss in self
+            .faults
+            .losses
+            .extract_if(.., |loss| loss.number == number)
+            .filter(|loss| loss.closed)
+        {
+            loss.links.into_iter().for_each(|(from, to)| self.net.open(from, to));
+        }
+    }
+
+    /// Loss as a connection feels it: nothing for the time of a retransmission, which doubles while it goes on.
+    pub(super) fn bursts(&mut self, now: u64) {
+        for loss in self.faults.losses.iter_mut().filter(|loss| loss.next <= now) {
+            loss.closed = !loss.closed;
+            for (from, to) in &loss.links {
+                match loss.closed {
+                    true => self.net.close(*from, *to),
+                    false => self.net.open(*from, *to),
+                }
+            }
+            let lasts = match loss.closed {
+                true => 200 << loss.random.between(0, 3),
+                false => loss.random.between(5, LOSS_PAUSE),
+            };
+            loss.next = now + lasts * 1_000;
+        }
     }
 }

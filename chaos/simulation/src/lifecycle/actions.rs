@@ -1,32 +1,30 @@
 //! Carries out the operator's actions on machines and masters, a little in each step of the simulation.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
+use chaos::fault::FaultKind;
 use chaos::lifecycle::{FleetError, MachineAction};
-use master_server::InitialState;
 use tokio::sync::oneshot;
 
 use super::machine::{AgentMachine, AgentState};
 use super::{COUNTERS, lock};
-use crate::network::HostId;
+use crate::mechanisms::Mechanism;
 use crate::random::Random;
-use crate::run::Run;
+use crate::run::{CLIENT_SLEEP_MAX, Run};
+use crate::time::now_micros;
 
 /// How long a kill waits for a commit to interrupt, microseconds.
 const COMMIT_WAIT: u64 = 1_500_000;
 /// Changes of that commit that may still reach the disk.
 const CHANGES_MAX: u64 = 3;
-/// How long an action on the masters waits for other faults to end, microseconds.
-const TURN_WAIT: u64 = 6_000_000;
 
 pub(super) enum Action {
     StartAgent(AgentMachine),
     OnMachine(AgentMachine, MachineAction),
     RollingRestart,
     Replace(usize),
-    Restore(Arc<InitialState>),
+    Restore,
 }
 
 type Outcome = Result<(), FleetError>;
@@ -50,21 +48,19 @@ impl Job {
     }
 }
 
-impl Run<'_> {
+impl Run {
     /// Advances every action, and stops the hosts of agents that have exited.
     pub(crate) fn operate(&mut self) -> Result<()> {
-        let Some(mut lifecycle) = self.lifecycle.take() else {
-            return Ok(());
-        };
-        lifecycle.jobs.append(&mut lock(&lifecycle.fleet.queue));
-        for mut job in std::mem::take(&mut lifecycle.jobs) {
+        self.agents.jobs.append(&mut lock(&self.agents.fleet.queue));
+        for mut job in std::mem::take(&mut self.agents.jobs) {
             match self.advance(&mut job)? {
                 // The operator may have stopped waiting.
                 Some(outcome) => drop(job.reply.send(outcome)),
-                None => lifecycle.jobs.push(job),
+                None => self.agents.jobs.push(job),
             }
         }
-        for machine in &lifecycle.machines {
+        for number in 0..self.agents.machines.len() {
+            let machine = &self.agents.machines[number];
             let AgentState::Exited(result) = machine.state().agent.clone() else {
                 continue;
             };
@@ -78,31 +74,34 @@ impl Run<'_> {
                     self.oracle.violated("agent-lives", what);
                 }
             }
-            self.kill_agent(machine);
+            self.kill_agent(&machine.clone());
         }
-        self.lifecycle = Some(lifecycle);
         Ok(())
     }
 
     /// `None` while the action is in progress.
     fn advance(&mut self, job: &mut Job) -> Result<Option<Outcome>> {
-        let now = self.now();
         match &job.action {
-            Action::StartAgent(machine) => Ok(self.start_agent(machine, &mut job.has_begun)),
-            Action::OnMachine(machine, action) => Ok(self.on_machine(machine, *action, &mut job.deadline)),
-            _ if job.has_begun => Ok(self.are_masters_settled().then_some(Ok(()))),
-            Action::Replace(_) if self.plan.masters == 1 => Ok(Some(Err(FleetError::Unsupported))),
-            action => {
-                job.has_begun = self.begin_on_masters(action)?;
-                let is_late = !job.has_begun && now >= *job.deadline.get_or_insert(now + TURN_WAIT);
-                Ok(is_late.then(|| Err(FleetError::Refused("the masters are under other faults".to_owned()))))
+            Action::StartAgent(machine) => return self.start_agent(machine, &mut job.has_begun),
+            Action::OnMachine(machine, action) => return Ok(self.on_machine(machine, *action, &mut job.deadline)),
+            _ if job.has_begun => {
+                return Ok(self
+                    .members()
+                    .into_iter()
+                    .all(|host| self.is_settled(host))
+                    .then_some(Ok(())));
             }
+            _ if self.agents.faults_end.is_cancelled() => {}
+            Action::RollingRestart => job.has_begun = self.inject_operation(FaultKind::Upgrade, 0)?,
+            Action::Replace(number) => job.has_begun = self.inject_operation(FaultKind::ReplaceMember, *number)?,
+            Action::Restore => job.has_begun = self.restore(None)?,
         }
+        Ok((!job.has_begun).then(|| Err(FleetError::Refused("it does not apply now".to_owned()))))
     }
 
-    fn start_agent(&mut self, machine: &AgentMachine, has_begun: &mut bool) -> Option<Outcome> {
+    fn start_agent(&mut self, machine: &AgentMachine, has_begun: &mut bool) -> Result<Option<Outcome>> {
         let mut state = machine.state();
-        match &state.agent {
+        Ok(match &state.agent {
             AgentState::Running => Some(Ok(())),
             AgentState::Exited(Err(failure)) if *has_begun => Some(Err(FleetError::Refused(failure.text.clone()))),
             AgentState::Down if *has_begun => Some(Err(FleetError::Refused("it exited at once".to_owned()))),
@@ -115,20 +114,18 @@ impl Run<'_> {
                     self.power(machine.host, true);
                 }
                 drop(state);
-                self.net.refuse(machine.host, false);
-                self.trace.numbers(self.now(), "started", &[machine.host as u64]);
-                self.sim.bounce(machine.name.as_str());
+                self.trace.numbers(now_micros(), "started", &[machine.host as u64]);
+                self.scheduler.start(machine.host, CLIENT_SLEEP_MAX)?;
+                self.scheduler.spawn(machine.host, machine.clone().software())?;
                 None
             }
-        }
+        })
     }
 
     fn kill_agent(&mut self, machine: &AgentMachine) {
         machine.state().agent = AgentState::Down;
-        self.net.freeze(machine.host, false);
-        self.net.refuse(machine.host, true);
-        self.trace.numbers(self.now(), "killed", &[machine.host as u64]);
-        self.sim.crash(machine.name.as_str());
+        self.trace.numbers(now_micros(), "killed", &[machine.host as u64]);
+        self.scheduler.kill(machine.host);
     }
 
     fn on_machine(
@@ -138,6 +135,7 @@ impl Run<'_> {
         deadline: &mut Option<u64>,
     ) -> Option<Outcome> {
         use MachineAction as A;
+        self.meetings.note(Mechanism::AgentFault);
         let is_down = machine.state().agent == AgentState::Down;
         match action {
             A::Stop if !is_down => {
@@ -145,7 +143,7 @@ impl Run<'_> {
                 return None;
             }
             A::Kill | A::Reboot | A::Reinstall => return self.crash(machine, action, deadline).then_some(Ok(())),
-            A::Freeze | A::Thaw => self.net.freeze(machine.host, action == A::Freeze && !is_down),
+            A::Freeze | A::Thaw => self.scheduler.set_paused(machine.host, action == A::Freeze),
             A::Usr1 => machine.state().leave.notify_one(),
             A::AddCpu => machine.state().added_cpus += 1,
             A::FillDisk | A::FreeDisk => machine.simulated.set_disk_full(action == A::FillDisk),
@@ -162,7 +160,7 @@ impl Run<'_> {
 
     /// Kills the agent or its whole machine, half of the time in the middle of a commit. Returns whether that is done.
     fn crash(&mut self, machine: &AgentMachine, action: MachineAction, deadline: &mut Option<u64>) -> bool {
-        let now = self.now();
+        let now = now_micros();
         let random = || Random::of(self.plan.seed, &format!("crash/{}/{now}", machine.name));
         let deadline = *deadline.get_or_insert_with(|| {
             let mut random = random();
@@ -190,47 +188,5 @@ impl Run<'_> {
             machine.simulated.wipe();
         }
         true
-    }
-
-    fn are_masters_settled(&self) -> bool {
-        self.members().into_iter().all(|host| self.is_settled(host))
-    }
-
-    /// Returns false if other faults are in the way.
-    fn begin_on_masters(&mut self, action: &Action) -> Result<bool> {
-        let members = self.members();
-        match action {
-            Action::RollingRestart => self.upgrades.extend(members),
-            Action::Replace(number) if self.may_lose_a_disk() => {
-                self.replace(members[number % members.len()], false)?
-            }
-            // The end of a fault would start an old master again.
-            Action::Restore(state) if self.active.is_empty() && self.are_masters_settled() => {
-                self.restore(&members, state)?;
-            }
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-
-    /// Stops all masters, and starts a new cluster from a backup on their machines.
-    fn restore(&mut self, members: &[HostId], state: &Arc<InitialState>) -> Result<()> {
-        let mut initial_cluster = BTreeMap::new();
-        for host in members {
-            self.kill(*host)?;
-            let mut machine = self.cluster.machines[*host].lock();
-            machine.become_new_member(self.next_node, Vec::new());
-            self.next_node += 1;
-            initial_cluster.extend([machine.raft_address()]);
-        }
-        self.oracle.forget_cluster();
-        for host in members {
-            let mut machine = self.cluster.machines[*host].lock();
-            machine.config.initial_cluster.clone_from(&initial_cluster);
-            machine.config.initial_state = Some(state.clone());
-            drop(machine);
-            self.start(*host)?;
-        }
-        Ok(())
     }
 }

@@ -1,26 +1,22 @@
 //! The simulated machines and masters as the operator sees them.
 
-use std::io::Write;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use chaos::lifecycle::{
     Fleet, FleetError, FleetResult, Machine, MachineAction, MasterAction, Process, TASK_VARIABLE, TOKEN_FILE,
 };
-use client::{Encoding, MasterList, Operator};
 use futures_util::future::BoxFuture;
-use master_server::InitialState;
-use seams::Seams;
 use tokio::sync::oneshot;
 
 use super::actions::{Action, Job};
 use super::lock;
 use super::machine::{AGENT_PORT, AgentMachine, AgentState, EXECUTOR};
+use crate::faults::Backups;
 
 pub(crate) struct SimulatedFleet {
     machines: Vec<AgentMachine>,
-    api: Operator,
-    backup: Mutex<Option<Arc<InitialState>>>,
+    backups: Backups,
     /// Requested, and not yet seen by the run.
     pub(super) queue: Mutex<Vec<Job>>,
 }
@@ -34,11 +30,10 @@ fn harness(error: impl ToString) -> FleetError {
 }
 
 impl SimulatedFleet {
-    pub(super) fn new(machines: Vec<AgentMachine>, masters: MasterList, seams: Seams) -> Self {
+    pub(super) fn new(machines: Vec<AgentMachine>, backups: Backups) -> Self {
         SimulatedFleet {
             machines,
-            api: Operator::new(&masters, Encoding::Protobuf, seams),
-            backup: Mutex::default(),
+            backups,
             queue: Mutex::default(),
         }
     }
@@ -47,24 +42,6 @@ impl SimulatedFleet {
         let (reply, done) = oneshot::channel();
         lock(&self.queue).push(Job::new(action, reply));
         Box::pin(async move { done.await.map_err(harness)? })
-    }
-
-    /// Masters read a backup only from a real file.
-    async fn back_up(&self) -> Result<(), FleetError> {
-        let refused = |error: client::OperatorError| FleetError::Refused(error.to_string());
-        let mut snapshot = self.api.snapshot().await.map_err(refused)?;
-        let mut content = Vec::new();
-        while let Some(chunk) = snapshot.chunk().await.map_err(refused)? {
-            content.extend_from_slice(&chunk);
-        }
-        // Its random name follows from the seed, and two processes may run the same seed.
-        let prefix = format!("simulated-backup-{}-", std::process::id());
-        let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
-        file.write_all(&content).map_err(harness)?;
-        let state = InitialState::read(file.path());
-        let state = state.map_err(|error| FleetError::Defect(format!("the backup cannot be read: {error}")))?;
-        *lock(&self.backup) = Some(Arc::new(state));
-        Ok(())
     }
 }
 
@@ -99,10 +76,8 @@ impl Fleet for SimulatedFleet {
             let action = match action {
                 MasterAction::RollingRestart => Action::RollingRestart,
                 MasterAction::Replace(number) => Action::Replace(number),
-                MasterAction::Backup => return self.back_up().await,
-                MasterAction::Restore => {
-                    Action::Restore(lock(&self.backup).clone().ok_or_else(|| harness("no backup"))?)
-                }
+                MasterAction::Backup => return self.backups.clone().save().await,
+                MasterAction::Restore => Action::Restore,
                 _ => return Err(FleetError::Unsupported),
             };
             self.request(action).await

@@ -20,7 +20,7 @@ use crate::network::HostId;
 use crate::random::Random;
 
 const WORK_DIR: &str = "/var/lib/mesoraft-agent";
-pub(super) const AGENT_PORT: u16 = 5051;
+pub(crate) const AGENT_PORT: u16 = 5051;
 /// The command line of the custom executor.
 pub(super) const EXECUTOR: &str = "lifecycle-executor";
 
@@ -112,14 +112,13 @@ impl AgentMachine {
         config
     }
 
-    /// The software of the agent's host. Never ends by itself; the simulator ends it.
-    pub(crate) async fn software(self) -> turmoil::Result {
+    /// The software of the agent's host.
+    pub(crate) async fn software(self) {
         let result = self.run_agent().await.map_err(|error| Failure {
             is_of_disk: matches!(error, AgentError::Store(_)),
             text: format!("{:#}", anyhow::Error::new(error)),
         });
         self.state().agent = AgentState::Exited(result);
-        std::future::pending().await
     }
 
     async fn run_agent(&self) -> Result<(), AgentError> {

@@ -1,15 +1,16 @@
-//! A partial failure on the simulated network, and the timeouts with which real connections answer it.
+//! Partial failures on the simulated network, and the timeouts of silent connections.
 
 use std::collections::BTreeSet;
 
 use chaos::partial::{Fault, Kind, Node, SMALL_PACKET_BYTES};
 
+use super::listener::FIRST_EPHEMERAL_PORT;
 use super::{End, HostId, Net, State};
+use crate::time::now_micros;
 
 /// As in `seams`, in microseconds: of a client or a sender, and of an idle server.
 const SILENCE_MAX: u64 = 25_000_000;
 const IDLE_SERVER_SILENCE_MAX: u64 = 60_000_000;
-const SWEEP_INTERVAL: u64 = 200_000;
 
 /// A host and a port.
 pub(super) type Socket = (HostId, u16);
@@ -21,7 +22,6 @@ pub(super) struct Firewall {
     nodes: Vec<Option<Node>>,
     /// Senders and receivers of connections that are forgotten, or wait behind a large packet.
     stalled: BTreeSet<(Socket, Socket)>,
-    next_sweep: u64,
 }
 
 impl Firewall {
@@ -46,65 +46,77 @@ impl End {
 }
 
 impl Net {
-    /// Replaces the partial failure. `nodes` says what each host is.
-    pub(crate) fn set_partial(&self, fault: Option<Fault>, nodes: &[Option<Node>]) {
-        let state = &mut *self.state();
-        state.firewall = fault.map(|fault| Firewall {
-            fault,
-            nodes: nodes.to_vec(),
-            stalled: BTreeSet::new(),
-            next_sweep: 0,
-        });
-        if let Some(firewall) = state.firewall.as_mut().filter(|it| it.fault.kind() == Kind::Forgotten) {
+    /// Applies a partial failure until [`Net::remove_partial`] is called with the same number. `nodes` says what each host is.
+    pub(crate) fn add_partial(&self, number: u64, fault: Fault, nodes: Vec<Option<Node>>) {
+        let (mut state, stalled) = (self.state(), BTreeSet::new());
+        let mut firewall = Firewall { fault, nodes, stalled };
+        if fault.kind() == Kind::Forgotten {
             let established = state.ends.values().map(End::sockets);
             firewall.stalled = established.filter(|(from, to)| firewall.covers(*from, *to)).collect();
         }
-        state.ends.values_mut().for_each(|end| end.silent_since = None);
+        state.firewalls.insert(number, firewall);
+    }
+
+    pub(crate) fn remove_partial(&self, number: u64) {
+        let mut state = self.state();
+        state.firewalls.remove(&number);
         state.wake(false, |_| true);
     }
-}
 
-impl State {
-    pub(super) fn drops(&self, from: Socket, to: Socket) -> bool {
-        self.firewall.as_ref().is_some_and(|it| it.drops(from, to))
-    }
-
-    /// Whether a host has a fault of this kind.
-    pub(super) fn suffers(&self, host: HostId, kind: Kind) -> bool {
-        let has = |it: &Firewall| it.fault.kind() == kind && it.nodes[host].is_some_and(|node| it.fault.hits(node));
-        self.firewall.as_ref().is_some_and(has)
-    }
-
-    pub(super) fn sent(&mut self, end: u64, bytes: usize) {
-        let (Some(firewall), Some(end)) = (&mut self.firewall, self.ends.get_mut(&end)) else {
-            return;
-        };
-        let (own, peer) = end.sockets();
-        end.has_sent = true;
-        if firewall.fault.kind() == Kind::LargePackets && bytes > SMALL_PACKET_BYTES && firewall.covers(own, peer) {
-            firewall.stalled.insert((own, peer));
-        }
+    /// Whether no fault affects the connections from a host to a port of another.
+    pub(crate) fn is_clear(&self, from: HostId, to: HostId, port: u16) -> bool {
+        let (state, client, server) = (self.state(), (from, FIRST_EPHEMERAL_PORT), (to, port));
+        !state.is_shut(from, to)
+            && !state
+                .firewalls
+                .values()
+                .any(|it| it.covers(client, server) || it.covers(server, client))
     }
 
     /// Fails the ends that have got no acknowledgement for too long.
-    pub(super) fn time_out_connections(&mut self) {
-        let now = self.now;
-        let Some(firewall) = self.firewall.as_mut().filter(|it| it.next_sweep <= now) else {
-            return;
-        };
-        firewall.next_sweep = now + SWEEP_INTERVAL;
-        let drops_small_packets = firewall.fault.kind() != Kind::LargePackets;
-        for end in self.ends.values_mut() {
+    pub(crate) fn time_out_connections(&self) {
+        let (state, now) = (&mut *self.state(), now_micros());
+        for end in state.ends.values_mut() {
             let (own, peer) = end.sockets();
-            if firewall.drops(own, peer) || (drops_small_packets && firewall.drops(peer, own)) {
+            let drops =
+                |it: &Firewall| it.drops(own, peer) || (it.fault.kind() != Kind::LargePackets && it.drops(peer, own));
+            let is_cut = [(own.0, peer.0), (peer.0, own.0)]
+                .iter()
+                .any(|link| state.closed.contains_key(link));
+            if is_cut || state.firewalls.values().any(drops) {
                 let limit = if end.is_client || end.has_sent {
                     SILENCE_MAX
                 } else {
                     IDLE_SERVER_SILENCE_MAX
                 };
                 end.has_timed_out |= now - *end.silent_since.get_or_insert(now) >= limit;
+            } else {
+                (end.silent_since, end.has_sent) = (None, false);
             }
         }
-        self.wake(true, |end| end.has_timed_out && !end.broken);
+        state.wake(true, |end| end.has_timed_out && !end.broken);
+    }
+}
+
+impl State {
+    pub(super) fn drops(&self, from: Socket, to: Socket) -> bool {
+        self.firewalls.values().any(|it| it.drops(from, to))
+    }
+
+    /// Whether a host has a fault of this kind.
+    pub(super) fn suffers(&self, host: HostId, kind: Kind) -> bool {
+        let has = |it: &Firewall| it.fault.kind() == kind && it.nodes[host].is_some_and(|node| it.fault.hits(node));
+        self.firewalls.values().any(has)
+    }
+
+    pub(super) fn sent(&mut self, end: u64, bytes: usize) {
+        let Some(end) = self.ends.get_mut(&end) else { return };
+        let (own, peer) = end.sockets();
+        end.has_sent = true;
+        for firewall in self.firewalls.values_mut() {
+            if firewall.fault.kind() == Kind::LargePackets && bytes > SMALL_PACKET_BYTES && firewall.covers(own, peer) {
+                firewall.stalled.insert((own, peer));
+            }
+        }
     }
 }

@@ -9,11 +9,10 @@ use std::time::Duration;
 use chaos::partial::Kind;
 use futures_util::future::BoxFuture;
 use seams::{Blocking, BoxStream, Clock, Entropy, Listener, Network, Seams};
-use turmoil::net::TcpStream;
 
-use super::listener::{EMFILE, Gated, LOOK};
+use super::listener::{Bound, EMFILE};
 use super::stream::Wire;
-use super::{HostId, Net};
+use super::{HostId, Net, address_of};
 use crate::random::Random;
 use crate::time::now_micros;
 
@@ -21,6 +20,8 @@ use crate::time::now_micros;
 const EPOCH_MICROS: i64 = 1_767_225_600_000_000;
 /// Until the first retransmission.
 const SYN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between two attempts to connect across a cut.
+const CUT_RETRY: Duration = Duration::from_millis(20);
 /// The resolver's, for each name server. It tries each of them twice.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -49,7 +50,9 @@ impl HostNetwork {
             .split_once(':')
             .and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, address))?;
-        let (found, names) = (turmoil::lookup(host), self.net.state().hosts[self.me].names.clone());
+        let found = self.net.state().hosts.iter().position(|it| it.name == host);
+        let found = address_of(found.ok_or_else(|| io::Error::other(format!("unknown host {host}")))?).into();
+        let names = self.net.state().hosts[self.me].names.clone();
         let [is_slow, fails] =
             [Kind::FirstNameServer, Kind::AllNameServers].map(|it| self.net.state().suffers(self.me, it));
         let lookup = async move {
@@ -61,34 +64,14 @@ impl HostNetwork {
         Ok(SocketAddr::new(names.get(host, lookup).await?, port))
     }
 
-    fn drops_handshake(&self, address: SocketAddr) -> bool {
+    fn drops_handshake(&self, peer: HostId, port: u16) -> bool {
         let state = self.net.state();
-        let (own, peer) = (
-            (self.me, 0),
-            (*state.ids.get(&address.ip()).unwrap_or(&self.me), address.port()),
-        );
-        state.drops(own, peer) || state.drops(peer, own)
+        state.drops((self.me, 0), (peer, port)) || state.drops((peer, port), (self.me, 0))
     }
 
-    fn is_refused(&self, address: SocketAddr) -> bool {
-        let state = self.net.state();
-        state
-            .ids
-            .get(&address.ip())
-            .is_some_and(|peer| state.hosts[*peer].refuses)
-    }
-
-    /// Time that shapes add to the handshake of a connection.
-    fn handshake(&self, address: SocketAddr) -> Duration {
+    fn round_trip(&self, peer: HostId) -> Duration {
         let mut state = self.net.state();
-        let peer = state.ids.get(&address.ip()).copied().unwrap_or(self.me);
-        Duration::from_micros(state.lateness(self.me, peer, 0) + state.lateness(peer, self.me, 0))
-    }
-
-    fn is_shut(&self, address: SocketAddr) -> bool {
-        let state = self.net.state();
-        let peer = state.ids.get(&address.ip()).copied().unwrap_or(self.me);
-        state.is_shut(self.me, peer)
+        Duration::from_micros(state.latency(self.me, peer, 0) + state.latency(peer, self.me, 0))
     }
 }
 
@@ -99,7 +82,7 @@ impl Network for HostNetwork {
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let listener = Gated::bind(self.net.clone(), self.me, address).await?;
+            let listener = Bound::new(&self.net, self.me, address.port())?;
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
@@ -110,24 +93,22 @@ impl Network for HostNetwork {
                 return Err(io::Error::from_raw_os_error(EMFILE));
             }
             let address = self.resolve(address).await?;
+            let peer = self.net.hosts().find(|host| address.ip() == address_of(*host));
+            let peer = peer.ok_or(io::ErrorKind::HostUnreachable)?;
             let mut backoff = SYN_TIMEOUT;
-            while self.drops_handshake(address) {
+            while self.drops_handshake(peer, address.port()) {
                 tokio::time::sleep(backoff).await;
                 backoff *= 2;
             }
-            let handshake = self.handshake(address);
-            if !handshake.is_zero() {
-                tokio::time::sleep(handshake).await;
+            tokio::time::sleep(self.round_trip(peer)).await;
+            while self.net.state().is_shut(self.me, peer) {
+                tokio::time::sleep(CUT_RETRY).await;
             }
-            while self.is_shut(address) {
-                tokio::time::sleep(LOOK).await;
-            }
-            if self.is_refused(address) {
-                tokio::time::sleep(LOOK).await;
-                return Err(io::Error::new(io::ErrorKind::ConnectionRefused, address.to_string()));
-            }
-            let stream = TcpStream::connect(address).await?;
-            let wire = Wire::new(stream, self.net.clone(), self.me, address, true)?;
+            let id = self.net.state().connect(self.me, (peer, address.port()))?;
+            let wire = Wire {
+                net: self.net.clone(),
+                id,
+            };
             Ok(Box::new(wire) as BoxStream)
         })
     }

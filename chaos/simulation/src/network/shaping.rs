@@ -1,21 +1,11 @@
 //! Distance, jitter, packet loss and bandwidth, for each direction of a link.
-//!
-//! turmoil has one latency for both directions and no retransmission, so the receiving end holds bytes back instead.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use chaos::conditions::{BYTES_PER_SECOND_MIN, LOSS_ONE_IN, RETRANSMISSION};
-use tokio::io::ReadBuf;
-use tokio::time::{Sleep, sleep};
 
 use super::HostId;
 use crate::random::Random;
-use crate::time::now_micros;
 
 /// Payload of one packet.
 pub(super) const PACKET_BYTES: usize = 1_448;
@@ -69,50 +59,6 @@ impl Shape {
                 *busy_until - now
             }
         }
-    }
-}
-
-/// Packets that one end has received and may not read yet, in order. An empty one is the end of the stream.
-#[derive(Debug, Default)]
-pub(super) struct InFlight {
-    packets: VecDeque<(u64, io::Result<Bytes>)>,
-    timer: Option<Pin<Box<Sleep>>>,
-}
-
-impl InFlight {
-    pub(super) fn is_empty(&self) -> bool {
-        self.packets.is_empty()
-    }
-
-    /// Whether the end of the stream or its failure is among them.
-    pub(super) fn has_end(&self) -> bool {
-        let is_data = |packet: &io::Result<Bytes>| packet.as_ref().is_ok_and(|bytes| !bytes.is_empty());
-        self.packets.back().is_some_and(|(_, packet)| !is_data(packet))
-    }
-
-    pub(super) fn push(&mut self, due: u64, packet: io::Result<Bytes>) {
-        self.packets.push_back((due, packet));
-    }
-
-    /// Reads from the first packet once it is due. Without packets the caller has to arrange to be woken.
-    pub(super) fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some((due, _)) = self.packets.front() else {
-            return Poll::Pending;
-        };
-        let left = Duration::from_micros(due.saturating_sub(now_micros()));
-        if !left.is_zero() {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(left)));
-            ready!(timer.as_mut().poll(context));
-        }
-        self.timer = None;
-        if let Some((_, packet)) = self.packets.pop_front() {
-            let mut bytes = packet?;
-            buffer.put_slice(&bytes.split_to(bytes.len().min(buffer.remaining())));
-            if !bytes.is_empty() {
-                self.packets.push_front((0, Ok(bytes)));
-            }
-        }
-        Poll::Ready(Ok(()))
     }
 }
 

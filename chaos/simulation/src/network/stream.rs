@@ -1,237 +1,156 @@
-//! One end of a connection: turmoil's, behind the gates.
+//! One end of a connection.
 
-use std::io;
-use std::net::SocketAddr;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use turmoil::net::TcpStream;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::shaping::{InFlight, PACKET_BYTES};
-use super::{End, HostId, Net, REPLAY_BYTES_MAX, Recording};
+use super::{End, Net, Packet, REPLAY_BYTES_MAX, State};
 use crate::time::now_micros;
 
-/// A connected stream.
+/// Unread bytes at which a sender blocks.
+const WINDOW_BYTES: usize = 1 << 20;
+
+/// A connected stream. The id of its peer differs in the last bit.
 #[derive(Debug)]
 pub(super) struct Wire {
-    inner: TcpStream,
-    net: Net,
-    id: u64,
-    /// The connection is gone in turmoil, but a closed gate hides that from this end.
-    gone: bool,
-    /// Sender and receiver of what this end reads.
-    inbound: (HostId, HostId),
-    in_flight: InFlight,
+    pub(super) net: Net,
+    pub(super) id: u64,
 }
 
-/// What stands between an end and its connection just now.
-enum Gate {
-    Open,
-    Shut,
-    Broken,
-}
-
-fn keep(place: &mut Option<Waker>, context: &Context<'_>) {
-    match place {
-        Some(waker) if waker.will_wake(context.waker()) => {}
-        other => *other = Some(context.waker().clone()),
-    }
-}
-
-impl Wire {
-    /// The end of `inner` at the host `me`; `opened` if that host opened it.
-    pub(super) fn new(inner: TcpStream, net: Net, me: HostId, peer: SocketAddr, opened: bool) -> io::Result<Wire> {
-        let local = inner.local_addr()?;
-        let mut state = net.state();
-        let id = state.next_end;
-        state.next_end += 1;
-        let other = state.ids.get(&peer.ip()).copied().unwrap_or(me);
-        let recording = (opened && state.recorded_port == Some(peer.port())).then(|| {
-            state.recordings.push(Recording {
-                from: me,
-                to: peer,
-                bytes: Vec::new(),
-                full: false,
-            });
-            state.recordings.len() - 1
-        });
-        let end = End {
-            me,
-            peer: other,
-            ports: (local.port(), peer.port()),
-            is_client: opened,
-            recording,
-            ..End::default()
-        };
-        state.ends.insert(id, end);
-        let numbers = [id, me as u64, other as u64, peer.port().into(), local.port().into()];
-        state.trace.numbers(now_micros(), "connected", &numbers);
-        drop(state);
-        Ok(Wire {
-            inner,
-            net,
-            id,
-            gone: false,
-            inbound: (other, me),
-            in_flight: InFlight::default(),
-        })
-    }
-
-    /// Whether this end may be read now; if not, it is woken when it may.
-    fn read_gate(&self, context: &Context<'_>) -> Gate {
-        let mut state = self.net.state();
-        let Some(end) = state.ends.get(&self.id) else {
-            return Gate::Broken;
-        };
-        if end.broken {
-            return Gate::Broken;
-        }
-        let shut = state.hosts[end.me].frozen || state.is_deaf(end);
-        // Kept also while the gate is open: a reset has to be noticed by who waits for bytes.
-        if let Some(end) = state.ends.get_mut(&self.id) {
-            keep(&mut end.reader, context);
-        }
-        if shut { Gate::Shut } else { Gate::Open }
-    }
-
-    fn write_gate(&mut self, context: &Context<'_>) -> Gate {
-        let mut state = self.net.state();
-        let Some(end) = state.ends.get(&self.id) else {
-            return Gate::Broken;
-        };
-        if end.broken {
-            return Gate::Broken;
-        }
-        let frozen = state.hosts[end.me].frozen;
-        if let Some(end) = state.ends.get_mut(&self.id) {
-            keep(&mut end.writer, context);
-        }
-        if frozen { Gate::Shut } else { Gate::Open }
-    }
-
-    /// Whether this end cannot hear from its peer.
-    fn is_deaf(&self) -> bool {
-        let state = self.net.state();
-        let end = state.ends.get(&self.id);
-        end.is_some_and(|end| state.is_deaf(end))
-    }
-
-    /// Why it is broken.
+impl End {
     fn failure(&self) -> io::Error {
-        match self.net.state().ends.get(&self.id).is_some_and(|end| end.has_timed_out) {
+        match self.has_timed_out {
             true => io::ErrorKind::TimedOut.into(),
-            false => io::Error::new(io::ErrorKind::ConnectionReset, "connection reset by peer"),
+            false => io::ErrorKind::ConnectionReset.into(),
         }
     }
+}
 
-    fn held_until(&self) -> u64 {
-        self.net.state().ends.get(&self.id).map_or(0, |end| end.held_until)
+impl State {
+    fn end(&mut self, id: u64) -> &mut End {
+        self.ends.get_mut(&id).expect("an end lives as long as its stream")
     }
 
-    fn is_shaped(&self) -> bool {
-        now_micros() < self.held_until() || self.net.state().shapes.values().any(|shape| shape.covers(self.inbound))
-    }
-
-    /// Takes all that turmoil has delivered, and notes when each packet of it may be read.
-    fn receive(&mut self, context: &mut Context<'_>) {
-        while !self.in_flight.has_end() {
-            let mut space = [0; PACKET_BYTES];
-            let mut packet = ReadBuf::new(&mut space);
-            let Poll::Ready(read) = Pin::new(&mut self.inner).poll_read(context, &mut packet) else {
-                return;
-            };
-            let ((from, to), bytes) = (self.inbound, Bytes::copy_from_slice(packet.filled()));
-            let due = now_micros() + self.net.state().lateness(from, to, bytes.len());
-            self.in_flight.push(due.max(self.held_until()), read.map(|()| bytes));
-        }
-    }
-
-    fn note_read(&self, bytes: &[u8]) {
-        let state = self.net.state();
-        let numbers = [self.id, bytes.len() as u64, xxh3_64(bytes)];
-        state.trace.numbers(now_micros(), "read", &numbers);
-    }
-
-    fn note_written(&self, bytes: &[u8]) {
-        let mut state = self.net.state();
-        state.sent(self.id, bytes.len());
-        let Some(place) = state.ends.get(&self.id).and_then(|end| end.recording) else {
-            return;
-        };
-        if let Some(recording) = state.recordings.get_mut(place) {
+    fn record(&mut self, id: u64, bytes: &[u8]) {
+        if let Some(recording) = self.end(id).recording.map(|place| &mut self.recordings[place]) {
             recording.full |= recording.bytes.len() + bytes.len() > REPLAY_BYTES_MAX;
             if !recording.full {
                 recording.bytes.extend_from_slice(bytes);
             }
         }
     }
+
+    fn wake_writer(&mut self, id: u64) {
+        if let Some(waker) = self.ends.get_mut(&id).and_then(|end| end.writer.take()) {
+            waker.wake();
+        }
+    }
+
+    /// Like Linux, it resets the connection if data has arrived and was not read.
+    pub(super) fn close_end(&mut self, id: u64) {
+        let is_unread = |(due, packet): &(u64, Packet)| *due < now_micros() && matches!(packet, Packet::Data(_));
+        let resets = self
+            .ends
+            .remove(&id)
+            .is_some_and(|end| end.broken || end.inbox.front().is_some_and(is_unread));
+        self.send(id ^ 1, if resets { Packet::Reset } else { Packet::Fin });
+        self.wake_writer(id ^ 1);
+    }
 }
 
 impl AsyncRead for Wire {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        match this.read_gate(context) {
-            Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(this.failure())),
-            Gate::Open => {}
+        let (mut state, now, space) = (self.net.state(), now_micros(), buffer.remaining());
+        let is_deaf = state.is_deaf(self.id);
+        let end = state.end(self.id);
+        if end.broken {
+            return Poll::Ready(Err(end.failure()));
         }
-        let before = buffer.filled().len();
-        if this.in_flight.is_empty() && !this.is_shaped() {
-            ready!(Pin::new(&mut this.inner).poll_read(context, buffer))?;
-        } else {
-            this.receive(context);
-            ready!(this.in_flight.poll_read(context, buffer))?;
+        while buffer.remaining() > 0 {
+            match end.inbox.front_mut().filter(|(due, _)| *due <= now && !is_deaf) {
+                Some((_, Packet::Data(bytes))) => {
+                    let length = bytes.len().min(buffer.remaining());
+                    buffer.put_slice(&bytes[..length]);
+                    bytes.advance(length);
+                    if bytes.is_empty() {
+                        end.inbox.pop_front();
+                    }
+                }
+                _ if buffer.remaining() < space => break,
+                Some((_, Packet::Fin)) => break,
+                Some((_, Packet::Reset)) => return Poll::Ready(Err(end.failure())),
+                None => {
+                    end.reader = Some(context.waker().clone());
+                    return Poll::Pending;
+                }
+            }
         }
-        this.note_read(&buffer.filled()[before..]);
+        let was_full = end.unread >= WINDOW_BYTES;
+        end.unread -= space - buffer.remaining();
+        if was_full {
+            state.wake_writer(self.id ^ 1);
+        }
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Wire {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        match this.write_gate(context) {
-            Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(this.failure())),
-            Gate::Open => {}
-        }
-        if this.gone && this.is_deaf() {
-            return Poll::Ready(Ok(bytes.len()));
-        }
-        match ready!(Pin::new(&mut this.inner).poll_write(context, bytes)) {
-            Ok(length) => {
-                this.note_written(&bytes[..length]);
-                Poll::Ready(Ok(length))
-            }
-            // The reset did not come through the cut: the kernel goes on taking bytes.
-            Err(_) if this.is_deaf() => {
-                this.gone = true;
-                Poll::Ready(Ok(bytes.len()))
-            }
-            Err(error) => Poll::Ready(Err(error)),
-        }
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().inner).poll_flush(context)
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let (mut state, id, now) = (self.net.state(), self.id, now_micros());
+        let (is_deaf, unread) = (state.is_deaf(id), state.ends.get(&(id ^ 1)).map(|peer| peer.unread));
+        let end = state.end(id);
+        let reset_at = end
+            .inbox
+            .back()
+            .and_then(|(due, packet)| matches!(packet, Packet::Reset).then_some(*due));
+        if end.broken || (!is_deaf && reset_at.is_some_and(|due| due <= now)) {
+            return Poll::Ready(Err(end.failure()));
+        }
+        if unread >= Some(WINDOW_BYTES) {
+            end.writer = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        let length = slices.iter().map(|slice| slice.len()).sum();
+        let mut bytes = Vec::with_capacity(length);
+        slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+        state.trace.numbers(now, "sent", &[id, length as u64, xxh3_64(&bytes)]);
+        state.record(id, &bytes);
+        state.sent(id, length);
+        match (unread, reset_at) {
+            (None, None) => state.send(id, Packet::Reset),
+            _ => state.send(id ^ 1, Packet::Data(Bytes::from(bytes))),
+        }
+        Poll::Ready(Ok(length))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        match this.write_gate(context) {
-            Gate::Shut => return Poll::Pending,
-            Gate::Broken => return Poll::Ready(Err(this.failure())),
-            Gate::Open => {}
-        }
-        Pin::new(&mut this.inner).poll_shutdown(context)
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.net.state().send(self.id ^ 1, Packet::Fin);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for Wire {
     fn drop(&mut self) {
-        self.net.state().ends.remove(&self.id);
+        self.net.state().close_end(self.id);
     }
 }

@@ -1,113 +1,124 @@
 //! The phases of a run: begin, faults, healed, end.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use anyhow::Result;
 use chaos::check::Finding;
-use chaos::history::{Coverage, History, Phase, Record};
-use seams::Peek;
+use chaos::history::{Coverage, History, Phase, PhaseBegun, Record};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
-use crate::load;
+use crate::checks::Severity;
+use crate::time::{MILLISECOND, SECOND, now_micros};
 
-/// For how long the first leader may take, microseconds.
-const BEGIN_MAX: u64 = 10_000_000;
-/// The same on slow links and disks, where each of the steps of a bootstrap may take more than a second.
-const SLOW_BEGIN_MAX: u64 = 20_000_000;
-/// Within this time after healing a write is acknowledged, microseconds.
-const WRITE_WITHIN: u64 = 5_000_000;
-/// Within this time after healing all replicas are equal, microseconds.
-const EQUAL_WITHIN: u64 = 30_000_000;
-/// The load goes on for so long after healing, microseconds.
-const LOAD_AFTER: u64 = 1_000_000;
+/// For the bootstrap and the joins. On slow links and disks, each of their steps may take more than a second.
+const BEGIN_MAX: u64 = 60 * SECOND;
+/// After the faults, for every member to take part again, and then for all to be equal.
+const RECOVERY_MAX: u64 = 40 * SECOND;
+/// The same for a cluster that may have stopped for good.
+const STOPPED_AFTER: u64 = 12 * SECOND;
+/// From a complete cluster to an acknowledged write.
+const WRITE_WITHIN: u64 = 5 * SECOND;
 
-impl Run<'_> {
+impl Run {
     /// Runs all phases. Errors: the harness failed.
     pub(super) fn phases(&mut self) -> Result<()> {
         self.phase(Phase::Begin);
-        let limit = if self.initial_faults()? {
-            SLOW_BEGIN_MAX
-        } else {
-            BEGIN_MAX
-        };
-        let deadline = self.now() + limit;
-        while self.leader().is_none() {
-            if self.now() > deadline {
-                self.oracle
-                    .violated("liveness-start", format!("no leader within {limit} us of the start"));
-                return Ok(());
-            }
-            self.step()?;
+        if !self.bootstrap()? {
+            self.not_live("liveness-start", "the cluster has not formed");
+            return Ok(());
         }
-        if let Some(settings) = self.plan.partial.clone() {
-            return self.partial_failures(settings);
-        }
-        match self.lifecycle {
-            Some(_) => self.start_operator()?,
-            None => self.load.start()?,
-        }
+        self.run_trial()?;
+        self.start_canary()?;
+        self.start_operator()?;
+        self.load.start(&self.scheduler)?;
         self.phase(Phase::Faults);
-        let began = self.now();
-        let end = began + self.plan.fault_phase * 1_000;
-        while self.now() < end && self.oracle.violations.is_empty() {
-            self.faults(began)?;
-            self.step()?;
-        }
-        if self.oracle.violations.is_empty() {
-            self.healed()?;
-        }
+        self.meetings = Default::default();
+        self.faults.begin();
+        self.run_until(self.plan.fault_phase * MILLISECOND, |_| false)?;
+        self.agents.faults_end.cancel();
+        self.heal()?;
+        let has_recovered = self.recover()?;
+        self.counters
+            .add(if has_recovered { "end/recovered" } else { "end/stopped" }, 1);
         self.phase(Phase::End);
-        Ok(())
+        if has_recovered && self.oracle.excuse.is_none() && self.plan.operations().is_some() {
+            self.await_checks()?;
+        }
+        self.final_checks(has_recovered)
     }
 
-    fn healed(&mut self) -> Result<()> {
-        self.heal()?;
-        for host in self.members() {
-            self.start(host)?;
+    fn phase(&self, phase: Phase) {
+        let at = now_micros();
+        tracing::info!(?phase);
+        self.trace.text(at, "phase", &format_args!("{phase:?}"));
+        self.recorder.record(Record::Phase(PhaseBegun { at, phase }));
+    }
+
+    /// Starts the initial members, and then those that join.
+    fn bootstrap(&mut self) -> Result<bool> {
+        self.initial_faults()?;
+        for hosts in [0..self.plan.topology.founders, 0..self.plan.topology.members()] {
+            let began = now_micros();
+            for host in hosts.clone() {
+                self.start(host)?;
+            }
+            let has_formed =
+                |run: &Run| run.checks.ledger.last_ack() > began && hosts.clone().all(|host| run.is_settled(host));
+            if !self.run_until(BEGIN_MAX, has_formed)? {
+                return Ok(false);
+            }
+            hosts.for_each(|host| self.take_image(host));
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the cluster has returned to full strength.
+    fn recover(&mut self) -> Result<bool> {
+        let limit = if self.oracle.may_stop {
+            STOPPED_AFTER
+        } else {
+            RECOVERY_MAX
+        };
+        let is_complete = |run: &Run| run.members().into_iter().all(|host| run.is_settled(host));
+        // The bound on the first write does not include repairs.
+        let needs_repair = self.machines.iter().any(|it| it.severity() > Some(Severity::Transient));
+        if (needs_repair || !self.has_one_history()) && !self.run_until(limit, is_complete)? {
+            self.not_live("full-strength-returns", "not all members take part after the faults");
+            return Ok(false);
         }
         self.phase(Phase::Healed);
-        if self.lifecycle.is_some() {
-            return self.await_checks();
+        let healed = now_micros();
+        if !self.run_until(WRITE_WITHIN, |run| run.checks.ledger.last_ack() > healed)? {
+            self.not_live("liveness-write", "no write is acknowledged after the faults");
+            return Ok(false);
         }
-        let began = self.now();
-        let written = Arc::new(AtomicBool::new(false));
-        let (done, masters, seams) = (
-            written.clone(),
-            self.cluster.master_list()?,
-            self.operator_seams.clone(),
-        );
-        self.jobs.give(async move {
-            load::write(masters, seams).await;
-            done.store(true, Ordering::Relaxed);
-        })?;
-        let mut stopped = false;
-        loop {
-            self.step()?;
-            let now = self.now() - began;
-            if !written.load(Ordering::Relaxed) && now > WRITE_WITHIN {
-                let text = format!("no write was acknowledged within {WRITE_WITHIN} us after all faults ended");
-                self.oracle.violated("liveness-write", text);
+        self.run_until(SECOND, |run| run.plan.workloads.is_empty())?;
+        self.load.stop();
+        if self.has_one_history() {
+            self.run_until(RECOVERY_MAX, |run| run.load.is_over().unwrap_or(true))?;
+            if !self.load.is_over()? {
+                self.not_live("liveness-load", "the workloads do not end");
             }
-            if !stopped && now > LOAD_AFTER {
-                stopped = true;
-                self.load.stop();
-            }
-            if !self.oracle.violations.is_empty() {
-                return Ok(());
-            }
-            let quiet = stopped && self.load.is_over()? && written.load(Ordering::Relaxed);
-            let members = self.members();
-            if quiet && self.replacements.is_empty() && self.all_equal(&members) {
-                self.counters.add("healed/equal-ms", now / 1_000);
-                return Ok(());
-            }
-            if now > EQUAL_WITHIN {
-                let text = self.why_unequal();
-                self.oracle.violated("liveness-equal", text);
-                return Ok(());
-            }
+        }
+        let has_converged = |run: &Run| is_complete(run) && run.are_equal();
+        let mut is_done = self.run_until(limit, has_converged)?;
+        if is_done && self.scrub_memory()? {
+            is_done = self.run_until(limit, has_converged)?;
+        }
+        if !is_done {
+            self.not_live("liveness-equal", "the members are not equal after the faults");
+        }
+        Ok(is_done)
+    }
+
+    /// Whether every acknowledged write must still count, as the checkers of the history assume.
+    pub(crate) fn has_one_history(&self) -> bool {
+        self.oracle.excuse.is_none() && !self.checks.identity.was_restored()
+    }
+
+    fn not_live(&mut self, rule: &str, what: &str) {
+        if !self.oracle.may_stop && self.oracle.violations.is_empty() {
+            self.oracle
+                .violated(rule, format!("{what}: {}", self.describe_members()));
         }
     }
 
@@ -130,51 +141,19 @@ impl Run<'_> {
         }
     }
 
-    fn why_unequal(&self) -> String {
-        let mut states = Vec::new();
-        for host in self.members() {
-            let machine = self.cluster.machines[host].lock();
-            let state = match &machine.master {
-                None => format!("{:?}", machine.ended),
-                Some(master) => {
-                    let status = master.status().peek().clone();
-                    format!(
-                        "{:?} in term {} of leader {:?}, last {:?}, committed {:?}, applied {:?}, hash {:?}, running {}, voters {:?}, learners {:?}",
-                        status.role,
-                        status.term,
-                        status.leader,
-                        status.last_log,
-                        status.committed,
-                        status.applied,
-                        master.state_hash(),
-                        status.running,
-                        status.voters.keys().collect::<Vec<_>>(),
-                        status.learners.keys().collect::<Vec<_>>(),
-                    )
-                }
-            };
-            states.push(format!("node {}: {state}", machine.node));
-        }
-        format!(
-            "replicas are not equal {EQUAL_WITHIN} us after all faults ended (replacements {:?}, load over: {}): {}",
-            self.replacements,
-            self.load.is_over().unwrap_or(true),
-            states.join("; ")
-        )
-    }
-
     /// Ends the run: history, trace and what is known.
     pub(super) fn report(mut self) -> Result<(Report, History)> {
-        for machine in &self.cluster.machines {
-            self.count(&machine.lock());
+        self.hosts.machines.clone().for_each(|host| self.count(host));
+        self.meetings.count(&self.counters);
+        if let Some(excuse) = self.oracle.excuse {
+            self.counters.add(&format!("undetectable/{excuse}"), 1);
         }
         self.counters.add("election/leaderships", self.oracle.leaderships());
         for (name, count) in self.counters.all() {
             self.recorder.record(Record::Coverage(Coverage { name, count }));
         }
         let history = self.recorder.finish()?;
-        // Lifecycle seeds have no workloads that write a history, and a restore begins a new log.
-        if self.lifecycle.is_none() {
+        if self.has_one_history() && self.oracle.violations.is_empty() {
             self.judge(&history);
         }
         let mut bytes = Vec::new();
@@ -191,7 +170,7 @@ impl Run<'_> {
             trace: format!("{trace:016x}"),
             events,
             history: format!("{:016x}", hash.digest()),
-            simulated: self.now() / 1_000,
+            simulated: now_micros() / 1_000,
         };
         Ok((report, history))
     }

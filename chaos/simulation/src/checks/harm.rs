@@ -1,0 +1,160 @@
+//! What faults have taken from each master, and what the cluster therefore still owes.
+
+use super::DAMAGE_REPAIRED;
+use crate::network::HostId;
+use crate::run::Run;
+use crate::time::{SECOND, now_micros};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Severity {
+    /// Its process may exit, but its data is intact.
+    Transient,
+    /// It lacks entries that another member has, and needs no leader to get them.
+    Gap,
+    /// It may need a leader's data.
+    Lost,
+    /// It has intact data from an earlier time.
+    Rollback,
+}
+
+/// It lasts until the master has restarted and applied a later entry.
+#[derive(Clone, Debug)]
+pub(crate) struct Harm {
+    pub(crate) severity: Severity,
+    pub(crate) at: u64,
+    /// The end of the longest log at that time.
+    last_log: Option<u64>,
+    /// The master must not take part without a repair.
+    pub(crate) needs_repair: bool,
+    was_repaired: bool,
+    pub(crate) is_empty: bool,
+    /// Only files of a running master were damaged, so a scrub ends it too.
+    pub(crate) is_latent: bool,
+    /// Only the memory of the other masters reveals it.
+    pub(crate) needs_witnesses: bool,
+}
+
+impl Run {
+    pub(crate) fn harm(&mut self, host: HostId, severity: Severity) -> &mut Harm {
+        let members = self.machines.iter().filter(|it| it.is_member);
+        let last_log = members.filter_map(|it| it.status.last_log).max();
+        let machine = &mut self.machines[host];
+        if severity > Severity::Transient {
+            machine.disks += 1;
+            machine.kept.clear();
+        }
+        let former = machine.harm.take();
+        let harm = Harm {
+            severity: former.as_ref().map_or(severity, |former| former.severity.max(severity)),
+            at: now_micros(),
+            last_log,
+            needs_repair: false,
+            was_repaired: false,
+            is_empty: false,
+            is_latent: false,
+            needs_witnesses: former.is_some_and(|former| former.needs_witnesses),
+        };
+        (machine.harm, machine.well_since) = (Some(harm.clone()), None);
+        self.weigh_harm();
+        self.machines[host].harm.insert(harm)
+    }
+
+    /// Notes if the voters that still have their data are no majority, in the view of any member.
+    pub(super) fn weigh_harm(&mut self) {
+        let Some(worst) = self
+            .machines
+            .iter()
+            .filter_map(|it| it.severity())
+            .max()
+            .filter(|it| *it > Severity::Gap)
+        else {
+            return;
+        };
+        let is_intact = |node: &&u64| {
+            self.host_of(**node)
+                .is_some_and(|host| self.machines[host].severity() < Some(Severity::Gap))
+        };
+        let views = Vec::from_iter(
+            self.machines
+                .iter()
+                .filter(|it| it.is_member && !it.status.voters.is_empty())
+                .map(|it| &it.status),
+        );
+        if views.is_empty()
+            || views
+                .iter()
+                .any(|view| 2 * view.voters.keys().filter(is_intact).count() <= view.voters.len())
+        {
+            self.oracle.may_stop = true;
+            if worst == Severity::Rollback {
+                self.oracle.excuse("images-on-a-majority");
+            }
+        }
+    }
+
+    /// The process of a master has ended, and with it what it knew of the others.
+    pub(crate) fn lose_witness(&mut self, host: HostId) {
+        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != host);
+        if others.any(|(_, it)| {
+            it.harm
+                .as_ref()
+                .is_some_and(|harm| harm.needs_witnesses && !harm.was_repaired)
+        }) {
+            self.oracle.excuse("image-without-witness");
+        }
+    }
+
+    /// Whether a fault explains that this master exits or is repaired.
+    pub(crate) fn may_fail(&mut self, host: HostId) -> bool {
+        if self.machines[host]
+            .process
+            .as_ref()
+            .is_some_and(|it| it.has_flipped_bit.get())
+        {
+            self.harm(host, Severity::Lost);
+        }
+        let machine = &self.machines[host];
+        let is_beside_old_cluster = self.checks.identity.was_restored() && machine.status.applied.is_none();
+        self.oracle.excuse.is_some()
+            || machine.harm.is_some()
+            || machine.has_failing_disk
+            || machine.outdated_config.is_some()
+            || machine.is_forgotten
+            || self.is_leaving(host)
+            || is_beside_old_cluster
+    }
+
+    pub(crate) fn saw_repair(&mut self, host: HostId, progress: String) {
+        if !self.may_fail(host) {
+            let what = format!(
+                "node {} repairs data that no fault has touched: {progress}",
+                self.machines[host].node()
+            );
+            self.verdict(DAMAGE_REPAIRED, Some(what));
+        }
+        let machine = &mut self.machines[host];
+        machine.disks += 1;
+        machine.harm.iter_mut().for_each(|harm| harm.was_repaired = true);
+    }
+
+    pub(crate) fn check_recovery(&mut self, host: HostId) {
+        let machine = &mut self.machines[host];
+        let (status, started_at) = (&machine.status, machine.process.as_ref().map(|it| it.started_at));
+        let is_over = |harm: &mut Harm| {
+            // An error may hit a file that the master can do without.
+            let has_survived = harm.severity == Severity::Transient && harm.at + SECOND < now_micros();
+            (has_survived || started_at >= Some(harm.at))
+                && status.running
+                && status.applied.map(|it| it.index) > harm.last_log
+        };
+        let Some(harm) = machine.harm.take_if(is_over) else {
+            return;
+        };
+        machine.incarnation += u64::from(harm.is_empty && harm.was_repaired);
+        self.counters.add("master/repaired", harm.was_repaired.into());
+        if harm.needs_repair && self.oracle.excuse.is_none() {
+            let what = format!("node {} takes part without a repair after {harm:?}", machine.node());
+            self.verdict(DAMAGE_REPAIRED, (!harm.was_repaired).then_some(what));
+        }
+    }
+}

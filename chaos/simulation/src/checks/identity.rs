@@ -1,0 +1,104 @@
+//! There is one cluster with one leader, unless the manual lists the case as undetectable.
+
+use std::collections::BTreeSet;
+
+use super::ONE_CLUSTER;
+use crate::cluster::Machine;
+use crate::network::HostId;
+use crate::run::Run;
+use crate::time::SECOND;
+
+/// After a fault of the links, attempts to connect may hang for so long.
+const CONNECT_TIME: u64 = 4 * SECOND;
+
+#[derive(Default)]
+pub(crate) struct Identity {
+    cluster: Option<String>,
+    /// The clusters that a restore has replaced.
+    retired: Vec<Option<String>>,
+    /// Hosts that were given an image from when they were the only voter.
+    pub(crate) may_lead_alone: BTreeSet<HostId>,
+}
+
+impl Identity {
+    pub(super) fn retire(&mut self) {
+        self.retired.push(self.cluster.take());
+        self.may_lead_alone.clear();
+    }
+
+    pub(crate) fn was_restored(&self) -> bool {
+        !self.retired.is_empty()
+    }
+
+    pub(super) fn is_current(&self, machine: &Machine) -> bool {
+        self.cluster.is_some() && machine.status.cluster_id == self.cluster
+    }
+}
+
+/// Whether one master calls another as a fellow voter.
+fn calls(caller: &Machine, callee: &Machine) -> bool {
+    let voters = &caller.status.voters;
+    caller.node() != callee.node()
+        && voters.contains_key(&caller.node())
+        && voters.get(&callee.node()) == Some(&callee.raft_address)
+}
+
+impl Run {
+    /// Returns whether this master belongs to the cluster.
+    pub(crate) fn check_identity(&mut self, host: HostId) -> bool {
+        let (machine, identity) = (&self.machines[host], &mut self.checks.identity);
+        let id = &machine.status.cluster_id;
+        if id.is_none() || identity.retired.contains(id) {
+            return false;
+        }
+        if identity.cluster.is_none() && machine.outdated_config.is_none() && machine.is_member {
+            identity.cluster.clone_from(id);
+        }
+        let is_current = identity.is_current(machine);
+        let is_alone = identity.may_lead_alone.contains(&host) && machine.status.voters.len() == 1;
+        if let Some(process) = machine
+            .process
+            .as_ref()
+            .filter(|it| machine.leads() && !it.has_led.replace(true))
+            && (is_alone || !is_current)
+        {
+            let was_calling = |other: &&Machine| {
+                identity.is_current(other)
+                    && calls(other, machine)
+                    && other.well_since.is_some_and(|since| since <= process.started_at)
+            };
+            let was_reachable =
+                self.faults.links_clear_since == 0 || self.faults.links_clear_since + CONNECT_TIME < process.started_at;
+            // A second cluster that already exists ends only when the first has a leader.
+            let is_new = is_alone || self.oracle.excuse.is_none();
+            let caller = self
+                .machines
+                .iter()
+                .find(was_calling)
+                .filter(|_| was_reachable && is_new);
+            let what = caller.map(|it| {
+                format!(
+                    "node {} leads without the cluster, although node {} calls it",
+                    machine.node(),
+                    it.node()
+                )
+            });
+            self.verdict(ONE_CLUSTER, what);
+            self.oracle.excuse("second-cluster");
+        } else if !is_current && machine.status.voters.len() != 1 {
+            // It is judged when it leads, but another fault may come first.
+            self.oracle.may_stop = true;
+        }
+        is_current
+    }
+
+    /// Long after the faults, no leader is called by another.
+    pub(super) fn check_one_leader(&mut self) {
+        let leaders = || self.machines.iter().filter(|it| it.is_member && it.leads());
+        let is_split = leaders().any(|one| leaders().any(|other| calls(one, other)));
+        self.verdict(
+            ONE_CLUSTER,
+            is_split.then(|| format!("two masters keep leading: {}", self.describe_members())),
+        );
+    }
+}

@@ -1,0 +1,131 @@
+//! No automatic change of the voters ends a quorum that would have lasted, or leaves the cluster weaker.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+
+use super::{QUORUM_LASTS, ZONES_RETURN};
+use crate::mechanisms::Mechanism;
+use crate::network::HostId;
+use crate::run::Run;
+use crate::time::{SECOND, now_micros};
+
+/// A majority without faults acknowledges a write within this time, even if a limping leader has to hand over first.
+const WRITE_WITHIN: u64 = 15 * SECOND;
+/// A former voter returns after a minute of health, and there may be two.
+const RETURN_WITHIN: u64 = 150 * SECOND;
+
+#[derive(Default)]
+pub(crate) struct Quorum {
+    /// As the latest leader has them.
+    voters: BTreeSet<u64>,
+    members: BTreeSet<u64>,
+    is_joint: bool,
+    term: u64,
+    /// The voters that the autopilot has changed since the operator last did, and when.
+    former: Vec<(BTreeSet<u64>, u64)>,
+    have_voted: BTreeSet<u64>,
+    has_swapped: bool,
+}
+
+impl Quorum {
+    /// Whether the autopilot may have made a spare of this voter.
+    pub(crate) fn was_swapped(&self, node: u64) -> bool {
+        self.has_swapped && self.have_voted.contains(&node)
+    }
+
+    pub(crate) fn lists(&self, node: u64) -> bool {
+        self.members.contains(&node)
+    }
+}
+
+impl Run {
+    pub(crate) fn follow_voters(&mut self, leader: HostId) {
+        let (status, quorum) = (&self.machines[leader].status, &mut self.checks.quorum);
+        if status.term < quorum.term {
+            return;
+        }
+        quorum.term = status.term;
+        quorum.members = status.members().map(|(node, _)| node).collect();
+        if status.voters.keys().eq(&quorum.voters) {
+            return;
+        }
+        let former = std::mem::replace(&mut quorum.voters, status.voters.keys().copied().collect());
+        let was_joint = std::mem::replace(&mut quorum.is_joint, status.is_joint);
+        let added = quorum.voters.difference(&former).next().copied();
+        let subject = added.and_then(|node| self.host_of(node));
+        let quorum = &mut self.checks.quorum;
+        let is_spare = subject.is_some_and(|host| self.machines[host].config.spare)
+            || added.is_some_and(|node| quorum.was_swapped(node));
+        let mechanism = match added {
+            _ if !former.is_subset(&quorum.members) => Mechanism::Removal,
+            Some(_) if !is_spare => Mechanism::Promotion,
+            _ => Mechanism::Swap,
+        };
+        match mechanism {
+            Mechanism::Swap => quorum.former.extend((!was_joint).then_some((former, now_micros()))),
+            _ => quorum.former.clear(),
+        }
+        quorum.has_swapped |= is_spare;
+        quorum.have_voted.extend(&quorum.voters);
+        tracing::info!(?quorum.voters, ?mechanism, "the voters have changed");
+        self.weigh_harm();
+        self.saw_step(mechanism, subject.unwrap_or(leader));
+    }
+
+    pub(super) fn check_quorum(&mut self) {
+        let now = now_micros();
+        for (host, machine) in self.machines.iter_mut().enumerate() {
+            let has_fault = machine.harm.is_some() || self.faults.active.iter().any(|fault| fault.affects(host));
+            let is_well = machine.is_member && machine.master().is_some() && !has_fault;
+            machine.well_since = is_well.then(|| machine.well_since.unwrap_or(now));
+        }
+        let Some(deadline) = now
+            .checked_sub(WRITE_WITHIN)
+            .filter(|_| self.oracle.excuse.is_none() && now.is_multiple_of(SECOND))
+        else {
+            return;
+        };
+        let is_well = |node: u64, since: u64| {
+            self.host_of(node)
+                .and_then(|host| self.machines[host].well_since)
+                .is_some_and(|at| at <= since)
+        };
+        let quorum = &self.checks.quorum;
+        let sets = quorum
+            .former
+            .iter()
+            .map(|(voters, until)| (voters, deadline.min(*until)));
+        let mut sets = sets.chain(std::iter::once((&quorum.voters, deadline)));
+        if let Some((voters, _)) =
+            sets.find(|(voters, since)| 2 * voters.iter().filter(|node| is_well(**node, *since)).count() > voters.len())
+        {
+            let what = || {
+                format!(
+                    "a majority of {voters:?} has no fault, but no write is acknowledged: {}",
+                    self.describe_members()
+                )
+            };
+            self.verdict(QUORUM_LASTS, (self.checks.ledger.last_ack() < deadline).then(what));
+        }
+    }
+
+    /// After its swaps, the cluster has as many voters as before, and survives the loss of any zone again.
+    pub(super) fn check_zones(&mut self) -> Result<()> {
+        if !self.checks.quorum.has_swapped || self.faults.has_changed_members {
+            return Ok(());
+        }
+        let is_spread = |run: &Run| {
+            let (voters, topology) = (&run.checks.quorum.voters, &run.plan.topology);
+            let zones = || voters.iter().filter_map(|node| topology.zone(run.host_of(*node)?));
+            voters.len() == topology.voters
+                && zones().all(|zone| 2 * zones().filter(|other| *other == zone).count() <= voters.len())
+        };
+        let has_returned = self.run_until(RETURN_WITHIN, is_spread)?;
+        self.verdict(
+            ZONES_RETURN,
+            (!has_returned).then(|| format!("the voters stay {:?}", self.checks.quorum.voters)),
+        );
+        Ok(())
+    }
+}

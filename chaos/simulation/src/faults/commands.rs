@@ -1,0 +1,115 @@
+//! The operator's commands on the Raft port, other than membership changes.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Result;
+use replicated_log::{Admin, AdminError, Control};
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::sleep;
+
+use crate::cluster::millis;
+use crate::mechanisms::Mechanism;
+use crate::network::HostId;
+use crate::run::Run;
+use crate::time::now_micros;
+
+/// Between two attempts of a command.
+pub(super) const RETRY_PAUSE: Duration = millis(300);
+
+struct Scrub {
+    host: HostId,
+    began: u64,
+    outcome: oneshot::Receiver<Result<Vec<String>, String>>,
+}
+
+#[derive(Default)]
+pub(super) struct Commands {
+    scrubs: Vec<Scrub>,
+    /// Keeps the controls in their order.
+    turn: Rc<Mutex<()>>,
+}
+
+impl Commands {
+    pub(super) fn is_scrubbing(&self, host: HostId) -> bool {
+        self.scrubs.iter().any(|scrub| scrub.host == host)
+    }
+}
+
+impl Run {
+    /// Asks every machine, so that it outlasts membership changes.
+    pub(super) fn admin(&self) -> Admin {
+        let addresses = self.machines.iter().map(|it| it.raft_address.clone());
+        Admin::new(addresses.collect(), self.observer_seams.clone())
+    }
+
+    /// Hands the leadership to whom the leader chooses.
+    pub(super) fn transfer(&mut self, after: Duration) -> Result<()> {
+        let (admin, counters) = (self.admin(), self.counters.clone());
+        self.observe(async move {
+            sleep(after).await;
+            match admin.transfer_leadership(None).await {
+                Ok(_) => counters.add("membership/transferred", 1),
+                Err(AdminError::Refused { .. }) => counters.add("membership/transfer-refused", 1),
+                Err(_) => counters.add("membership/transfer-unknown", 1),
+            }
+        })
+    }
+
+    /// Only `Resume` is retried, because repairs wait for it.
+    pub(super) fn control(&mut self, control: Control) -> Result<()> {
+        self.checks.version.is_held &= control != Control::ReleaseVersion;
+        let (admin, counters, turn) = (self.admin(), self.counters.clone(), self.faults.commands.turn.clone());
+        self.observe(async move {
+            let _turn = turn.lock().await;
+            loop {
+                match admin.control(control).await {
+                    Ok(_) => break counters.add(&format!("control/{control:?}"), 1),
+                    Err(_) if control == Control::Resume => sleep(RETRY_PAUSE).await,
+                    Err(error) => break tracing::info!(?control, %error, "a control has failed"),
+                }
+            }
+        })
+    }
+
+    pub(super) fn scrub(&mut self, host: HostId) -> Result<()> {
+        let (admin, address, (done, outcome)) = (
+            self.admin(),
+            self.machines[host].raft_address.clone(),
+            oneshot::channel(),
+        );
+        self.faults.commands.scrubs.push(Scrub {
+            host,
+            began: now_micros(),
+            outcome,
+        });
+        self.meetings.note(Mechanism::Scrub);
+        self.observe(async move {
+            let outcome = admin.scrub(&address).await;
+            if outcome.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+            drop(done.send(outcome));
+        })
+    }
+
+    /// A scrub that fails is repeated until the master has restarted, which checks its files too.
+    pub(super) fn complete_scrubs(&mut self) -> Result<()> {
+        for mut scrub in Vec::from_iter(self.faults.commands.scrubs.extract_if(.., |it| !it.outcome.is_empty())) {
+            let (machine, outcome) = (&mut self.machines[scrub.host], scrub.outcome.try_recv()?);
+            tracing::info!(node_id = machine.node(), ?outcome, "scrubbed");
+            let is_same_process = machine.process.as_ref().is_some_and(|it| it.started_at < scrub.began);
+            match outcome {
+                Ok(repaired) => {
+                    self.counters.add("master/scrub-repaired", repaired.len() as u64);
+                    machine
+                        .harm
+                        .take_if(|harm| harm.is_latent && harm.at < scrub.began && is_same_process);
+                }
+                Err(_) if is_same_process => self.scrub(scrub.host)?,
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! Faults that take data from a master: from its disk or its memory.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use chaos::fault::FileDamage;
+
+use super::{Begun, Undo};
+use crate::checks::{Severity, ledger};
+use crate::network::HostId;
+use crate::plan::Fault;
+use crate::random::Random;
+use crate::run::Run;
+use crate::time::{MILLISECOND, now_micros};
+
+/// For how many milliseconds no sync completes before the power goes, at most.
+const BLACKOUT_MAX: u64 = 400;
+/// Where a master keeps the files that its repairs have replaced.
+const REPLACED_FILES: &str = "damaged";
+
+/// `db`, `journal`, `large`, `snapshot` and so on.
+fn kind_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.chars().filter(char::is_ascii_alphabetic).collect()
+}
+
+/// Where the journal's last record begins, which alone says how far the log had got.
+fn last_record(journal: &[u8]) -> usize {
+    let (mut last, mut next) = (0, 0);
+    while let Some(length @ 1..) = journal
+        .get(next..)
+        .and_then(<[u8]>::first_chunk)
+        .copied()
+        .map(u32::from_le_bytes)
+    {
+        (last, next) = (next, next + 4 + length as usize);
+    }
+    last
+}
+
+impl Run {
+    /// The disks stop syncing for a moment first: nothing may be acknowledged that rests on them.
+    pub(super) fn cut_power(&mut self, fault: &Fault, victims: Vec<HostId>, random: &mut Random) -> Begun {
+        let at = now_micros() + random.between(0, BLACKOUT_MAX.min(fault.lasts)) * MILLISECOND;
+        for victim in &victims {
+            self.machines[*victim].store.set_stalled(true);
+            self.faults.blackouts.push((at, *victim, random.next()));
+        }
+        let undo = victims.iter().copied().map(Undo::PowerOn).collect();
+        (victims, String::new(), undo)
+    }
+
+    /// No peer hears of these ends, and the disks lose what was not synced.
+    pub(super) fn blackouts(&mut self, until: u64) {
+        for (_, host, entropy) in Vec::from_iter(self.faults.blackouts.extract_if(.., |(at, ..)| *at <= until)) {
+            self.power(host, false);
+            self.machines[host].store.crash(entropy);
+            self.kill(host);
+            self.machines[host].store.set_stalled(false);
+            self.machines[host].may_be_torn = true;
+        }
+    }
+
+    pub(super) fn fail_disk(&mut self, host: HostId, random: &mut Random) -> &'static str {
+        self.harm(host, Severity::Transient);
+        self.machines[host].has_failing_disk = true;
+        let store = &self.machines[host].store;
+        match random.between(0, 2) {
+            0 => {
+                store.fail_next_write();
+                "the next write fails"
+            }
+            1 => {
+                store.fail_next_sync();
+                "the next sync fails"
+            }
+            _ => {
+                store.lose_power_after(random.between(0, 40), random.next());
+                "the disk loses power at one of its next operations"
+            }
+        }
+    }
+
+    pub(super) fn wipe(&mut self, host: HostId) {
+        self.kill(host);
+        let machine = &mut self.machines[host];
+        machine.store.wipe();
+        machine.may_be_torn = false;
+        // One with `--join` that the leader takes for a learner joins again.
+        let needs_repair = machine.config.join.is_empty() && machine.status.applied.is_some();
+        let harm = self.harm(host, Severity::Lost);
+        (harm.needs_repair, harm.is_empty) = (needs_repair, true);
+    }
+
+    /// Kills a master, and damages one of its files.
+    pub(super) fn corrupt(&mut self, host: HostId, random: &mut Random) -> String {
+        self.kill(host);
+        let machine = &self.machines[host];
+        if machine.harm.is_none()
+            && random.percent(30)
+            && let Some(flipped) = machine.store.corrupt(random.next())
+        {
+            self.harm(host, Severity::Lost).needs_repair = true;
+            return flipped;
+        }
+        self.damage_file(host, random)
+    }
+
+    pub(super) fn damage_file(&mut self, host: HostId, random: &mut Random) -> String {
+        let machine = &self.machines[host];
+        let mut files = machine.store.files();
+        files.retain(|path| !path.starts_with(REPLACED_FILES));
+        if files.is_empty() {
+            return "nothing is stored".to_owned();
+        }
+        let (path, kind) = (random.one_of(&files), *random.one_of(FileDamage::ALL));
+        let at = machine
+            .store
+            .edit_file(path, |content| kind.apply(content, random.next()));
+        if kind == FileDamage::MissingFile {
+            machine.store.remove_file(path);
+        }
+        if machine.may_be_torn {
+            self.oracle.excuse("damage-like-a-torn-write");
+        }
+        self.counters.add(&format!("damage/{}", kind_of(path)), 1);
+        let is_latent = machine.process.is_some() && machine.harm.as_ref().is_none_or(|harm| harm.is_latent);
+        self.harm(host, Severity::Lost).is_latent = is_latent;
+        format!("{kind:?} at {at:?} of {}", path.display())
+    }
+
+    /// Stops all members. Each but `intact` gets a flipped bit in a write that `intact` has. Returns the members.
+    pub(super) fn damage_entries(&mut self, intact: HostId, random: &mut Random) -> Vec<HostId> {
+        let (members, kept) = (self.members(), self.machines[intact].kept.clone());
+        let is_first_harm = self.machines.iter().all(|it| it.harm.is_none() && !it.may_be_torn);
+        members.iter().for_each(|host| self.kill(*host));
+        for host in members.iter().copied().filter(|host| *host != intact) {
+            let store = self.machines[host].store.clone();
+            let Some(journal) = store.files().into_iter().find(|path| path.ends_with("journal")) else {
+                continue;
+            };
+            let flipped = store.edit_file(&journal, |content| {
+                let is_kept =
+                    |at: &usize| ledger::number_at(&content[*at..]).is_some_and(|number| kept.contains(&number));
+                // Recent entries are those that the members may disagree about.
+                let at = (0..last_record(content))
+                    .rev()
+                    .filter(is_kept)
+                    .take(random.between(1, 4) as usize)
+                    .last()?;
+                content[at] ^= 1;
+                Some(at)
+            });
+            if flipped.flatten().is_some() {
+                self.counters.add("damage/entry", 1);
+                self.harm(host, if is_first_harm { Severity::Gap } else { Severity::Lost });
+            }
+        }
+        members
+    }
+
+    /// As the manual says for a master whose repairs have paused.
+    pub(super) fn lift_repair_limit(&self, host: HostId) {
+        if self.machines[host].harm.is_some() {
+            self.machines[host].store.remove_file(REPLACED_FILES.as_ref());
+        }
+    }
+
+    /// Flips a bit of a weight behind the program's back, as failing memory does. Returns whether there is that weight.
+    pub(super) fn flip_memory(&mut self, host: HostId, random: &mut Random) -> Result<bool> {
+        let machine = &self.machines[host];
+        let Some((master, process)) = machine.master().zip(machine.process.as_ref()) else {
+            return Ok(false);
+        };
+        let registry = master.registry();
+        let Some(record) = registry.weights().find(|it| &*it.role == ledger::CONSTANT_ROLE) else {
+            return Ok(false);
+        };
+        // No two masters get the same wrong value.
+        let flipped = record.weight.to_bits() ^ 1 << (4 * host as u64 + random.between(0, 3));
+        let memory = File::options().write(true).open("/proc/self/mem");
+        let address = std::ptr::from_ref(&record.weight).addr() as u64;
+        memory
+            .and_then(|it| it.write_all_at(&flipped.to_ne_bytes(), address))
+            .context("cannot flip a bit")?;
+        process.has_flipped_bit.set(true);
+        Ok(true)
+    }
+
+    fn flipped(&self) -> Vec<HostId> {
+        let mut hosts = self.members();
+        hosts.retain(|host| {
+            self.machines[*host]
+                .process
+                .as_ref()
+                .is_some_and(|it| it.has_flipped_bit.get())
+        });
+        hosts
+    }
+
+    /// Scrubs the masters that still have a flipped bit. Returns whether there are any.
+    pub(crate) fn scrub_memory(&mut self) -> Result<bool> {
+        let flipped = self.flipped();
+        flipped.iter().try_for_each(|host| self.scrub(*host))?;
+        Ok(!flipped.is_empty())
+    }
+
+    /// The comparison of states needs a majority of intact masters of one release.
+    pub(super) fn scrub_disputed_memory(&mut self) -> Result<()> {
+        let harmed = self.machines.iter().filter(|it| it.harm.is_some()).count();
+        if 2 * (self.flipped().len() + harmed) >= self.intended_voters().len() {
+            self.scrub_memory()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! Draws the faults of a run. Most seeds repeat a few kinds (Groce et al. 2012, "Swarm testing").
+
+use std::fmt::{self, Display, Formatter};
+
+use chaos::fault::AnyFault::{self, Basic, Partial};
+use chaos::fault::FaultKind as K;
+use chaos::partial::Kind;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Plan, RealAgents, Topology};
+use crate::mechanisms::{Mechanism, TRIGGERS};
+use crate::random::Random;
+
+/// Milliseconds after a change from which the liveness check expects the cluster to have adapted.
+const ADAPTED: u64 = 10_500;
+/// Conditions under which a cluster may bootstrap, with how many lasting seeds of a hundred do.
+const THROUGHOUT: [(K, u64); 3] = [(K::Delay, 50), (K::DiskSlow, 30), (K::Loss, 15)];
+/// Most seeds draw at most so many kinds, and add some of those that their topology is sensitive to.
+const KINDS_MAX: u64 = 6;
+/// Of a hundred faults, so many wait for a step of a mechanism.
+const TRIGGERED_PERCENT: u64 = 25;
+
+/// The kinds that were asked for; all if none was. The log is written by a thread, which a simulation does not have.
+pub(crate) fn kinds_or_all(asked: &[AnyFault]) -> Vec<AnyFault> {
+    let is_drawn = |kind: &AnyFault| *kind != Partial(Kind::StalledLog) && (asked.is_empty() || asked.contains(kind));
+    AnyFault::all().filter(is_drawn).collect()
+}
+
+/// How the faults of a run are spread over time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tempo {
+    /// Many brief ones in a few seconds.
+    Brief,
+    /// Brief and lasting ones over a longer time.
+    Mixed,
+    /// One or two, which each outlast the time to adapt, so that the tightest bounds on liveness apply.
+    Lasting,
+}
+
+impl Tempo {
+    pub(super) fn draw(random: &mut Random, topology: &Topology, agents: &RealAgents) -> Tempo {
+        match (agents, random.between(1, 100)) {
+            (RealAgents::Canary(Some(_)), _) => Tempo::Brief,
+            (RealAgents::Canary(None), _) | (_, 1..=12) => Tempo::Mixed,
+            (RealAgents::None, 13..=24) => Tempo::Lasting,
+            (_, ..=70) if topology.spares > 0 => Tempo::Mixed,
+            _ => Tempo::Brief,
+        }
+    }
+}
+
+/// How long a fault is in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Span {
+    /// From before the bootstrap until everything is repaired.
+    Throughout,
+    /// Longer than the cluster may take to adapt.
+    Lasting,
+    /// A few seconds at most.
+    Brief,
+}
+
+/// One fault. Its targets and amounts follow from `entropy` when it begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fault {
+    pub(crate) number: u64,
+    #[serde(serialize_with = "to_name", deserialize_with = "from_name")]
+    pub(crate) kind: AnyFault,
+    /// When it is due, in milliseconds after the phase began.
+    pub(crate) at: u64,
+    /// From then on it waits for a step of this mechanism, and usually hits the master that has taken it.
+    pub(crate) trigger: Option<Mechanism>,
+    /// In milliseconds.
+    pub(crate) lasts: u64,
+    pub(crate) span: Span,
+    pub(crate) entropy: u64,
+}
+
+fn to_name<S: Serializer>(kind: &AnyFault, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(kind.name())
+}
+
+fn from_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AnyFault, D::Error> {
+    String::deserialize(deserializer)?
+        .parse()
+        .map_err(serde::de::Error::custom)
+}
+
+impl Display for Fault {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        let Fault {
+            number,
+            kind,
+            at,
+            lasts,
+            ..
+        } = self;
+        write!(formatter, "fault {number:>2} at {at:>6} ms for {lasts:>6} ms: {kind}")?;
+        self.trigger
+            .iter()
+            .try_for_each(|it| write!(formatter, ", in the next {}", it.name()))
+    }
+}
+
+/// The faults in the order in which they are due, and the length of their phase in milliseconds.
+pub(super) fn draw(plan: &Plan, allowed: &[AnyFault]) -> (Vec<Fault>, u64) {
+    let mut random = Random::of(plan.seed, "faults");
+    let kinds = subset(plan, allowed, &mut random);
+    let (window, count) = match plan.tempo {
+        _ if kinds.is_empty() => (ADAPTED, 0),
+        Tempo::Lasting => return lasting(&kinds, allowed, &mut random),
+        Tempo::Mixed => (*random.one_of(&[10_000, 20_000]), random.between(4, 14)),
+        Tempo::Brief if plan.operations().is_some() => {
+            (*random.one_of(&[6_000, 10_000, 16_000]), random.between(2, 12))
+        }
+        Tempo::Brief => (*random.one_of(&[2_000, 3_500, 6_500]), random.between(5, 15)),
+    };
+    let mut faults = Vec::from_iter((0..count).map(|number| fault(plan, number, &kinds, window)));
+    faults.sort_by_key(|fault| (fault.at, fault.number));
+    let ends = faults
+        .iter()
+        .filter(|fault| fault.span == Span::Lasting)
+        .map(|fault| fault.at + fault.lasts);
+    let phase = ends.fold(window + 500, u64::max);
+    (faults, phase)
+}
+
+fn subset(plan: &Plan, allowed: &[AnyFault], random: &mut Random) -> Vec<AnyFault> {
+    if allowed.len() as u64 <= KINDS_MAX || random.percent(20) {
+        return allowed.to_vec();
+    }
+    let mut kinds = Vec::from_iter((0..random.between(1, KINDS_MAX)).map(|_| *random.one_of(allowed)));
+    let (topology, has_canary) = (&plan.topology, matches!(plan.real_agents, RealAgents::Canary(_)));
+    let relevant: [(bool, &[AnyFault]); 6] = [
+        (true, &[Basic(K::Kill), Basic(K::Partition)]),
+        (
+            plan.tempo == Tempo::Lasting,
+            &[
+                Basic(K::Delay),
+                Basic(K::DiskSlow),
+                Basic(K::Pause),
+                Basic(K::PartitionOneWay),
+            ],
+        ),
+        (
+            topology.spares > 0,
+            &[AnyFault::HostOutage, AnyFault::HostOutage, Basic(K::Delay)],
+        ),
+        (
+            topology.founders < topology.voters,
+            &[Basic(K::Wipe), AnyFault::OldImage],
+        ),
+        (
+            topology.is_outdated,
+            &[Basic(K::Upgrade), Basic(K::Upgrade), Basic(K::ReplaceMember)],
+        ),
+        (
+            has_canary,
+            &[
+                Partial(Kind::OnePort),
+                Partial(Kind::OnePort),
+                Partial(Kind::OneWay),
+                AnyFault::IsolatedMasters,
+            ],
+        ),
+    ];
+    let relevant = relevant
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .flat_map(|(_, kinds)| kinds);
+    kinds.extend(relevant.filter(|kind| allowed.contains(kind) && random.percent(45)));
+    kinds
+}
+
+/// Each fault has a stream of its own, so that leaving one out changes no other.
+fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
+    let mut random = Random::of(plan.seed, &format!("fault/{number}"));
+    let (kind, has_canary) = (*random.one_of(kinds), matches!(plan.real_agents, RealAgents::Canary(_)));
+    let (least, most) = match (plan.tempo, kind, random.between(1, 100)) {
+        (Tempo::Mixed, AnyFault::IsolatedMasters, ..=40) if has_canary => (90_000, 130_000),
+        (Tempo::Mixed, Partial(_), ..=70) if has_canary => (30_000, 45_000),
+        (Tempo::Mixed, AnyFault::HostOutage, ..=70) => (12_000, 40_000),
+        (Tempo::Mixed, _, ..=15) => (ADAPTED, 25_000),
+        _ => *random.one_of(&[(20, 200), (200, 1_200), (200, 1_200), (1_200, 4_000)]),
+    };
+    let triggers = Vec::from_iter(TRIGGERS.into_iter().filter(|trigger| trigger.may_follow(plan, kinds)));
+    let trigger = random.percent(TRIGGERED_PERCENT).then(|| *random.one_of(&triggers));
+    Fault {
+        number,
+        kind,
+        at: random.between(0, if trigger.is_some() { window / 2 } else { window }),
+        trigger,
+        lasts: random.between(least, most),
+        span: if least < ADAPTED { Span::Brief } else { Span::Lasting },
+        entropy: random.next(),
+    }
+}
+
+/// Conditions from the start, then one or two faults that last.
+fn lasting(kinds: &[AnyFault], allowed: &[AnyFault], random: &mut Random) -> (Vec<Fault>, u64) {
+    let conditions = THROUGHOUT
+        .into_iter()
+        .filter(|(kind, percent)| allowed.contains(&Basic(*kind)) && random.percent(*percent));
+    let mut drawn = Vec::from_iter(conditions.map(|(kind, _)| (Basic(kind), Span::Throughout, 0, 0)));
+    let mut at = random.between(0, 1_000) + if random.percent(60) { ADAPTED } else { 0 };
+    for _ in 0..random.between(1, 2) {
+        drawn.push((
+            *random.one_of(kinds),
+            Span::Lasting,
+            at,
+            ADAPTED + random.between(1_500, 8_000),
+        ));
+        // The next one begins once the cluster has adapted to this one, and outlasts it.
+        at += ADAPTED + random.between(0, 1_000);
+    }
+    let phase = drawn.iter().map(|(_, _, at, lasts)| at + lasts).max().unwrap_or(0);
+    let fault = |((kind, span, at, lasts), number)| Fault {
+        number,
+        kind,
+        at,
+        trigger: None,
+        lasts: if span == Span::Throughout { phase } else { lasts },
+        span,
+        entropy: random.next(),
+    };
+    (drawn.into_iter().zip(0..).map(fault).collect(), phase)
+}
