@@ -24,7 +24,7 @@ use seams::NameCache;
 
 use self::firewall::{Firewall, Socket};
 use self::listener::Backlog;
-pub(crate) use self::seam::{WallClock, seams};
+pub(crate) use self::seam::{NAME_SERVER_TIMEOUT, WallClock, seams};
 pub(crate) use self::shaping::{Effect, Shape};
 use crate::coverage::Counters;
 use crate::random::Random;

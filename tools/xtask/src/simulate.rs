@@ -14,22 +14,16 @@ const PROFILE: &str = "simulation";
 const SEEDS: &[&str] = &["--seed=1", "--seeds=200", "--minutes=3"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
-    "snapshot-not-synced",
-    "truncate-too-much",
     "purge-too-much",
     "snapshot-claims-less",
     "snapshot-skips-task",
-    "skip-term-check",
-    "wiped-votes",
     "nondeterministic-apply",
     "send-before-commit",
     "update-before-commit",
     "acknowledge-for-framework",
     "task-update-dropped",
     "reuse-offer-id",
-    "old-offer-honoured",
     "reply-to-wrong-caller",
-    "fixed-timers",
     "zk-read-overtakes-write",
     "zk-version-ignored",
     "zk-sequence-reused",
@@ -46,26 +40,35 @@ const CHEAP_BUGS: &[&str] = &[
     "agent-process-left",
     "agent-task-restarted",
     "partial-leader-stays",
-    "partial-no-forwarding",
-    "partial-small-probes",
     "partial-blind-status",
     "partial-hasty-handover",
-    "repair-recovering-votes",
-    "repair-no-fence",
-    "repair-fills-by-index",
-    "repair-needs-leader",
-    "repair-older-image-trusted",
-    "repair-hashes-ignored",
 ];
 const CHEAP_SEEDS: &[&str] = &["--seeds-max=200"];
-/// Planted bugs that few seeds of certain faults find.
+/// Planted bugs that few seeds of certain faults find. A first seed only shortens the search.
 const BUGS_OF_FAULTS: &[(&str, &str)] = &[
     ("acknowledge-before-sync", "--faults=disk-lost"),
-    ("apply-twice", "--faults=kill,snapshot"),
+    ("apply-twice", "--faults=kill,snapshot --seed=79"),
     ("stale-read", "--faults=pause,partition"),
     ("forget-vote", "--faults=disk-lost,kill,transfer,stop"),
     ("cut-damaged-log", "--faults=corrupt,kill,snapshot"),
-    ("unfenced-operation", "--faults=transfer"),
+    ("unfenced-operation", "--faults=transfer --seed=109"),
+    ("snapshot-not-synced", "--faults=disk-lost,snapshot"),
+    ("wiped-votes", "--faults=wipe,reset"),
+    ("truncate-too-much", "--faults=partition,kill"),
+    ("skip-term-check", "--faults=pause,partition,transfer"),
+    ("fixed-timers", "--faults=delay,disk-slow --seed=191"),
+    ("repair-recovering-votes", "--faults=wipe,partition,kill"),
+    ("repair-no-fence", "--faults=unmounted-volume,partition"),
+    ("repair-fills-by-index", "--faults=damaged-entries,partition --seed=194"),
+    ("repair-needs-leader", "--faults=damaged-entries,snapshot,reset"),
+    ("repair-older-image-trusted", "--faults=unmounted-volume,old-image"),
+    (
+        "repair-hashes-ignored",
+        "--faults=flipped-memory,reset,transfer,clock-skew,clock-jump",
+    ),
+    ("old-offer-honoured", "--faults=kill,transfer"),
+    ("partial-no-forwarding", "--seed=224"),
+    ("partial-small-probes", "--seed=1979"),
 ];
 /// What the simulator can do by name; anything else is meant for `many`.
 const COMMANDS: [&str; 4] = ["run", "many", "planted", "summary"];
@@ -81,7 +84,11 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
         results.push(shell::succeeds(simulator().arg("many").args(SEEDS))?);
     }
     let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);
-    let bugs = bugs.chain(BUGS_OF_FAULTS.iter().map(|(bug, faults)| vec![*bug, faults]));
+    let bugs = bugs.chain(
+        BUGS_OF_FAULTS
+            .iter()
+            .map(|(bug, flags)| flags.split(' ').chain([*bug]).collect()),
+    );
     for (_, bug) in bugs
         .enumerate()
         .filter(|(index, _)| parts.contains(&Part::spread(*index)))

@@ -24,6 +24,8 @@ pub(crate) struct Harm {
     pub(crate) at: u64,
     /// The end of the longest log at that time.
     last_log: Option<u64>,
+    /// The last entry that this master knew to be committed.
+    committed: Option<u64>,
     /// The master must not take part without a repair.
     pub(crate) needs_repair: bool,
     was_repaired: bool,
@@ -48,6 +50,7 @@ impl Run {
             severity: former.as_ref().map_or(severity, |former| former.severity.max(severity)),
             at: now_micros(),
             last_log,
+            committed: machine.status.committed.map(|it| it.index),
             needs_repair: false,
             was_repaired: false,
             is_empty: false,
@@ -137,7 +140,22 @@ impl Run {
         machine.harm.iter_mut().for_each(|harm| harm.was_repaired = true);
     }
 
+    /// A wiped master belongs to the cluster again only with a log that includes the later entry which admits it.
+    fn check_readmission(&mut self, host: HostId) {
+        let machine = &self.machines[host];
+        let is_early = |harm: &Harm| harm.is_empty && harm.needs_repair && machine.status.last_log <= harm.committed;
+        if machine.harm.as_ref().is_some_and(is_early) && machine.outdated_config.is_none() {
+            let what = format!(
+                "node {} was wiped, and is back with a log up to {:?}",
+                machine.node(),
+                machine.status.last_log
+            );
+            self.oracle.violated_unless_excused(DAMAGE_REPAIRED, what);
+        }
+    }
+
     pub(crate) fn check_recovery(&mut self, host: HostId) {
+        self.check_readmission(host);
         let machine = &mut self.machines[host];
         let (status, started_at) = (&machine.status, machine.process.as_ref().map(|it| it.started_at));
         let is_over = |harm: &mut Harm| {

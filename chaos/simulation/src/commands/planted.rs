@@ -83,7 +83,7 @@ fn find(arguments: &Arguments, bug: Defect) -> Result<Option<Found>> {
         let plan = Plan::of(*seed, None, &kinds);
         let (is_replicated, has_load) = (plan.topology.voters > 1, !plan.workloads.is_empty());
         match bug {
-            Defect::Agent(_) => plan.operations().is_some() && !plan.is_long() && !has_load,
+            Defect::Agent(_) => plan.operations().is_some() && !plan.is_long() && !has_load && !is_replicated,
             Defect::Partial(planted::PartialBug::SmallProbes) => plan
                 .trial()
                 .is_some_and(|it| it.kinds.contains(&chaos::partial::Kind::LargePackets)),

@@ -23,7 +23,7 @@ const SYN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts to connect across a cut.
 const CUT_RETRY: Duration = Duration::from_millis(20);
 /// The resolver's, for each name server. It tries each of them twice.
-const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Seams for the host `me`, whose wall clock is `clock`.
 pub(crate) fn seams(net: &Net, me: HostId, clock: &Arc<WallClock>, random: Random) -> Seams {
@@ -53,13 +53,16 @@ impl HostNetwork {
         let found = self.net.state().hosts.iter().position(|it| it.name == host);
         let found = address_of(found.ok_or_else(|| io::Error::other(format!("unknown host {host}")))?).into();
         let names = self.net.state().hosts[self.me].names.clone();
-        let [is_slow, fails] =
-            [Kind::FirstNameServer, Kind::AllNameServers].map(|it| self.net.state().suffers(self.me, it));
+        let (net, me) = (self.net.clone(), self.me);
         let lookup = async move {
-            tokio::time::sleep(NAME_SERVER_TIMEOUT * if fails { 4 } else { is_slow.into() }).await;
-            (!fails)
-                .then_some(found)
-                .ok_or_else(|| io::Error::other("the name servers are silent"))
+            for is_first in [true, false, true, false] {
+                let suffers = |kind| net.state().suffers(me, kind);
+                if !(suffers(Kind::AllNameServers) || (is_first && suffers(Kind::FirstNameServer))) {
+                    return Ok(found);
+                }
+                tokio::time::sleep(NAME_SERVER_TIMEOUT).await;
+            }
+            Err(io::Error::other("the name servers are silent"))
         };
         Ok(SocketAddr::new(names.get(host, lookup).await?, port))
     }

@@ -2,11 +2,14 @@
 
 use anyhow::Result;
 use chaos::check::Finding;
+use chaos::fault::AnyFault;
 use chaos::history::{Coverage, History, Phase, PhaseBegun, Record};
+use chaos::partial::Kind;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Report, Run, UNDECIDED};
 use crate::checks::Severity;
+use crate::network::NAME_SERVER_TIMEOUT;
 use crate::time::{MILLISECOND, SECOND, now_micros};
 
 /// For the bootstrap and the joins. On slow links and disks, each of their steps may take more than a second.
@@ -79,7 +82,11 @@ impl Run {
             RECOVERY_MAX
         };
         let is_complete = |run: &Run| run.members().into_iter().all(|host| run.is_settled(host));
-        // The bound on the first write does not include repairs.
+        // The bound on the first write includes neither lookups that still wait for a name server, nor repairs.
+        let silences_names = |kind| matches!(kind, AnyFault::Partial(Kind::FirstNameServer | Kind::AllNameServers));
+        if self.plan.topology.has_names && self.plan.faults.iter().any(|fault| silences_names(fault.kind)) {
+            self.run_until(NAME_SERVER_TIMEOUT.as_secs() * SECOND, |_| false)?;
+        }
         let needs_repair = self.machines.iter().any(|it| it.severity() > Some(Severity::Transient));
         if (needs_repair || !self.has_one_history()) && !self.run_until(limit, is_complete)? {
             self.not_live("full-strength-returns", "not all members take part after the faults");
