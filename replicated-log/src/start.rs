@@ -191,7 +191,7 @@ async fn decide(context: &Context) -> Result<Decision, StartError> {
         Some(cluster) => Stored::Member {
             cluster_id: cluster.id.to_string(),
             last: store.last_log_id(),
-            is_only_voter: is_only_voter(context),
+            alone_since: context.peers.membership().log_id().filter(|_| is_only_voter(context)),
         },
         None if is_pristine => Stored::Empty,
         None => Stored::Damaged("there is a log but the cluster id is missing".into()),

@@ -22,7 +22,8 @@ pub(crate) enum Stored {
     Member {
         cluster_id: String,
         last: Option<LogId>,
-        is_only_voter: bool,
+        /// The entry of its membership, if it is the only voter there.
+        alone_since: Option<LogId>,
     },
 }
 
@@ -78,8 +79,8 @@ impl Situation<'_> {
             Stored::Member {
                 cluster_id,
                 last,
-                is_only_voter,
-            } => self.with_data(cluster_id, *last, *is_only_voter),
+                alone_since,
+            } => self.with_data(cluster_id, *last, *alone_since),
             Stored::Empty => self.without_data(),
         }
     }
@@ -112,13 +113,19 @@ impl Situation<'_> {
         !terms.is_empty() && !self.witnesses().any(began_alike)
     }
 
-    fn with_data(&self, cluster_id: &str, last: Option<LogId>, is_only_voter: bool) -> Decision {
+    fn with_data(&self, cluster_id: &str, last: Option<LogId>, alone_since: Option<LogId>) -> Decision {
         let node_id = self.config.node_id;
         let mut others = self.witnesses().filter(|it| it.node_id != node_id);
         let mut peers = others.clone().filter(|it| it.cluster_id.as_deref() == Some(cluster_id));
         let is_confirmed = peers.clone().next().is_some();
-        let has_grown = |it: &&IdentifyReply| last_entry(it) > last && it.voters.keys().any(|voter| *voter != node_id);
-        if let Some(peer) = peers.find(has_grown).filter(|_| is_only_voter) {
+        let has_grown = |it: &&IdentifyReply| match it.voters.keys().filter(|voter| **voter != node_id).count() {
+            0 => false,
+            // The first promotion may have reached that member, and not this one's disk.
+            1 => last_entry(it) > last,
+            // An only voter has already elected itself, so its last entry may be of a later term than the cluster's.
+            _ => last_entry(it) > alone_since,
+        };
+        if let Some(peer) = peers.find(has_grown).filter(|_| alone_since.is_some()) {
             return self.repair(self.damaged(format!(
                 "its data directory is an older copy: it is the only voter there, but node {} knows of others",
                 peer.node_id

@@ -36,7 +36,6 @@ const CHEAP_BUGS: &[&str] = &[
     "agent-exit-unreported",
     "agent-executor-unreported",
     "agent-volume-wiped",
-    "agent-kill-ignored",
     "agent-process-left",
     "agent-task-restarted",
     "partial-leader-stays",
@@ -67,6 +66,7 @@ const BUGS_OF_FAULTS: &[(&str, &str)] = &[
         "--faults=flipped-memory,reset,transfer,clock-skew,clock-jump",
     ),
     ("old-offer-honoured", "--faults=kill,transfer"),
+    ("agent-kill-ignored", "--seed=1010"),
     ("partial-no-forwarding", "--seed=224"),
     ("partial-small-probes", "--seed=1979"),
 ];

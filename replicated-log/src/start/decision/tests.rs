@@ -103,8 +103,18 @@ fn member(is_only_voter: bool) -> Stored {
     Stored::Member {
         cluster_id: OURS.into(),
         last: Some(log_id(1, 10)),
-        is_only_voter,
+        alone_since: is_only_voter.then(|| log_id(1, 10)),
     }
+}
+
+#[test]
+fn an_image_of_a_single_master_is_repaired_although_it_has_elected_itself() {
+    let image = Stored::Member {
+        cluster_id: OURS.into(),
+        last: Some(log_id(9, 3)),
+        alone_since: Some(log_id(1, 1)),
+    };
+    check(&image, "follower, - | repair repair repair repair repair repair");
 }
 
 /// A row has the others, and a decision for each of [`FLAGS`].
