@@ -45,7 +45,7 @@ pub(crate) async fn check_masters(masters: &MasterList) -> anyhow::Result<()> {
         match found {
             Found::TlsMismatch(problem) => bail!("{address}: {problem}"),
             Found::Port(port) => bail!("{address}: {}", port.instead_of("this command")),
-            Found::Nothing => complain(&format!("{address} is unreachable")),
+            _ => complain(&format!("{address} is unreachable")),
         }
     }
     Ok(())

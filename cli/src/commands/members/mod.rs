@@ -123,7 +123,7 @@ async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) ->
         match ports::recognize(address, seams).await {
             Found::Port(Port::Http) => return anyhow::anyhow!("{address}: {}", Port::Http.instead_of("--raft")),
             Found::TlsMismatch(problem) => return anyhow::anyhow!("{address}: {problem}"),
-            Found::Port(Port::Raft) | Found::Nothing => {}
+            _ => {}
         }
     }
     error
