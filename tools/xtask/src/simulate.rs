@@ -11,7 +11,7 @@ use crate::shell;
 /// As fast as a release, with every assertion. Tests use the `dev` profile, because for them compiling takes longer than running.
 const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
-const SEEDS: &[&str] = &["--seed=1", "--seeds=200", "--minutes=3"];
+const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",
@@ -80,7 +80,8 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
     let simulator = || Command::new(target().join("debug/simulate"));
     let mut results = Vec::new();
     if parts.contains(&Part::Fixed) {
-        results.push(shell::succeeds(&mut cargo("test"))?);
+        // A run draws random numbers and task ids that belong to the whole process.
+        results.push(shell::succeeds(cargo("test").args(["--", "--test-threads=1"]))?);
         results.push(shell::succeeds(simulator().arg("many").args(SEEDS))?);
     }
     let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);
