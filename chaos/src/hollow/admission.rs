@@ -6,7 +6,7 @@ use credentials::Credential;
 
 use super::authenticatee::Exchange;
 
-/// Shared by fleets and by whoever runs them.
+/// Shared by the fleets and the runner.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission(Arc<Mutex<State>>);
 

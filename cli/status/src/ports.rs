@@ -27,7 +27,7 @@ pub enum Port {
 }
 
 impl Port {
-    /// The sentence for whoever gave this port to a flag that takes the other one.
+    /// The error message if this port was given to a flag that takes the other one.
     pub fn instead_of(self, flag: &str) -> String {
         match self {
             Port::Http => {

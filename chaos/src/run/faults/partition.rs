@@ -11,7 +11,7 @@ use crate::run::arena::Arena;
 use crate::run::dice::Dice;
 use crate::run::network::{Effect, Host, RuleId};
 
-/// Places of the voters, in an order drawn anew; the leader first in half of the cases.
+/// Places of the voters, shuffled; the leader first in half of the cases.
 async fn members(arena: &Arena, dice: &mut Dice) -> Result<Vec<usize>, FaultError> {
     let mut places: Vec<usize> = arena.voters().await.iter().map(|master| master.place).collect();
     if places.len() < 3 {
