@@ -38,6 +38,7 @@ use crate::detector::Leader;
 use crate::host::Host;
 use crate::processes::Change;
 use crate::registration::Registration;
+use crate::store::layout::Layout;
 
 /// Time without a ping after which the agent looks for the leader anew, unless the master says otherwise.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
@@ -81,6 +82,8 @@ pub(crate) enum Input {
     Message(Message, Option<Token>),
     /// The operator wants the agent to leave the cluster.
     Leave,
+    /// See [`crate::members`].
+    SaveMembers(String, oneshot::Sender<std::io::Result<()>>),
     /// A custom executor wants its stream.
     Subscribe {
         framework: String,
@@ -299,6 +302,12 @@ impl Actor {
         match input {
             Input::Message(message, token) => return self.message(message, token),
             Input::Leave => self.leave(),
+            Input::SaveMembers(text, reply) => {
+                let path = Layout::new(self.config.work_dir.clone()).members();
+                if reply.send(self.host.files().write(&path, text.as_bytes())).is_err() {
+                    tracing::debug!("leader detection has stopped");
+                }
+            }
             Input::Subscribe {
                 framework,
                 executor,

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::MasterList;
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, select};
 use libprocess::{Limits, Links, Server, Upid};
 use nix::sys::resource::{Resource, getrlimit};
 use proto::v1::AgentInfo;
@@ -23,6 +24,7 @@ use crate::config::{AgentConfig, ConfigError, DefaultHostname};
 use crate::detector;
 use crate::host::{Host, Linux};
 use crate::http::Port;
+use crate::members;
 use crate::processes::Change;
 use crate::reload::CredentialsHandle;
 use crate::store::{Files, Layout, Recovered, StoreError, recover};
@@ -171,6 +173,7 @@ impl Agent {
         }
 
         let groups = host.attach(listens_on)?;
+        let claimed_host = seams.network.is_known_by_name().then(|| info.hostname.clone());
         let mut book = Book::new(
             config.clone(),
             layout.clone(),
@@ -188,7 +191,8 @@ impl Agent {
         let links = Links::new(seams.clone(), own, exited_sender);
         let masters = config.masters.join(",").parse::<MasterList>();
         let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
-        let authentication = Authentication::new(&config, pid.clone());
+        let saved_members = members::recall(&masters, host.files(), &layout);
+        let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(claimed_host));
         let credentials = CredentialsHandle {
             own: authentication
                 .as_ref()
@@ -215,8 +219,9 @@ impl Agent {
         if cleans_up {
             actor.end_everything();
         }
-        let follow = || tokio::spawn(detector::follow(masters, seams, suspicions, suspicion, leader_sender));
-        let detector = (!cleans_up).then(follow);
+        let saving = members::keep_saved(masters.clone(), saved_members, inputs_sender.clone());
+        let following = detector::follow(masters, seams, suspicions, suspicion, leader_sender);
+        let detector = (!cleans_up).then(|| tokio::spawn(select(Box::pin(following), Box::pin(saving)).map(drop)));
         let inbox = Inbox {
             inputs,
             leaders,

@@ -106,6 +106,8 @@ pub(crate) struct Authentication {
     attempts: u32,
     /// Number of the actor of the present attempt.
     actor: u64,
+    /// See [`Upid::claimed_host`].
+    claimed_host: Option<String>,
     state: State,
     binding: Option<Binding>,
 }
@@ -122,6 +124,7 @@ impl Authentication {
             timeout_max: config.authentication_timeout_max,
             attempts: 0,
             actor: 0,
+            claimed_host: None,
             state: State::Idle,
             binding: None,
         })
@@ -192,9 +195,24 @@ impl Authentication {
         (self.say(leader, &asking), timeout)
     }
 
+    /// For an agent whose certificate has no IP address. The leader learns its name only when it registers.
+    pub(crate) fn claiming(self, host: Option<String>) -> Self {
+        Authentication {
+            claimed_host: host,
+            ..self
+        }
+    }
+
+    fn actor_id(&self) -> String {
+        match &self.claimed_host {
+            Some(host) => format!("{ACTOR}{})~{host}", self.actor),
+            None => format!("{ACTOR}{})", self.actor),
+        }
+    }
+
     fn say<M: prost::Message + Name>(&self, to: &Upid, message: &M) -> Saying {
         Saying {
-            from: format!("{ACTOR}{})", self.actor),
+            from: self.actor_id(),
             to: to.clone(),
             name: M::full_name(),
             body: message.encode_to_vec(),
@@ -247,7 +265,7 @@ impl Authentication {
 
     /// Whether a message belongs to the present attempt and comes from whom it is made with.
     fn is_present(&self, message: &Message) -> bool {
-        let is_to_present = message.to == format!("{ACTOR}{})", self.actor);
+        let is_to_present = message.to == self.actor_id();
         let is_from_partner = message.from.as_ref().is_some_and(|from| match &self.state {
             // The session is another actor of the leader.
             State::Asked(leader) => from.address == leader.address,

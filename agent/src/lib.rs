@@ -46,6 +46,7 @@ mod detector;
 mod disk;
 mod host;
 mod http;
+mod members;
 mod messages;
 mod output;
 mod processes;

@@ -24,6 +24,7 @@ mod private;
 mod process;
 mod question;
 mod removal;
+mod sandbox;
 mod shutdown;
 mod size;
 mod systemd;

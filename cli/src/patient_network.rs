@@ -70,6 +70,10 @@ impl Network for PatientNetwork {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         self.0.connect(address)
     }
+
+    fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
+        self.0.endpoints(address)
+    }
 }
 
 /// The beginning of a command line, on one line.

@@ -47,7 +47,7 @@ impl Directory {
             let detector = Detector::new(self.url.clone(), self.seams.clone());
             Following {
                 leader,
-                task: tokio::spawn(follow(detector, sender, learn)),
+                task: tokio::spawn(follow(detector, self.seams.clone(), sender, learn)),
             }
         });
         following.leader.clone()
@@ -62,11 +62,13 @@ impl Drop for Directory {
     }
 }
 
-async fn follow(mut detector: Detector, leader: watch::Sender<Option<String>>, learn: impl Fn(&str)) {
+async fn follow(mut detector: Detector, seams: Seams, leader: watch::Sender<Option<String>>, learn: impl Fn(&str)) {
     loop {
         let node = detector.next().await;
         match address(&node) {
-            Some(address) => {
+            Some((address, hostname)) => {
+                // The directory is trusted with the address, and so with the name.
+                seams.network.set_peer_name(&address, &hostname);
                 tracing::debug!(address, sequence = node.sequence, "detected a leader");
                 learn(&address);
                 leader.send_replace(Some(address));
@@ -80,8 +82,8 @@ async fn follow(mut detector: Detector, leader: watch::Sender<Option<String>>, l
     }
 }
 
-/// Where the master of a node is: `ip:port`. Masters write JSON; older ones wrote protobuf, or their pid alone.
-fn address(node: &LeaderNode) -> Option<String> {
+/// Where the master of a node is: `ip:port`, and its host name. Masters write JSON; older ones wrote protobuf, or their pid alone.
+fn address(node: &LeaderNode) -> Option<(String, String)> {
     let info = match node.label.as_str() {
         "json.info" => proto::json::from_slice(&node.data, "MasterInfo").ok()?,
         "info" => MasterInfo::decode(&*node.data).ok()?,
@@ -91,14 +93,14 @@ fn address(node: &LeaderNode) -> Option<String> {
         },
     };
     if let Some(pid) = info.pid.as_deref().and_then(Upid::parse) {
-        return Some(pid.address.to_string());
+        return Some((pid.address.to_string(), info.hostname().to_owned()));
     }
     let port = u16::try_from(info.port)
         .ok()
         .filter(|port| *port != 0 && info.ip != 0)?;
     // Network byte order read as little endian.
     let ip = std::net::Ipv4Addr::from(info.ip.to_le_bytes());
-    Some(format!("{ip}:{port}"))
+    Some((format!("{ip}:{port}"), info.hostname().to_owned()))
 }
 
 #[cfg(test)]
@@ -129,7 +131,7 @@ mod tests {
             (node("json.info", "{}"), None),
             (node("", "nonsense"), None),
         ] {
-            assert_eq!(address(&node).as_deref(), expected, "{node:?}");
+            assert_eq!(address(&node).unzip().0.as_deref(), expected, "{node:?}");
         }
     }
 }

@@ -4,6 +4,7 @@
 //! repeated and no redirect followed here.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use seams::Seams;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::cluster::Cluster;
 use crate::encoding::Encoding;
 use crate::masters::MasterList;
 use crate::outcome::CallOutcome;
@@ -47,6 +49,8 @@ const OPEN_PATH: &str = "/redirect";
 pub(crate) const DIRECT: &str = "Mesoraft-Direct";
 /// Asks a follower to forward a request of the scheduler API.
 pub(crate) const FORWARD: &str = "Mesoraft-Forward";
+/// Names the master for which a request to a gateway is meant.
+const FORWARD_TO: &str = "Mesoraft-Forward-To";
 
 /// An HTTP client; clones share its idle connections.
 #[derive(Clone, Debug)]
@@ -54,6 +58,8 @@ pub(crate) struct Http {
     client: HttpClient,
     /// Value of the `Authorization` header.
     authorization: Option<SecretString>,
+    /// `None`: every request goes directly to its address.
+    cluster: Option<Arc<Cluster>>,
 }
 
 /// An exchange without an answer.
@@ -110,12 +116,35 @@ impl Http {
         Http {
             client: HttpClient::new(seams.clone()),
             authorization: None,
+            cluster: None,
         }
     }
 
     /// A client that shows the credential of `masters`, if there is one.
     pub(crate) fn of(masters: &MasterList, seams: &Seams) -> Self {
-        Http::new(seams).with_credential(masters.credential())
+        Http {
+            cluster: Some(masters.cluster.clone()),
+            ..Http::new(seams).with_credential(masters.credential())
+        }
+    }
+
+    /// The same client, which uses no gateway.
+    pub(crate) fn direct(&self) -> Self {
+        Http {
+            cluster: None,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the gateway to which these requests for `address` have to be sent, if any, and prepares them for it.
+    fn route(&self, address: &str, requests: &mut [Request]) -> Option<String> {
+        let gateway = self.cluster.as_ref()?.gateway_to(address)?;
+        for request in requests {
+            request
+                .headers
+                .push((FORWARD_TO.into(), seams::address::target(address).to_owned()));
+        }
+        Some(gateway)
     }
 
     /// The same client, which shows this credential.
@@ -220,9 +249,11 @@ impl Http {
         let headers: Vec<_> = stream_id.map(|id| ("Mesos-Stream-Id", id)).into_iter().collect();
         let request = |body| self.authorized(message(path, encoding, encoding.media_type(), &headers, body));
         let limit = call_timeout(&bodies);
-        let requests: Vec<Request> = bodies.into_iter().map(request).collect();
+        let mut requests: Vec<Request> = bodies.into_iter().map(request).collect();
+        let gateway = self.route(address, &mut requests);
+        let next_hop = gateway.as_deref().unwrap_or(address);
         let mut answers = Vec::with_capacity(requests.len());
-        let sent = timeout(limit, self.client.pipeline(address, &requests, &mut answers)).await;
+        let sent = timeout(limit, self.client.pipeline(next_hop, &requests, &mut answers)).await;
         let outcome = |answer: &Answer| {
             outcome_of(
                 address,
@@ -240,8 +271,10 @@ impl Http {
     }
 
     /// Any request, with the credential.
-    pub(crate) async fn send(&self, address: &str, request: Request) -> Result<Response, HttpError> {
-        Ok(self.client.request(address, self.authorized(request)).await?)
+    pub(crate) async fn send(&self, address: &str, mut request: Request) -> Result<Response, HttpError> {
+        let gateway = self.route(address, std::slice::from_mut(&mut request));
+        let next_hop = gateway.as_deref().unwrap_or(address);
+        Ok(self.client.request(next_hop, self.authorized(request)).await?)
     }
 
     fn authorized(&self, request: Request) -> Request {

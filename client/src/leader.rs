@@ -1,47 +1,44 @@
 //! Finds the leading master: asks every known master at once with `GET /redirect`, which each of them answers with
-//! the address of the leader, the leader itself included. Which masters there are is said by the list the client was given, or
-//! learnt from a directory in ZooKeeper (`directory.rs`).
+//! the address of the leader, the leader itself included. Which masters there are is said by the list the client was given, by
+//! a directory in ZooKeeper (`directory.rs`), and by the masters themselves (`membership.rs`).
 //!
 //! A follower that has not yet noticed the death of its leader goes on naming it. Therefore a leader that a client has
 //! just lost counts only when it names itself ([`LeaderFinder::find`], `lost`).
 //! This module never follows more than one redirect and pauses before it asks the same master again ([`Backoff`]).
 
-mod candidates;
+mod address_book;
+mod question;
 #[cfg(test)]
 mod tests;
 mod vigil;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use libprocess::{Request, Response};
+use futures_util::{FutureExt, StreamExt};
+use libprocess::{Request, Spares};
 use recurring::{Recurring, WORTH_SAYING};
 use seams::{Peek, PeekAndUpdate, Seams};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, interval_at, sleep, timeout};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, interval_at, sleep};
 use tracing::{info, warn};
 
-use self::candidates::Candidates;
+use self::address_book::AddressBook;
 pub(crate) use self::vigil::Vigil;
 use crate::backoff::Backoff;
 use crate::directory::Directory;
-use crate::http::{Http, HttpError, redirect_target};
+use crate::http::Http;
 use crate::masters::MasterList;
+use crate::membership::{Member, Origin};
 
 /// Limit of one question to a master that should know.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit of one question while a leader is looked for: masters hold the answer for some seconds while they elect.
 const HELD_ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The Raft term in which the named master leads; Apache Mesos does not say it.
-const TERM: &str = "mesoraft-term";
-/// How the answering master describes itself; Apache Mesos does not.
-const MASTER: &str = "mesoraft-master";
-/// How long the answer to a cancelled question is still awaited, to keep its connection.
-const CANCELLED_ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader of an earlier term that is named for this long is not stale: the masters were restored, and count terms from 1.
 const STALE_LEADER_MAX: Duration = Duration::from_secs(10);
@@ -50,25 +47,23 @@ const STALE_LEADER_MAX: Duration = Duration::from_secs(10);
 const LOST: &str = "Mesoraft-Lost";
 /// The term of the leader that the client follows: a follower holds its response for a second, or until there is another.
 const WATCH: &str = "Mesoraft-Watch";
-/// Addresses learnt from redirects and kept besides those configured: clusters have at most seven members, some under
-/// two names.
-const LEARNT_MAX: usize = 16;
 
 /// Knows the masters of one cluster and finds out which one leads. Cheap to clone; clones share what they learn.
 #[derive(Clone, Debug)]
 pub struct LeaderFinder {
     http: Http,
     seams: Seams,
-    configured: Arc<[String]>,
-    /// Addresses leaders announced, oldest first, none of them in `configured`.
-    learnt: Arc<Mutex<Vec<String>>>,
+    masters: MasterList,
+    book: Arc<Mutex<AddressBook>>,
     /// Names masters besides those configured.
     directory: Option<Arc<Directory>>,
     /// The leader found last, so that a [`Vigil`] over it knows its term from the start.
     found: Arc<Mutex<Option<Named>>>,
     /// That nobody leads.
     leaderless: Arc<Mutex<Recurring>>,
-    candidates: Arc<Mutex<Candidates>>,
+    /// Links go to the address in a pid, requests to the one that redirects name.
+    is_for_links: bool,
+    spares: Arc<Mutex<Spares<String>>>,
     long_poll: Arc<Mutex<Option<LongPoll>>>,
 }
 
@@ -93,18 +88,6 @@ pub(crate) struct Named {
     term: Option<u64>,
 }
 
-/// Remembers an address that is not configured; the oldest gives way.
-fn remember(learnt: &Mutex<Vec<String>>, address: &str) {
-    let mut learnt = learnt.lock().unwrap_or_else(PoisonError::into_inner);
-    if learnt.iter().any(|known| known == address) {
-        return;
-    }
-    if learnt.len() == LEARNT_MAX {
-        learnt.remove(0);
-    }
-    learnt.push(address.to_owned());
-}
-
 impl LeaderFinder {
     /// A finder for the cluster that `masters` belong to.
     pub fn new(masters: &MasterList, seams: Seams) -> Self {
@@ -114,10 +97,12 @@ impl LeaderFinder {
     pub(crate) fn with_http(masters: &MasterList, http: Http, seams: Seams) -> Self {
         let directory = masters.directory();
         LeaderFinder {
-            configured: masters.addresses().into(),
-            learnt: Arc::default(),
+            masters: masters.clone(),
+            book: Arc::new(Mutex::new(AddressBook::new(masters))),
             directory: directory.map(|url| Directory::new(url.clone(), seams.clone())),
-            candidates: Arc::new(Mutex::new(Candidates::for_requests(&seams))),
+            is_for_links: false,
+            // The second connection to a new leader is the one on which it was asked who leads.
+            spares: Arc::new(Mutex::new(Spares::new(&seams, 1))),
             http,
             seams,
             found: Arc::default(),
@@ -130,48 +115,82 @@ impl LeaderFinder {
     /// TLS, as many spare connections to each other master are kept open.
     #[must_use]
     pub fn for_links(mut self, links: usize) -> Self {
-        self.candidates = Arc::new(Mutex::new(Candidates::for_links(&self.seams, links)));
+        self.is_for_links = true;
+        self.spares = Arc::new(Mutex::new(Spares::new(&self.seams, links)));
         self
     }
 
     /// The address in the pid of the master that is named `host:port` as the leader, if that is known without asking it.
     pub fn pid_address(&self, master: &str) -> Option<SocketAddrV4> {
-        master.parse().ok().or_else(|| self.candidates().pid_address(master))
+        let described = || Some(self.book().description(master)?.member.address);
+        let listed = || {
+            Some(
+                self.masters
+                    .cluster
+                    .membership
+                    .peek()
+                    .voters()
+                    .find(|it| it.name == master)?
+                    .address,
+            )
+        };
+        master.parse().ok().or_else(described).or_else(listed)
     }
 
     /// Whether that master has said that it accepts a digest in place of an agent's running tasks.
     pub fn accepts_digests(&self, master: &str) -> bool {
-        self.candidates().accepts_digests(master)
+        self.book().description(master).is_some_and(|it| it.accepts_digests)
     }
 
-    fn candidates(&self) -> MutexGuard<'_, Candidates> {
-        self.candidates.lock().unwrap_or_else(PoisonError::into_inner)
+    fn book(&self) -> MutexGuard<'_, AddressBook> {
+        self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the master at `asked` is the one that redirects call `name`.
-    fn is_same(&self, asked: &str, name: &str) -> bool {
-        asked == name || asked == self.candidates().alias(name)
+    /// To all masters but `leader`.
+    fn keep_spares(&self, leader: &str) {
+        let address = |member: &Member| match self.is_for_links {
+            true => member.address.to_string(),
+            false => member.name.clone(),
+        };
+        let successors = match self.masters.is_behind_gateway() {
+            true => BTreeSet::new(),
+            false => self.book().successors(leader, address),
+        };
+        self.spares
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .keep(successors);
     }
 
-    /// Every address known: those configured, then those learnt from redirects.
+    /// An address of every known master: those configured, then those learnt from the cluster.
     pub fn known(&self) -> Vec<String> {
-        let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
-        self.configured.iter().chain(learnt.iter()).cloned().collect()
+        let book = self.book();
+        book.endpoints()
+            .into_iter()
+            .filter(|it| book.is_of_cluster(it))
+            .collect()
     }
 
     /// Remembers the address of a master that somebody was redirected to.
     pub(crate) fn learn(&self, address: &str) {
-        if self.configured.iter().any(|known| known == address) {
-            return;
-        }
-        remember(&self.learnt, address);
+        self.book().learn(address, Origin::Redirect);
+    }
+
+    /// Looks up the configured names, of which each may stand for several masters.
+    pub(crate) async fn resolve(&self) {
+        let endpoints = seams::address::expand(&*self.seams.network, self.masters.addresses()).await;
+        self.book().configured = endpoints;
     }
 
     /// Who the directory names, if there is one; follows it from now on.
     fn named(&self) -> Option<watch::Receiver<Option<String>>> {
-        let learnt = self.learnt.clone();
-        let directory = self.directory.as_ref()?;
-        Some(directory.leader(move |address| remember(&learnt, address)))
+        let (directory, book) = (self.directory.as_ref()?, self.book.clone());
+        let learn = move |leader: &str| {
+            book.lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .learn(leader, Origin::Configured)
+        };
+        Some(directory.leader(learn))
     }
 
     /// Whom `master` names as the leader, as `host:port`; `None` when it knows none or does not answer.
@@ -215,57 +234,6 @@ impl LeaderFinder {
         self.long_poll.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn redirect(&self, master: &str, request: Request, limit: Duration) -> Result<Named, String> {
-        let response = match timeout(limit, self.exchange(master, request)).await {
-            // Its last part: the address is said by the caller.
-            Ok(response) => {
-                if matches!(response, Err(HttpError::NotSent(_))) {
-                    self.candidates().note_unreachable(master);
-                }
-                response.map_err(|error| error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())?
-            }
-            Err(_) => return Err("no response".to_owned()),
-        };
-        if response.status == 426 {
-            return Err("speaks TLS only".to_owned());
-        }
-        if let Some(description) = response.headers.get(MASTER) {
-            self.candidates().note(master, description);
-        }
-        let target = redirect_target(&response);
-        let address = target
-            .ok_or_else(|| format!("reports no leader ({})", response.status))?
-            .address;
-        self.learn(&address);
-        let term = response.headers.get(TERM).and_then(|term| term.parse().ok());
-        Ok(Named { address, term })
-    }
-
-    /// Sends a question. A search ends with its first answer, and cancelling the other requests would close their connections
-    /// just when the one to the new leader is needed; so they go on for a moment.
-    async fn exchange(&self, master: &str, request: Request) -> Result<Response, HttpError> {
-        let (mut sender, answer) = oneshot::channel();
-        let (http, master) = (self.http.clone(), master.to_owned());
-        tokio::spawn(async move {
-            let answered = async {
-                let mut response = http.send(&master, request).await?;
-                // Only a connection whose body was read is used again, and a long election is answered with a text.
-                while response.body.chunk().await?.is_some() {}
-                Ok(response)
-            };
-            let cancelled = async {
-                sender.closed().await;
-                sleep(CANCELLED_ASK_TIMEOUT).await;
-            };
-            tokio::select! {
-                biased;
-                response = answered => drop(sender.send(response)),
-                () = cancelled => {}
-            }
-        });
-        answer.await.map_err(|error| HttpError::Lost(error.to_string()))?
-    }
-
     /// Waits until a master is known to lead and returns its `host:port`. `lost` names a leader whose connection has
     /// just failed: it is returned again only when it answers itself that it leads.
     ///
@@ -284,9 +252,11 @@ impl LeaderFinder {
         let mut named = self.named();
         let mut asked = BTreeSet::new();
         let mut answers = FuturesUnordered::new();
+        let mut resolving = pin!(self.resolve().fuse());
+        self.declare_names(None);
         loop {
-            for master in self.known() {
-                let master = self.candidates().working_alias(&master);
+            let endpoints = self.book().endpoints();
+            for master in endpoints.iter().cloned() {
                 if asked.insert(master.clone()) {
                     answers.push(self.ask_after(Duration::ZERO, master, lost, Backoff::new(self.seams.clone())));
                 }
@@ -294,19 +264,23 @@ impl LeaderFinder {
             // Each answer is followed by another question. Without a directory at least one master is configured.
             let (master, leader, mut backoff) = tokio::select! {
                 biased;
+                () = &mut resolving => continue,
                 Some(answer) = answers.next(), if !answers.is_empty() => answer,
                 master = next_named(&mut named) => {
                     // Asked at once, also if it was asked in vain before.
-                    asked.remove(&self.candidates().working_alias(&master));
+                    asked.remove(&self.book().endpoint_of(&master));
                     continue;
                 }
                 _ = patience.tick() => {
                     self.complain(began, &reasons);
+                    resolving.set(self.resolve().fuse());
                     continue;
                 }
             };
             let reason = match leader {
-                Ok(leader) if lost != Some(leader.address.as_str()) || self.is_same(&master, &leader.address) => {
+                Ok(leader)
+                    if lost != Some(leader.address.as_str()) || self.book().leads_to(&master, &leader.address) =>
+                {
                     if self.leaderless().is_over() {
                         info!(leader = leader.address, "found the leading master");
                     }
@@ -316,8 +290,13 @@ impl LeaderFinder {
                 Ok(leader) => format!("still reports the lost leader {}", leader.address),
                 Err(reason) => reason,
             };
-            reasons.insert(master.clone(), reason);
-            answers.push(self.ask_after(backoff.next_pause(), master, lost, backoff));
+            if endpoints.contains(&master) {
+                reasons.insert(master.clone(), reason);
+                answers.push(self.ask_after(backoff.next_pause(), master, lost, backoff));
+            } else {
+                reasons.remove(&master);
+                asked.remove(&master);
+            }
         }
     }
 
@@ -334,15 +313,13 @@ impl LeaderFinder {
         if !self.leaderless().is_due(began) {
             return;
         }
-        let known = self.known();
+        let known = self.book().endpoints();
         let masters: Vec<String> = known
             .iter()
             .map(|master| {
                 format!(
                     "{master}: {}",
-                    reasons
-                        .get(&self.candidates().working_alias(master))
-                        .map_or("no response", String::as_str)
+                    reasons.get(master).map_or("no response", String::as_str)
                 )
             })
             .collect();

@@ -11,6 +11,7 @@
 
 mod agent;
 mod backoff;
+mod cluster;
 mod directory;
 mod encoding;
 mod events;
@@ -18,6 +19,7 @@ mod executor;
 mod http;
 mod leader;
 mod masters;
+mod membership;
 mod operator;
 mod outcome;
 mod scheduler;

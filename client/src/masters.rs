@@ -1,18 +1,25 @@
 //! The masters a client is started with, as given to `--master`: a list of them, or where their leader is found; and the credential it
 //! shows them.
 
+use std::io;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use credentials::Credential;
 use detection::{InvalidUrl, ZkUrl};
-use seams::{Network, Seams};
+use seams::{Network, Peek, PeekAndUpdate, Seams};
+
+use crate::cluster::Cluster;
+use crate::membership::Membership;
 
 /// Port of a master whose port is not given.
 const DEFAULT_PORT: u16 = 5050;
+/// Long round trips with TLS, and a lost SYN.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One or more masters, each a `host:port` text, in the order given and without repetition; or the URL of a directory in ZooKeeper. Any
-/// member of the cluster will do; the others are learnt from it only as far as they lead.
+/// member of the cluster will do; the others are learnt from it, and clones of the list share them.
 ///
 /// Everything made from a list with a credential shows it to masters (HTTP basic). Lists are equal when they name the same
 /// masters.
@@ -22,6 +29,7 @@ pub struct MasterList {
     credential: Option<Credential>,
     asks_for_tls: bool,
     network: Option<Arc<dyn Network>>,
+    pub(crate) cluster: Arc<Cluster>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +45,7 @@ impl From<Source> for MasterList {
             credential: None,
             asks_for_tls: false,
             network: None,
+            cluster: Arc::default(),
         }
     }
 }
@@ -141,6 +150,68 @@ impl MasterList {
         }
     }
 
+    /// Whether the masters have turned out to be reachable only through a load balancer or a tunnel.
+    pub fn is_behind_gateway(&self) -> bool {
+        self.cluster.has_gateway()
+    }
+
+    /// Checks the path to a `peer` to which a gateway cannot forward, so that its caller does not retry in vain.
+    pub async fn require_direct(&self, address: &str, peer: &str) -> io::Result<()> {
+        if !self.is_behind_gateway() {
+            return Ok(());
+        }
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, self.seams().network.connect(address)).await;
+        connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(drop).map_err(|error| {
+            let text = format!("this needs a direct connection to {peer} at {address}, not only to the masters' load balancer or tunnel: {error}");
+            io::Error::new(error.kind(), text)
+        })
+    }
+
+    /// Updates `servers`, the addresses of another port of the masters: the present voters take the place of those that have left.
+    pub fn relocate(&self, servers: &[String]) -> Vec<String> {
+        self.cluster.membership.peek().relocate(servers)
+    }
+
+    /// What has been learnt about the cluster, for [`Self::recall`] in another process. It holds no secret.
+    pub fn memory(&self) -> String {
+        format!("{}{}", self.heading(), *self.cluster.membership.peek())
+    }
+
+    /// Waits until something has been learnt that is not `saved` yet, and returns the new [`Self::memory`].
+    pub async fn next_memory(&self, saved: &str) -> String {
+        let mut changes = self.cluster.membership.subscribe();
+        loop {
+            let is_known = changes.peek_and_update().is_known();
+            if is_known && self.memory() != saved {
+                return self.memory();
+            }
+            // `self` holds the sender.
+            changes.changed().await.ok();
+        }
+    }
+
+    /// Continues with a [`Self::memory`], unless it is empty or that of another list.
+    ///
+    /// Errors: it is damaged, and is ignored.
+    pub fn recall(&self, memory: &str) -> io::Result<()> {
+        match Membership::parse(memory) {
+            None if !memory.is_empty() => return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid content")),
+            Some(known) if memory.starts_with(&self.heading()) => drop(self.cluster.membership.send_replace(known)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn heading(&self) -> String {
+        let mut addresses = self.directory().map_or(self.addresses(), ZkUrl::servers).to_vec();
+        addresses.sort();
+        format!(
+            "master: {}{}\n",
+            addresses.join(","),
+            self.directory().map(|url| url.path().to_string()).unwrap_or_default()
+        )
+    }
+
     fn parse(list: &str) -> Result<Self, MasterListError> {
         if list.trim_start().starts_with("zk://") {
             return Ok(MasterList::from(Source::Directory(list.parse()?)));
@@ -169,7 +240,8 @@ impl FromStr for MasterList {
     type Err = MasterListError;
 
     /// Reads `host[:port][,host[:port]…]`, `zk://…` ([`ZkUrl`]), or `file:///path` (also a path alone) of a file that holds one of the
-    /// two. Tolerates `http://` or `https://` before an entry, `master@` and a trailing `/`.
+    /// two. Tolerates `http://` or `https://` before an entry, `master@` and a trailing `/`. Any other `name@` is the name in
+    /// the certificate of a master that is reached through a tunnel.
     fn from_str(list: &str) -> Result<Self, MasterListError> {
         let path = list.trim().strip_prefix("file://").unwrap_or(list.trim());
         if !path.starts_with('/') {
@@ -195,8 +267,8 @@ fn parse_entry(entry: &str) -> Option<String> {
         Some((host, port)) => (host, port.parse::<u16>().ok().filter(|port| *port != 0)?),
         None => (rest, DEFAULT_PORT),
     };
-    let host_ok = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '@' | ':'));
-    host_ok.then(|| format!("{host}:{port}"))
+    let is_host = |it: &str| !it.is_empty() && !it.contains(|c: char| c.is_whitespace() || "/@:()".contains(c));
+    host.splitn(2, '@').all(is_host).then(|| format!("{host}:{port}"))
 }
 
 #[cfg(test)]
@@ -210,6 +282,22 @@ mod tests {
             .unwrap();
         assert_eq!(list.addresses(), ["m1:5050", "m2:5051", "10.0.0.3:5052", "m4:5050"]);
         assert_eq!(list.texts().join(",").parse(), Ok(list));
+    }
+
+    #[test]
+    fn a_memory_counts_only_for_the_same_masters() {
+        let memory = "master: m1:5050,m2:5050\ncluster: c\nvoters: 4 m4:5050 192.0.2.4:5050\nretired: \n";
+        for (text, is_recalled) in [
+            ("m2,m1", true),
+            ("m1", false),
+            ("m1,m2,m3", false),
+            ("zk://m1:5050,m2:5050/m", false),
+        ] {
+            let list: MasterList = text.parse().unwrap();
+            list.recall(&memory[..40]).unwrap_err();
+            list.recall(memory).unwrap();
+            assert_eq!(list.memory().contains("m4"), is_recalled, "{text}");
+        }
     }
 
     #[test]

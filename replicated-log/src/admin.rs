@@ -337,7 +337,7 @@ impl Admin {
     async fn find_leader(&self) -> Result<Leader, AdminError> {
         let start = Instant::now();
         loop {
-            let mut answers = self.ask(self.addresses.clone()).await;
+            let mut answers = self.ask(self.endpoints().await).await;
             let newest = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
             let newest = newest
                 .filter(|status| status.leader.is_some())
@@ -359,6 +359,10 @@ impl Admin {
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
+    }
+
+    async fn endpoints(&self) -> Vec<String> {
+        seams::address::expand(&*self.seams.network, &self.addresses).await
     }
 
     async fn ask(&self, addresses: Vec<String>) -> Vec<(String, Result<StatusReply, String>)> {
@@ -383,7 +387,7 @@ impl Admin {
 
     /// A connection of its own: a tool asks a few questions and goes.
     fn channel(&self, address: &str) -> Result<Channel, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = Endpoint::from_shared(format!("http://{}", seams::address::authority(address)))
             .map_err(|error| format!("address '{address}': {error}"))?
             .connect_timeout(CONNECT_TIMEOUT);
         let (network, address) = (Arc::clone(&self.seams.network), address.to_owned());

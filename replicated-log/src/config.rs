@@ -112,6 +112,17 @@ pub struct ReplicaConfig {
 }
 
 impl ReplicaConfig {
+    /// The hosts behind [`ReplicaConfig::join`], where one name may stand for all members.
+    pub(crate) async fn join_endpoints(&self, seams: &seams::Seams) -> Vec<String> {
+        seams::address::expand(&*seams.network, &self.join).await
+    }
+
+    pub(crate) fn is_join_endpoint(&self, address: &str) -> bool {
+        self.join
+            .iter()
+            .any(|it| it == address || *it == seams::address::authority(address))
+    }
+
     /// The default of `replace_voter_after`.
     pub const REPLACE_VOTER_AFTER: Duration = Duration::from_secs(600);
 

@@ -133,7 +133,7 @@ async fn await_cluster(context: &Context) -> Result<ClusterRecord, StartError> {
 
 async fn confirm(context: &Context) -> Result<(), StartError> {
     while context.config.repair.is_some() {
-        if addresses(context).is_empty() {
+        if addresses(context).await.is_empty() {
             context.peers.callers().any().await;
         }
         match decide(context).await? {
@@ -155,7 +155,8 @@ fn is_only_voter(context: &Context) -> bool {
         .eq([context.config.node_id])
 }
 
-fn addresses(context: &Context) -> BTreeSet<String> {
+async fn addresses(context: &Context) -> BTreeSet<String> {
+    let contacts = context.config.join_endpoints(context.peers.seams()).await;
     let (config, status) = (&context.config, context.status.peek());
     let configured = config
         .initial_members
@@ -166,13 +167,13 @@ fn addresses(context: &Context) -> BTreeSet<String> {
         .filter(|(id, _)| *id != config.node_id);
     let others = others.map(|(_, address)| address.to_owned());
     others
-        .chain(config.join.clone())
+        .chain(contacts)
         .chain(context.peers.callers().addresses())
         .collect()
 }
 
 async fn decide(context: &Context) -> Result<Decision, StartError> {
-    let requests = addresses(context).into_iter().map(|address| async move {
+    let requests = addresses(context).await.into_iter().map(|address| async move {
         let response = context.peers.identify(&address, ASK_TIMEOUT).await;
         (address, response.map_err(|error| error.reason))
     });

@@ -141,7 +141,8 @@ impl Search {
         let config = &self.context.config;
         let cluster_id = self.context.store.cluster().map(|cluster| cluster.id.to_string());
         let mut known: BTreeSet<String> = status.members().map(|(_, address)| address.to_owned()).collect();
-        known.extend(config.initial_members.values().chain(&config.join).cloned());
+        known.extend(config.initial_members.values().cloned());
+        known.extend(config.join_endpoints(self.context.peers.seams()).await);
         known.extend(self.moved(status).into_values());
         known.insert(config.advertise.clone());
         let (mut sightings, mut failures) = (Vec::new(), BTreeMap::new());

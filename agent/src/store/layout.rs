@@ -85,6 +85,11 @@ impl Layout {
     }
 
     /// See [`crate::store`].
+    pub(crate) fn members(&self) -> PathBuf {
+        self.meta().join("members")
+    }
+
+    /// See [`crate::store`].
     pub(crate) fn boot_id(&self) -> PathBuf {
         self.meta().join("boot_id")
     }

@@ -10,6 +10,7 @@
 //! meta/reserve                                holds space for records on a full disk
 //! meta/reserve-inodes/                        holds inodes for them
 //! meta/agent                                  AgentRecord
+//! meta/members                                the cluster and its masters, as text
 //! meta/denied                                 DeniedRecord
 //! meta/sessions/<n>/...                       supervisor files of sessions; nothing that a next agent needs
 //! meta/frameworks/<f>/framework               FrameworkRecord

@@ -95,6 +95,10 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
             masters.masters.into_iter().map(|master| master.raft_address).collect(),
             raft_seams,
         );
+        admin
+            .members()
+            .await
+            .map_err(|error| anyhow::anyhow!("{error}. {}", super::members::NEEDS_RAFT_PORT))?;
         failover(&operator, &admin, former, &drill).await
     })?;
     match drill.output {

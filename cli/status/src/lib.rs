@@ -38,7 +38,7 @@ pub const UNKNOWN: u8 = 3;
 /// Asks every replica, then the leader.
 pub async fn look(masters: &MasterList, seams: &Seams) -> Report {
     let operator = Operator::new(masters, Encoding::Protobuf, seams.clone()).with_limit(REPLICA_TIMEOUT);
-    let mut addresses = masters.addresses().to_vec();
+    let mut addresses = seams::address::expand(&*seams.network, masters.addresses()).await;
     if addresses.is_empty() {
         // They are named in a directory, and there only the leader.
         addresses.extend(timeout(DIRECTORY_TIMEOUT, operator.finder().find(None)).await.ok());

@@ -89,6 +89,7 @@ pub enum Happening {
 
 /// The framework; drive it by calling [`Framework::next`] again and again.
 pub struct Framework {
+    masters: MasterList,
     scheduler: Scheduler,
     notices: Notices,
     role: String,
@@ -175,8 +176,9 @@ impl Framework {
         info.user = user_name();
         info.capabilities.extend(capabilities.into_iter().map(capability));
         let seams = masters.seams();
-        let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters, info), seams)?;
+        let (scheduler, notices) = Scheduler::start(SchedulerConfig::new(masters.clone(), info), seams)?;
         Ok(Framework {
+            masters,
             scheduler,
             notices,
             role: role.to_owned(),
@@ -351,6 +353,10 @@ impl Framework {
             self.offered.insert(offer.agent_id.value.clone(), available.clone());
         }
         let agent_address = offer_address(&offer);
+        self.masters
+            .seams()
+            .network
+            .set_peer_name(&agent_address, &offer.hostname);
         let mut launched: Launched = Vec::new();
         let mut infos = Vec::new();
         while let Some((spec, attempt)) = self.pending.pop_front() {

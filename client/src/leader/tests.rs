@@ -8,7 +8,9 @@ use futures_util::future::BoxFuture;
 use seams::{BoxStream, Listener, Network, SpareGuard, TokioNetwork};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::time::timeout;
 
+use super::address_book::{Contact, Description};
 use super::*;
 use crate::testing::{FakeMaster, Leads, TEST_TIMEOUT, list};
 
@@ -113,19 +115,21 @@ async fn a_search_takes_over_the_long_poll_in_flight() {
 #[tokio::test]
 async fn a_master_is_asked_at_one_address_and_gets_no_spare_while_it_is_unreachable() {
     let (name, address) = ("master-2:5050", "10.0.0.2:5050");
-    let network = Arc::new(Recording::default());
-    let mut candidates = Candidates::for_links(&Seams::real().with_network(network.clone()), 1);
+    let mut book = AddressBook::new(&address.parse().unwrap());
+    let spares = |book: &AddressBook| Vec::from_iter(book.successors("master-1:5050", |it| it.address.to_string()));
+    book.learn(name, Origin::Redirect);
     for _ in 0..2 {
-        candidates.note(address, &format!("{name} {address}"));
-        candidates.keep_spares("master-1:5050");
-        assert_eq!(candidates.working_alias(name), address);
-        assert_eq!(network.spares(), [address]);
+        book.note(
+            address,
+            Contact::Responded,
+            Description::parse(&format!("{name} {address}")),
+        );
+        assert_eq!(book.endpoints(), [address]);
+        assert_eq!(spares(&book), [address]);
 
-        candidates.note_unreachable(address);
-        candidates.keep_spares("master-1:5050");
-        assert_eq!(candidates.working_alias(name), name);
-        assert!(network.spares().is_empty());
+        book.note(address, Contact::Failed, None);
+        assert_eq!(book.endpoints(), [address, name]);
+        assert_eq!(book.endpoint_of(name), name);
+        assert!(spares(&book).is_empty());
     }
-    candidates.note("balancer:5050", &format!("{name} {address}"));
-    assert_eq!(candidates.alias(name), name);
 }

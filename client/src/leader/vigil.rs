@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use seams::Peek;
 use tokio::time::{Instant, sleep_until};
 
 use super::{ASK_TIMEOUT, HELD_ASK_TIMEOUT, LeaderFinder, Named};
@@ -34,7 +35,7 @@ pub(crate) struct Vigil {
 
 impl Vigil {
     pub(crate) fn over(leader: &str, finder: &LeaderFinder) -> Self {
-        finder.candidates().keep_spares(leader);
+        finder.keep_spares(leader);
         let found = finder.found().clone().filter(|found| found.address == leader);
         Vigil {
             finder: finder.clone(),
@@ -69,7 +70,7 @@ impl Vigil {
         let mut asked_at = Instant::now();
         loop {
             sleep_until(asked_at + INTERVAL).await;
-            self.finder.candidates().keep_spares(&self.leader);
+            self.finder.keep_spares(&self.leader);
             asked_at = Instant::now();
             if let Some(other) = self.ask_next().await {
                 *self.finder.found() = Some(other.clone());
@@ -82,17 +83,35 @@ impl Vigil {
         }
     }
 
+    /// The next of the other masters. While some respond, the rest are probed in the background, so that waiting for a dead one
+    /// does not hide a failover.
+    fn choose_witness(&mut self) -> Option<String> {
+        let mut book = self.finder.book();
+        let others = book
+            .endpoints()
+            .into_iter()
+            .filter(|it| !book.leads_to(it, &self.leader));
+        let (mut witnesses, mut probed): (Vec<_>, Vec<_>) = others.partition(|it| book.responds(it));
+        if witnesses.is_empty() {
+            witnesses.extend(probed.extract_if(.., |it| book.is_of_cluster(it)));
+            // Only the leader can tell of new members now.
+            if self.finder.masters.cluster.membership.peek().is_known() {
+                probed.push(book.endpoint_of(&self.leader));
+            }
+        }
+        for endpoint in probed.into_iter().filter(|it| book.begin_probe(it)) {
+            let finder = self.finder.clone();
+            tokio::spawn(async move { finder.question(&endpoint, None, HELD_ASK_TIMEOUT).await });
+        }
+        self.turn = self.turn.wrapping_add(1);
+        Some(witnesses.swap_remove(self.turn.checked_rem(witnesses.len())?))
+    }
+
     /// Asks one of the other masters who leads. Returns the new leader when another one is named and says so itself, and the present
     /// one does not lead in the same or a later term: neither a follower that lags behind nor a deposed leader that has just
     /// woken up may break a good connection.
     pub(crate) async fn ask_next(&mut self) -> Option<Named> {
-        self.turn = self.turn.wrapping_add(1);
-        let known = self.finder.known();
-        let is_other = |master: &&String| {
-            !self.finder.is_same(master, &self.leader) && self.finder.candidates().alias(master) == **master
-        };
-        let others: Vec<_> = known.iter().filter(is_other).collect();
-        let witness = others.get(self.turn.checked_rem(others.len())?)?;
+        let witness = &self.choose_witness()?;
         let named = match self.term {
             Some(term) => self
                 .finder
@@ -106,10 +125,11 @@ impl Vigil {
             self.term = self.term.max(named.term);
             return is_next.then_some(named);
         }
-        let by_itself = match self.finder.is_same(witness, &named.address) {
+        let is_witness = self.finder.book().leads_to(witness, &named.address);
+        let by_itself = match is_witness {
             true => Ok(named.clone()),
             false => {
-                let address = self.finder.candidates().working_alias(&named.address);
+                let address = self.finder.book().endpoint_of(&named.address);
                 self.finder.question(&address, None, self.timeout).await
             }
         };

@@ -56,6 +56,7 @@ impl Operator {
         let mut backoff = Backoff::new(self.seams.clone());
         let (mut asked, mut responses) = (BTreeSet::new(), FuturesUnordered::new());
         while Instant::now() < deadline {
+            self.finder.resolve().await;
             let mut masters = self.finder.known();
             if masters.is_empty() {
                 // They are named in a directory, and there only the leader.

@@ -7,6 +7,7 @@
 //! This crate must never know a protocol above TCP; file access has its own seam, the log store of `replicated-log`.
 //! [`Peek`] and [`stalls`] are here because every crate that uses tokio already depends on this one.
 
+pub mod address;
 mod blocking;
 mod name_cache;
 mod peek;
@@ -56,6 +57,21 @@ pub trait Network: Send + Sync + Debug + 'static {
     /// Connects to `address`, a `host:port` text; host names are resolved. Has no timeout of its own beyond the
     /// operating system's: callers bound it.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>>;
+
+    /// An [address] for each host behind `address`, which may be a DNS name of several. Takes at most a second, and returns
+    /// `address` itself if that is all that is known by then.
+    fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move { vec![address.to_owned()] })
+    }
+
+    /// Declares the name of the peer at `address`, an `ip:port`. If its certificate has no IP address, it needs this name
+    /// instead. The name must come from an authenticated source, which DNS is not.
+    fn set_peer_name(&self, _address: &str, _name: &str) {}
+
+    /// Whether this process has a certificate without IP addresses, so that peers need its name to verify it.
+    fn is_known_by_name(&self) -> bool {
+        false
+    }
 
     /// The network below this one, if this one adds TLS to it.
     fn unencrypted(&self) -> Option<Arc<dyn Network>> {

@@ -1,9 +1,11 @@
 //! The seams of a real process.
 
 mod connection;
+mod race;
+mod resolve;
 
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
@@ -12,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 pub use self::connection::keep_alive;
 use self::connection::{Connection, Side};
-use crate::{BoxStream, Clock, Entropy, Listener, NameCache, Network};
+use crate::{BoxStream, Clock, Entropy, Listener, Network};
 
 /// Pending connections the kernel keeps while a process is busy; a restarted master is met by its whole fleet at once.
 const LISTEN_BACKLOG: i32 = 65_535;
@@ -39,28 +41,22 @@ impl Network for TokioNetwork {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
-            let addresses = resolve(address).await?;
-            let stream = TcpStream::connect(&addresses[..]).await?;
+            let target = crate::address::target(address);
+            let addresses = resolve::addresses(target).await?;
+            let stream = match race::first(&addresses, TcpStream::connect).await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    let own = resolve::own_addresses(target, &addresses);
+                    race::first(&own, TcpStream::connect).await.map_err(|_| error)?
+                }
+            };
             Ok(Box::new(Connection::new(stream, Side::Client)?) as BoxStream)
         })
     }
-}
 
-/// The addresses of `host:port`.
-async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    static HOSTS: NameCache<Vec<SocketAddr>> = NameCache::new();
-    if let Ok(literal) = address.parse() {
-        return Ok(vec![literal]);
+    fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(resolve::endpoints(address))
     }
-    let parts = address.rsplit_once(':');
-    let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected host:port"))?;
-    let query = (host.to_owned(), port);
-    let mut addresses = HOSTS
-        .get_blocking(host, move || Ok(query.to_socket_addrs()?.collect()))
-        .await?;
-    addresses.iter_mut().for_each(|address| address.set_port(port));
-    Ok(addresses)
 }
 
 #[derive(Debug)]

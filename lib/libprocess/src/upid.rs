@@ -33,6 +33,12 @@ impl Upid {
         Upid { id: id.into(), address }
     }
 
+    /// The host name at the end of an id such as `actor(1)~agent.example`. Without a link, messages to that actor may go to
+    /// a peer whose certificate has this name instead of the address. No other message does.
+    pub fn claimed_host(&self) -> Option<&str> {
+        self.id.split_once(")~").map(|(_, host)| host)
+    }
+
     /// Like parsing, with every failure as `None`.
     pub fn parse(text: &str) -> Option<Self> {
         let (id, address) = text.split_once('@')?;

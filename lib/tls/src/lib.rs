@@ -12,6 +12,7 @@ mod inspection;
 mod listener;
 mod names;
 mod network;
+mod peer_names;
 pub mod pki;
 mod reload;
 mod settings;

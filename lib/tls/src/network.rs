@@ -13,9 +13,10 @@ use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
 use tokio_openssl::SslStream;
 
 use crate::listener::TlsListener;
+use crate::peer_names::{PeerNames, is_host_name};
 use crate::reload::Current;
 use crate::spares::Spares;
-use crate::stream::{Connection, explain_handshake};
+use crate::stream::{Connection, explain_handshake, refusal};
 use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 
 /// Adds TLS to another network. Changed certificates and authorities count for new connections within seconds.
@@ -42,6 +43,7 @@ impl TlsNetwork {
             below,
             current: current.clone(),
             initiated: AtomicU64::new(0),
+            peer_names: PeerNames::default(),
         });
         Ok(TlsNetwork {
             current,
@@ -114,6 +116,18 @@ impl Network for TlsNetwork {
         Some(self.connector.below.clone())
     }
 
+    fn endpoints<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Vec<String>> {
+        self.connector.below.endpoints(address)
+    }
+
+    fn set_peer_name(&self, address: &str, name: &str) {
+        self.connector.peer_names.set(address, name);
+    }
+
+    fn is_known_by_name(&self) -> bool {
+        self.current.lacks_address()
+    }
+
     fn keep_spare(&self, address: &str) -> Option<SpareGuard> {
         Some(self.spares.keep(address))
     }
@@ -133,16 +147,19 @@ pub(crate) struct Connector {
     pub(crate) below: Arc<dyn Network>,
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
+    peer_names: PeerNames,
 }
 
 impl Connector {
     pub(crate) async fn handshake(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
         let settings = &self.current.settings;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']);
+        let host = seams::address::host(address).trim_matches(['[', ']']);
         let ip = host.parse::<IpAddr>().ok();
         let mut session = self.current.session(settings.verify_server_cert)?;
         if ip.is_none() {
+            if !is_host_name(host) {
+                return Err(refusal(format!("{host:?} is not a host name")));
+            }
             session.set_hostname(host)?;
         }
         if settings.name_check == NameCheck::Dialled {
@@ -152,6 +169,7 @@ impl Connector {
                 Some(ip) => expected.set_ip(ip)?,
                 None => expected.set_host(host)?,
             }
+            self.peer_names.expect(&mut session, address)?;
         }
         let mut stream = SslStream::new(session, stream)?;
         let done = Pin::new(&mut stream).connect().await;

@@ -75,6 +75,15 @@ impl Current {
         Ok(session)
     }
 
+    /// Whether there is an own certificate, and it has no IP address.
+    pub(crate) fn lacks_address(&self) -> bool {
+        let context = self.context.load();
+        context
+            .chain
+            .first()
+            .is_some_and(|own| !crate::peer_names::has_address(own))
+    }
+
     /// Sets the name or address that peers dial, which the certificate has to be for.
     pub(crate) fn advertise(&self, host: &str) {
         self.checked().host = Some(host.to_owned());

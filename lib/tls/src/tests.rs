@@ -23,7 +23,7 @@ impl Pki {
     fn issue(&self, name: &str, host: &str) -> Result<PathBuf, Error> {
         let holder = Holder {
             name: name.to_owned(),
-            hosts: vec![host.to_owned()],
+            hosts: host.split(',').map(str::to_owned).collect(),
             has_raft_access: true,
         };
         pki::issue(self.0.path(), &holder, 10)
@@ -142,6 +142,33 @@ async fn a_silent_connection_is_a_plain_one_where_those_are_allowed() {
     let (mut accepted, _) = listener.accept().await.unwrap();
     client.write_u8(b'P').await.unwrap();
     assert_eq!(accepted.read_u8().await.unwrap(), b'P');
+}
+
+#[tokio::test]
+async fn a_declared_name_stands_in_only_for_a_certificate_without_addresses() {
+    let (pki, foreign) = (Pki::new(), Pki::new());
+    let client = network(&pki.api("client", "client.test"));
+    let [named, here, elsewhere] = [("a", "a.test,localhost"), ("b", "127.0.0.1"), ("c", "a.test,192.0.2.1")]
+        .map(|(holder, hosts)| network(&pki.api(holder, hosts)));
+    let untrusted = network(&foreign.api("a", "a.test"));
+    for (server, declared, prefix, is_accepted) in [
+        (&named, "a.test", "", true),
+        (&named, "", "", false),
+        (&named, "b.test", "", false),
+        (&named, ".test", "", false),
+        (&untrusted, "a.test", "", false),
+        (&elsewhere, "a.test", "", false),
+        (&here, "a.test", "", true),
+        (&named, "", "a.test@", true),
+        (&named, "", "@", false),
+        (&named, "a.test", "b.test@", false),
+        (&here, "", "a.test@", false),
+    ] {
+        let address = echo(server).await;
+        client.set_peer_name(&address, declared);
+        let outcome = ask(&client, &format!("{prefix}{address}"), "hello").await;
+        assert_eq!(outcome.is_ok(), is_accepted, "{declared:?} {prefix:?}: {outcome:?}");
+    }
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@
 
 mod access;
 mod actor;
+mod agent_names;
 mod agreement;
 mod allocation_runs;
 mod audited;
@@ -28,6 +29,7 @@ mod leadership;
 mod logging_level;
 mod mailbox;
 mod master;
+mod member_addresses;
 mod metrics;
 mod producer;
 mod raising;

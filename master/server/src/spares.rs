@@ -1,4 +1,5 @@
 //! With TLS a follower keeps a spare connection to each agent, which becomes the link to that agent when it leads.
+//! Every master also keeps the [names of the agents](crate::agent_names) current.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -28,6 +29,11 @@ pub(crate) async fn keep(context: Arc<Context>) {
     let mut leader = context.leader.subscribe();
     loop {
         let view = leader.peek_and_update().clone();
+        let (published, network) = (context.published.load_full(), context.seams.network.clone());
+        let naming = move || crate::agent_names::declare_admitted(&*network, &published.registry);
+        if let Err(error) = context.seams.blocking.run(naming).await {
+            tracing::warn!(%error, "cannot list the names of the agents");
+        }
         let is_learner = context.log.status().peek().role == Role::Learner;
         match view {
             // It cannot be elected.

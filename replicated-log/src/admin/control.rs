@@ -106,7 +106,7 @@ impl Admin {
 
     /// From the given addresses, and from the members that those name.
     async fn read_controls(&self) -> Result<Round, ControlError> {
-        let (given, mut round) = (BTreeSet::from_iter(self.addresses.clone()), Round::default());
+        let (given, mut round) = (BTreeSet::from_iter(self.endpoints().await), Round::default());
         self.exchange(given.clone(), None, &mut round).await?;
         let named = BTreeSet::from_iter(round.replies.values().flat_map(|(_, reply)| reply.addresses.clone()));
         self.exchange(&named - &given, None, &mut round).await?;

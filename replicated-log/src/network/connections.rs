@@ -73,7 +73,7 @@ impl Connections {
             Lane::Entries | Lane::Snapshots => BULK_KEEPALIVE,
             Lane::Tunnels => TUNNEL_KEEPALIVE,
         };
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = Endpoint::from_shared(format!("http://{}", seams::address::authority(address)))
             .map_err(|error| Status::invalid_argument(format!("address '{address}': {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(interval)

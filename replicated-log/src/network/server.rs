@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::Stream;
+use recurring::RecurringBy;
 use seams::{Listener, Seams};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -147,6 +148,7 @@ struct Accepting {
     listener: Box<dyn Listener>,
     stop: CancellationToken,
     permits: Arc<Semaphore>,
+    failures: RecurringBy<std::io::ErrorKind>,
 }
 
 fn incoming(listener: Box<dyn Listener>, stop: CancellationToken) -> impl Stream<Item = std::io::Result<Closable>> {
@@ -156,6 +158,7 @@ fn incoming(listener: Box<dyn Listener>, stop: CancellationToken) -> impl Stream
             listener,
             stop,
             permits,
+            failures: RecurringBy::default(),
         },
         |mut accepting| async move {
             let connection = accepting.next().await;
@@ -173,7 +176,9 @@ impl Accepting {
                     Err(_) => tracing::warn!(%peer, "closed a connection: limit of {CONNECTIONS_MAX} reached"),
                 },
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
+                    if self.failures.is_due_at_once(&error.kind()) {
+                        tracing::warn!(%error, "cannot accept a connection");
+                    }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -276,7 +276,8 @@ impl Recovery<'_> {
     }
 
     async fn find_peers(&self, log: &Fragments) -> Vec<Peer> {
-        let addresses = self.own.addresses.peek().clone();
+        let addresses = Vec::from_iter(self.own.addresses.peek().clone());
+        let addresses = seams::address::expand(&*self.seams.network, &addresses).await;
         let peers = join_all(addresses.iter().map(|address| self.describe(address))).await;
         let is_ours = |peer: &Peer| log.cluster.as_ref().is_none_or(|own| own.id == peer.cluster_id);
         peers.into_iter().flatten().filter(is_ours).collect()

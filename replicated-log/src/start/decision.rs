@@ -179,15 +179,16 @@ impl Situation<'_> {
             cluster_id: cluster_id.clone(),
         };
         // A caller may only be looking for the former owner of this address.
-        let is_same_cluster =
-            |address| matches!(self.responses.get(address), Some(Ok(it)) if it.cluster_id == witness.cluster_id);
+        let mut contacts = self
+            .responses
+            .iter()
+            .filter(|(address, _)| self.config.is_join_endpoint(address));
+        let is_wanted = contacts.any(|(_, response)| matches!(response, Ok(it) if it.cluster_id == witness.cluster_id));
         match witness.leader.and_then(|leader| witness.voters.get_key_value(&leader)) {
             _ if is_listed && !joins && self.replaces(witness) => Decision::Reject(lost),
             _ if is_listed => self.repair(lost),
             _ if !joins => Decision::Reject(StartError::NotAMember { node_id, cluster_id }),
-            Some((leader, address)) if self.config.join.iter().any(is_same_cluster) => {
-                Decision::Join(*leader, address.clone())
-            }
+            Some((leader, address)) if is_wanted => Decision::Join(*leader, address.clone()),
             _ => self.nothing_to_join(),
         }
     }
@@ -197,7 +198,7 @@ impl Situation<'_> {
         for (address, response) in self
             .responses
             .iter()
-            .filter(|(address, _)| config.join.contains(address))
+            .filter(|(address, _)| config.is_join_endpoint(address))
         {
             obstacles.insert(Obstacle::Unavailable(match response {
                 Ok(reply) if reply.cluster_name != config.cluster_name => {

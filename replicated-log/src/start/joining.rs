@@ -65,12 +65,13 @@ pub(super) async fn run(context: &Context) {
     }
 }
 
-/// What the first of these that answers says of itself.
+/// What the first of these that knows a leader says of itself.
 async fn identify_any(context: &Context, contacts: &[String]) -> Result<Option<proto::IdentifyReply>, PeerError> {
     let mut failed = None;
     for contact in contacts {
         match context.peers.identify(contact, ASK_TIMEOUT).await {
-            Ok(reply) => return Ok(Some(reply)),
+            Ok(reply) if reply.leader.is_some() => return Ok(Some(reply)),
+            Ok(_) => {}
             Err(error) => failed = Some(error),
         }
     }
@@ -83,8 +84,11 @@ async fn step(context: &Context) -> Result<(), PeerError> {
     let status = context.status.peek().clone();
     // Once the leader is known by its messages, the members first contacted may go.
     let leader = status.leader.and_then(|leader| context.peers.address_of(leader));
-    let contacts = leader.as_ref().map_or(config.join.as_slice(), std::slice::from_ref);
-    let Some(reply) = identify_any(context, contacts).await? else {
+    let contacts = match leader {
+        Some(leader) => vec![leader],
+        None => config.join_endpoints(context.peers.seams()).await,
+    };
+    let Some(reply) = identify_any(context, &contacts).await? else {
         return Ok(());
     };
     let Some(leader) = reply.leader.and_then(|leader| reply.voters.get(&leader)) else {

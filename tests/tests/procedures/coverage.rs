@@ -18,6 +18,8 @@ pub(crate) enum Test {
     Tasks,
     ZooKeeper,
     Migration,
+    Names,
+    LoadBalancer,
 }
 
 enum Coverage {
@@ -44,6 +46,7 @@ const BLOCKS: &[(&str, &str, usize, Coverage)] = &[
     ("damage.md", "Two histories", 1, Exempt("health::histories runs it")),
     ("damage.md", "A majority is damaged", 1, Exempt("health::damage runs it")),
     ("damage.md", "An entry crashes every master", 1, Exempt("health::damage runs it")),
+    ("finding-the-leader.md", "Load balancers and tunnels", 1, Run(Test::LoadBalancer)),
     ("finding-the-leader.md", "ZooKeeper clients", 1, Run(Test::ZooKeeper)),
     ("masters.md", "Start three masters", 2, Run(Test::Membership)),
     ("masters.md", "From three to five masters", 1, Run(Test::Membership)),

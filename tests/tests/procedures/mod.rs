@@ -3,6 +3,7 @@
 //! Each runs on a cluster with tasks of two long-lived frameworks, and ends by launching with those frameworks on the
 //! machines that it touched. [`site`] names the stand-ins, and [`coverage`] says which test runs which block.
 
+mod addresses;
 mod agents;
 mod backup;
 mod coverage;

@@ -94,6 +94,13 @@ pub(crate) const JQ: &[Need] = &[Need {
     present: || has("jq"),
 }];
 
+/// The load balancer in front of the masters.
+pub(crate) const HAPROXY: &[Need] = &[Need {
+    what: "HAProxy",
+    packages: &["haproxy"],
+    present: || has("haproxy"),
+}];
+
 /// Counts the system calls of a write.
 pub(crate) const STRACE: &[Need] = &[Need {
     what: "strace",

@@ -22,6 +22,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
     (packages::ZOOKEEPER_CLIENT, &["detection::"]),
     (packages::PACKAGING, &["install::"]),
     (packages::SERVERS, &["install::"]),
+    (packages::HAPROXY, &["procedures::addresses::"]),
     (packages::BROWSER, &["web_ui::"]),
     (packages::PROMETHEUS, &["prometheus::"]),
 ];

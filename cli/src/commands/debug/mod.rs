@@ -120,7 +120,11 @@ async fn collect(masters: &MasterList, agents: Vec<String>) -> anyhow::Result<Bu
         )
     });
     let agents = away
-        .filter_map(|agent| agent.address)
+        .filter_map(|agent| {
+            agent
+                .address
+                .inspect(|it| masters.seams().network.set_peer_name(it, &agent.hostname))
+        })
         .take(AGENTS_MAX)
         .chain(agents)
         .collect();

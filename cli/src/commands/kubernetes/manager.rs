@@ -18,6 +18,7 @@ use tls::Settings;
 use tls::pki::Authority;
 use user_file::Kind;
 
+use super::members_file;
 use crate::backup_flags::BackupFlags;
 use crate::commands::{has_port, run_member};
 use crate::flags::Declaration;
@@ -56,6 +57,10 @@ pub(super) struct ManagerFlags {
     /// IPv4 address at which commands, agents and kubectl reach this manager [default: --ip]
     #[arg(long, setting = "IP")]
     advertise_ip: Option<Ipv4Addr>,
+
+    /// DNS name to advertise instead of the address, as a certificate without IP addresses requires
+    #[arg(long, setting = "HOST", value_parser = host)]
+    advertise_host: Option<String>,
 
     /// Port for commands, /health and /metrics
     #[arg(long, setting = "PORT", default_value_t = 5060, value_parser = value_parser!(u16).range(1..))]
@@ -221,7 +226,7 @@ impl ManagerFlags {
             work_dir: self.work_dir,
             ip: self.ip.into(),
             advertised: Manager {
-                host: advertised.to_string(),
+                host: self.advertise_host.unwrap_or_else(|| advertised.to_string()),
                 port: self.port,
             },
             programs_port: self.programs_port,
@@ -254,7 +259,10 @@ async fn serve(config: Config, verifies_clients: bool, backups: Option<BackupSch
     let mut signals = StopSignals::catch()?;
     // The manager keeps its credential for as long as it runs.
     Hangups::catch()?.handle(|| Ok(()));
+    let masters = config.masters.clone();
     let service = Service::start(config).await?;
+    members_file::keep(&masters, service.work_dir().join("members"));
+    tokio::spawn(members_file::follow(masters));
     let server = kubernetes_manager::serve(service.clone(), verifies_clients).await?;
     tracing::info!(address = %server.local_addr(), "the Kubernetes manager is listening");
     crate::systemd::notify_ready();

@@ -7,6 +7,7 @@ mod download;
 mod kubeconfig;
 mod kubelets;
 mod manager;
+mod members_file;
 pub(crate) mod progress;
 mod report;
 mod spec;
@@ -22,6 +23,7 @@ use tracing::info;
 
 use crate::credential::MasterFlags;
 use crate::duration::MesosDuration;
+use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::logging::{self, LogFlags};
 use crate::process;
@@ -93,6 +95,10 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     masters: MasterFlags,
+
+    /// File in which to remember the masters, so that a restart finds them after all in --master have been replaced
+    #[arg(long, setting = "FILE")]
+    members_file: Option<PathBuf>,
 
     /// Kubeconfig for the API server [default: $KUBECONFIG, ~/.kube/config, or the in-cluster configuration]
     #[arg(long = "kubeconfig", value_name = "FILE")]
@@ -213,6 +219,10 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         let mut signals = StopSignals::catch()?;
         // The framework keeps its credential for as long as it runs.
         Hangups::catch()?.handle(|| Ok(()));
+        if let Some(path) = args.members_file {
+            members_file::keep(&config.masters, path);
+        }
+        tokio::spawn(members_file::follow(config.masters.clone()));
         // It may have to wait for the API server or for its turn, and neither must hold up a boot.
         crate::systemd::notify_ready();
         let stop = async {

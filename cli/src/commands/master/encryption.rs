@@ -69,7 +69,9 @@ impl EncryptionFlags {
         let api = tls_flags::network(&seams, api)?;
         let raft = tls_flags::network(&seams, raft.map(|settings| Settings { purpose, ..settings }))?;
         if let Some(api) = &api {
-            api.advertise(&config.advertise_ip.unwrap_or(config.ip).to_string());
+            let address = config.advertise_ip.unwrap_or(config.ip).to_string();
+            let name = config.hostname.as_ref().filter(|_| api.is_known_by_name());
+            api.advertise(name.unwrap_or(&address));
             seams.network = api.clone();
         }
         if let Some((raft, (host, _))) = raft.as_ref().zip(config.raft_address().rsplit_once(':')) {

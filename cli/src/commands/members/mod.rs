@@ -14,6 +14,8 @@ use crate::flags::Declaration;
 use crate::output::{Form, complain, say, say_json};
 use crate::tls_flags::{self, RaftTlsFlags, TlsDir};
 
+pub(super) const NEEDS_RAFT_PORT: &str = "This command needs the Raft ports of the masters (usually 5150)";
+
 /// How a command reaches the Raft ports.
 #[derive(Debug, clap::Args)]
 pub(super) struct RaftFlags {
@@ -126,7 +128,7 @@ async fn with_port(error: anyhow::Error, addresses: &[String], seams: &Seams) ->
             _ => {}
         }
     }
-    error
+    anyhow::anyhow!("{error}. {NEEDS_RAFT_PORT}")
 }
 
 async fn run(admin: &Admin, action: Action) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! `mesoraft run`: runs one command as one or more tasks, prints what happens to them, and ends as they end.
 
+mod output;
 mod task_flags;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,26 +8,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use client::{AgentClient, Encoding, MasterList};
+use client::MasterList;
 use command_framework::{Framework, Happening};
-use credentials::Credential;
 use proto::v1::{TaskState, TaskStatus};
-use seams::Seams;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::output::Printed;
 use self::task_flags::TaskFlags;
 use crate::credential::CredentialFlag;
 use crate::duration::MesosDuration;
 use crate::flags::Declaration;
-use crate::output::{complain, complain_of_gap};
+use crate::output::complain;
 use crate::shutdown::StopSignals;
 
 /// Time after which it is said why nothing is placed.
 const PLACED_WITHIN: Duration = Duration::from_secs(5);
 /// How often the output of running tasks is looked for with `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
-/// Bytes read of a task's output in one go.
-const READ_BYTES: u64 = 64 * 1024;
 /// How long the teardown of the framework may take: a slow failover, a new subscription and a write.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Exit code after a signal, as shells do.
@@ -76,9 +74,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let deadline = args.timeout.map(|limit| Instant::now() + limit.0);
     let masters = args.credential.checked(args.master.clone()).await?;
-    let credential = masters.credential().cloned();
-    let seams = masters.seams();
-    let mut framework = Framework::start_for(masters, &args.name, &args.role, &task)?;
+    let mut framework = Framework::start_for(masters.clone(), &args.name, &args.role, &task)?;
     for number in 1..=args.instances {
         let id = if args.instances == 1 {
             args.name.clone()
@@ -91,8 +87,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let mut run = Run {
         args,
-        credential,
-        seams,
+        masters,
         framework,
         outputs: BTreeMap::new(),
         ended: BTreeSet::new(),
@@ -116,14 +111,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-/// What has been printed of a task's output. Shapes: file name to bytes.
-type Printed = BTreeMap<&'static str, u64>;
-
 struct Run {
     args: Args,
-    /// Shown to masters and agents.
-    credential: Option<Credential>,
-    seams: Seams,
+    masters: MasterList,
     framework: Framework,
     /// By task.
     outputs: BTreeMap<String, Printed>,
@@ -244,10 +234,8 @@ impl Run {
         else {
             return;
         };
-        let agent = AgentClient::new(task.agent_address.clone(), Encoding::Protobuf, &self.seams);
-        let agent = agent.with_credential(self.credential.as_ref());
         let printed = self.outputs.entry(id.to_owned()).or_default();
-        if let Err(error) = copy_output(&agent, &task.sandbox(&framework.value), printed).await {
+        if let Err(error) = printed.catch_up(&self.masters, &framework.value, task).await {
             self.complain_once(id, format!("the output of {id} cannot be read: {error:#}"));
         }
     }
@@ -283,39 +271,4 @@ fn describe(id: &str, state: TaskState, status: &TaskStatus, framework: &Framewo
     let message = status.message.as_deref().filter(|message| !message.is_empty());
     let message = message.map(|message| format!(": {message}")).unwrap_or_default();
     format!("{id}: {} at agent {agent}{message}", state.as_str_name())
-}
-
-/// Copies what is new of a task's output to ours.
-async fn copy_output(agent: &AgentClient, sandbox: &str, printed: &mut Printed) -> anyhow::Result<()> {
-    for file in ["stdout", "stderr"] {
-        let offset = printed.entry(file).or_insert(0);
-        // Up to the size at the first read, so that a task that keeps writing does not starve the others.
-        let mut end = u64::MAX;
-        while *offset < end {
-            let part = agent
-                .read_retained(&format!("{sandbox}/{file}"), *offset, READ_BYTES)
-                .await?;
-            if part.size < *offset {
-                complain(&format!("{file} was truncated or rotated; some output may be missing"));
-                *offset = 0;
-                continue;
-            }
-            complain_of_gap(file, *offset, part.offset);
-            *offset = part.offset + part.data.len() as u64;
-            if part.data.is_empty() {
-                break;
-            }
-            end = end.min(part.size);
-            let mut stream: Box<dyn std::io::Write> = if file == "stdout" {
-                Box::new(std::io::stdout())
-            } else {
-                Box::new(std::io::stderr())
-            };
-            stream
-                .write_all(&part.data)
-                .and_then(|()| stream.flush())
-                .context("cannot print")?;
-        }
-    }
-    Ok(())
 }

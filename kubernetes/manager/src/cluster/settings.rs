@@ -335,6 +335,13 @@ impl Builder<'_> {
         let dir = self.settings.private_dir.display().to_string();
         self.settings.program.clone_from(&config.executor);
         self.settings.files.clone_from(&config.framework_files);
+        // A variable, because an agent's binary may be of a release without that flag.
+        self.settings
+            .files
+            .insert("members".to_owned(), config.masters.memory());
+        self.settings
+            .environment
+            .insert("MESOS_MEMBERS_FILE".to_owned(), format!("{dir}/members"));
         self.settings.arguments = ["kubernetes", "--nodes=kubelets", "--managed"]
             .map(str::to_owned)
             .into();

@@ -258,7 +258,15 @@ impl Client {
     async fn retry<T>(&self, mut attempt: impl AsyncFnMut(&str) -> Result<T, Error>) -> Result<T, Error> {
         let (mut first_failure, mut reported) = (None, String::new());
         loop {
-            let outcome = match self.active().await.map(|manager| (manager.to_string(), manager)) {
+            let active = self.active().await.map(|manager| (manager.to_string(), manager));
+            // Later on, the manager may just have died.
+            if let (Ok((address, _)), None) = (&active, first_failure) {
+                self.masters
+                    .require_direct(address, "the active manager")
+                    .await
+                    .map_err(Error::unavailable)?;
+            }
+            let outcome = match active {
                 Ok((address, manager)) => tokio::select! {
                     outcome = attempt(&address) => outcome,
                     error = self.deposed(&manager) => Err(error),

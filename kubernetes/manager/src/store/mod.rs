@@ -43,11 +43,7 @@ impl Store {
     /// Starts a session, and registers this manager.
     pub(crate) async fn open(config: &Config, keys: &Keys) -> Result<Store> {
         let store = Store {
-            session: Session::new(
-                config.store_network.clone(),
-                config.store.clone(),
-                keys.store_credentials(),
-            ),
+            session: Session::new(config, keys.store_credentials()),
             keys: keys.clone(),
             acl: Acl::creator(),
             identity: serde_json::to_vec(&config.advertised)?,

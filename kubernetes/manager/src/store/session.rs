@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use client::MasterList;
 use seams::Network;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use zk_client::{Code, Connection, Error, Incoming, Request, Response};
+
+use crate::Config;
 
 /// A standby takes over this long after the active manager's last request.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -18,6 +21,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     network: Arc<dyn Network>,
     addresses: Vec<String>,
+    /// They tell where the store has moved.
+    masters: MasterList,
     credentials: Vec<String>,
     link: Mutex<Link>,
 }
@@ -27,6 +32,8 @@ struct Link {
     session: Option<zk_client::Session>,
     connection: Option<Connection>,
     attempts: usize,
+    /// Of the connection, or of the last attempt.
+    address: String,
 }
 
 async fn exchange(connection: &mut Connection, request: &Request<'_>) -> Result<Result<Response, Code>, Error> {
@@ -42,15 +49,17 @@ async fn exchange(connection: &mut Connection, request: &Request<'_>) -> Result<
 }
 
 impl Session {
-    pub(super) fn new(network: Arc<dyn Network>, addresses: Vec<String>, credentials: Vec<String>) -> Session {
+    pub(super) fn new(config: &Config, credentials: Vec<String>) -> Session {
         let link = Link {
             session: Some(zk_client::Session::new(TIMEOUT)),
             connection: None,
             attempts: 0,
+            address: String::new(),
         };
         Session {
-            network,
-            addresses,
+            network: config.store_network.clone(),
+            addresses: config.store.clone(),
+            masters: config.masters.clone(),
             credentials,
             link: Mutex::new(link),
         }
@@ -76,7 +85,11 @@ impl Session {
             let Some(session) = &mut link.session else {
                 bail!("the session has ended")
             };
-            let address = &self.addresses[link.attempts % self.addresses.len()];
+            if link.connection.is_none() {
+                let mut servers = seams::address::expand(&*self.network, &self.masters.relocate(&self.addresses)).await;
+                link.address = servers.swap_remove(link.attempts % servers.len());
+            }
+            let address = &link.address;
             // The connection is taken out, so that a cancelled call does not leave its reply to the next one.
             let attempt = async {
                 let mut connection = match link.connection.take() {

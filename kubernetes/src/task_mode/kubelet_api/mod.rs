@@ -176,8 +176,10 @@ impl Kubelet {
 
     /// A client of an agent, if the master has it.
     fn agent(&self, id: &str) -> Option<AgentClient> {
-        let address = self.agents.peek().get(id)?.address.clone();
-        let agent = AgentClient::new(address, Encoding::Protobuf, &self.seams);
+        let agents = self.agents.peek();
+        let agent = agents.get(id)?;
+        self.seams.network.set_peer_name(&agent.address, &agent.hostname);
+        let agent = AgentClient::new(&agent.address, Encoding::Protobuf, &self.seams);
         Some(agent.with_credential(self.masters.credential()))
     }
 }

@@ -98,7 +98,7 @@ impl Request {
             }
         }));
         out.put_slice(b" HTTP/1.1\r\n");
-        write_field("Host", host, &mut out);
+        write_field("Host", &seams::address::authority(host), &mut out);
         for (name, value) in &self.headers {
             write_field(name, value, &mut out);
         }

@@ -68,9 +68,13 @@ pub(super) async fn connect(shared: &Shared, address: SocketAddrV4) -> io::Resul
     if let Some(connection) = shared.parked.take(address) {
         return Ok(connection);
     }
+    open(shared, address, &address.to_string()).await
+}
+
+/// A new connection to `target`, which is at `address`.
+pub(super) async fn open(shared: &Shared, address: SocketAddrV4, target: &str) -> io::Result<Sending> {
     let began = Instant::now();
-    let name = address.to_string();
-    let connected = match tokio::time::timeout(CONNECT_TIMEOUT, shared.seams.network.connect(&name)).await {
+    let connected = match tokio::time::timeout(CONNECT_TIMEOUT, shared.seams.network.connect(target)).await {
         Ok(connected) => connected,
         Err(_) => Err(ErrorKind::TimedOut.into()),
     };

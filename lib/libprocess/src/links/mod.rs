@@ -27,6 +27,7 @@ use tracing::{debug, warn};
 
 use self::parked::Parked;
 use self::queue::Queue;
+use self::temporary::Destination;
 use crate::message::encode_with_token;
 use crate::token::Token;
 use crate::upid::Upid;
@@ -84,7 +85,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Table {
     links: BTreeMap<SocketAddrV4, Link>,
-    temporaries: BTreeMap<SocketAddrV4, Arc<Queue>>,
+    temporaries: BTreeMap<Destination, Arc<Queue>>,
     generations: u64,
     /// Generations that have timed out.
     timed_out: BTreeSet<u64>,
@@ -181,7 +182,7 @@ impl Links {
             return;
         }
         let count = table.temporaries.len();
-        let queue = match table.temporaries.entry(to.address) {
+        let queue = match table.temporaries.entry(Destination::of(to)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(_) if count >= TEMPORARIES_MAX => {
                 warn!(%to, name, limit = TEMPORARIES_MAX, "dropping a message: too many temporary connections");
@@ -189,7 +190,7 @@ impl Links {
             }
             Entry::Vacant(entry) => {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
-                tokio::spawn(temporary::run(shared.clone(), to.address, queue.clone()));
+                tokio::spawn(temporary::run(shared.clone(), entry.key().clone(), queue.clone()));
                 entry.insert(queue)
             }
         };
@@ -234,11 +235,11 @@ impl Shared {
     }
 
     /// Removes a temporary connection if nothing waits for it.
-    fn retire(&self, address: SocketAddrV4, queue: &Queue) -> bool {
+    fn retire(&self, destination: &Destination, queue: &Queue) -> bool {
         let mut table = self.table();
         let is_over = queue.is_empty() || queue.is_broken();
         if is_over {
-            table.temporaries.remove(&address);
+            table.temporaries.remove(destination);
         }
         is_over
     }

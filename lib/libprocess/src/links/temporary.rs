@@ -16,8 +16,9 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::Shared;
-use super::link::{Sending, connect};
+use super::link::{Sending, connect, open};
 use super::queue::Queue;
+use crate::upid::Upid;
 
 /// Longest time to send what is queued; a stopped peer must not hold the place for ever.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,15 +26,33 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait for the peer to close after our end. Mesos closes at once.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// Messages to the same destination share a connection.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Destination {
+    address: SocketAddrV4,
+    /// See [`Upid::claimed_host`].
+    claimed_host: Option<String>,
+}
+
+impl Destination {
+    pub(super) fn of(to: &Upid) -> Self {
+        Destination {
+            address: to.address,
+            claimed_host: to.claimed_host().map(str::to_owned),
+        }
+    }
+}
+
 /// Sends the queue over one connection after another until it is empty.
-pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, queue: Arc<Queue>) {
+pub(super) async fn run(shared: Arc<Shared>, destination: Destination, queue: Arc<Queue>) {
+    let address = destination.address;
     let parked = loop {
-        let parked = deliver(&shared, address, &queue).await.unwrap_or_else(|error| {
+        let parked = deliver(&shared, &destination, &queue).await.unwrap_or_else(|error| {
             debug!(%address, %error, "messages to an address without a link are lost");
             queue.discard();
             None
         });
-        if shared.retire(address, &queue) {
+        if shared.retire(&destination, &queue) {
             break parked;
         }
     };
@@ -46,12 +65,25 @@ pub(super) async fn run(shared: Arc<Shared>, address: SocketAddrV4, queue: Arc<Q
 }
 
 /// Returns the receiver of the connection if it was parked.
-async fn deliver(shared: &Shared, address: SocketAddrV4, queue: &Queue) -> io::Result<Option<oneshot::Receiver<()>>> {
-    let mut connection = connect(shared, address).await?;
+async fn deliver(
+    shared: &Shared,
+    destination: &Destination,
+    queue: &Queue,
+) -> io::Result<Option<oneshot::Receiver<()>>> {
+    let address = destination.address;
+    let (mut connection, is_reusable) = match (connect(shared, address).await, &destination.claimed_host) {
+        (Err(error), Some(host)) if error.kind() == io::ErrorKind::InvalidData => {
+            (open(shared, address, &format!("{host}@{address}")).await?, false)
+        }
+        (connected, _) => (connected?, true),
+    };
     let sending = poll_fn(|context| connection.poll_send(queue, context));
     tokio::time::timeout(SEND_TIMEOUT, sending)
         .await
         .map_err(|_| io::ErrorKind::TimedOut)??;
+    if !is_reusable {
+        return close(connection, address).await.map(|()| None);
+    }
     match shared.parked.put(address, connection) {
         Ok(taken) => Ok(Some(taken)),
         Err(connection) => close(connection, address).await.map(|()| None),

@@ -49,6 +49,8 @@ pub struct Detector {
     zxid: i64,
     /// Without a connection since then.
     lost_since: Instant,
+    /// How many there were at the last attempt. One name may stand for several.
+    servers: usize,
     /// The server to try next.
     turn: usize,
     /// How many were tried in vain, one after the other.
@@ -62,8 +64,9 @@ impl Detector {
     /// A detector that has not connected yet.
     pub fn new(url: ZkUrl, seams: Seams) -> Self {
         // Clients spread over the servers.
-        let turn = seams.random_u64() as usize % url.servers.len().max(1);
+        let turn = seams.random_u64() as usize;
         Detector {
+            servers: url.servers.len(),
             url,
             seams,
             connection: None,
@@ -125,7 +128,8 @@ impl Detector {
             // Nobody knows what we have seen: the ensemble is another one now.
             self.zxid = 0;
         }
-        let servers = &self.url.servers;
+        let servers = seams::address::expand(&*self.seams.network, &self.url.servers).await;
+        self.servers = servers.len();
         let server = &servers[self.turn % servers.len().max(1)];
         let credentials = self.url.credentials.as_deref();
         let opening = Connection::open(&self.seams, server, credentials, self.zxid);
@@ -145,7 +149,7 @@ impl Detector {
         }
         self.turn = self.turn.wrapping_add(1);
         self.failures += 1;
-        let servers = self.url.servers.len().max(1);
+        let servers = self.servers.max(1);
         if !self.failures.is_multiple_of(servers) {
             return;
         }

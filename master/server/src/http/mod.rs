@@ -8,6 +8,7 @@ pub(crate) mod detours;
 mod endpoint_format;
 pub(crate) mod event_streams;
 mod files;
+mod gateway;
 mod gauges;
 mod guard;
 mod help;

@@ -19,6 +19,9 @@ use crate::leadership::unknown_outcome;
 /// Says that a request was handed on, and by which node.
 const FORWARDED: &str = "X-Mesoraft-Forwarded-By";
 
+/// Names the master for which a client means its request; see `gateway.rs`.
+pub(super) const FORWARD_TO: &str = "Mesoraft-Forward-To";
+
 /// Statuses by which a master says that it does not lead, so that nothing has happened: `421` to requests that were handed on; `307` is
 /// what a master says that does not know them.
 const NOT_LEADING: [u16; 2] = [421, 307];
@@ -34,7 +37,7 @@ const CHUNKS_AHEAD: usize = 4;
 const DEPOSED_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Header fields that belong to one connection, or that are made anew for the next.
-const OF_ONE_CONNECTION: [&str; 12] = [
+const OF_ONE_CONNECTION: [&str; 13] = [
     "connection",
     "content-length",
     "date",
@@ -47,6 +50,7 @@ const OF_ONE_CONNECTION: [&str; 12] = [
     "transfer-encoding",
     "upgrade",
     "x-mesoraft-forwarded-by",
+    FORWARD_TO,
 ];
 
 /// Hands requests on to the leader.
@@ -88,14 +92,15 @@ impl Forwarder {
         view: watch::Receiver<LeaderView>,
     ) -> Option<HttpResponse> {
         let is_read = matches!(request.method, "GET" | "HEAD");
+        let outbound = outbound(request).header(FORWARDED, self.node_id.to_string());
         let answered = tokio::select! {
             biased;
-            answered = self.client.request(leader, self.outbound(request)) => answered,
-            () = deposed(view.clone(), leader) => Err(ClientError::ClosedEarly { address: leader.to_owned() }),
+            answered = self.client.request(leader, outbound) => answered,
+            () = deposed(view.clone(), leader.to_owned()) => Err(ClientError::ClosedEarly { address: leader.to_owned() }),
         };
         match answered {
             Ok(response) if NOT_LEADING.contains(&response.status) => None,
-            Ok(response) => match answer(response, request.method == "HEAD", view, leader).await {
+            Ok(response) => match answer(response, request.method == "HEAD", deposed(view, leader.to_owned())).await {
                 Ok(answer) => Some(answer),
                 Err(error) => self.lost(&error, is_read),
             },
@@ -111,25 +116,26 @@ impl Forwarder {
             Some(unknown_outcome())
         }
     }
+}
 
-    fn outbound(&self, request: &HttpRequest) -> Request {
-        let path = match &request.query {
-            Some(query) => format!("{}?{query}", request.path),
-            None => request.path.clone(),
-        };
-        let mut outbound = Request::new(request.method, path).header(FORWARDED, self.node_id.to_string());
-        // The body was inflated when it was received.
-        outbound
-            .headers
-            .extend(passed(request.headers.iter(), &["content-encoding", FORWARDED_FOR]));
-        outbound.body = request.body.clone();
-        let client = request.peer.ip();
-        let clients = match request.headers.get(FORWARDED_FOR) {
-            Some(earlier) => format!("{earlier}, {client}"),
-            None => client.to_string(),
-        };
-        outbound.header(FORWARDED_FOR, clients)
-    }
+/// The request as another master gets it.
+pub(super) fn outbound(request: &HttpRequest) -> Request {
+    let path = match &request.query {
+        Some(query) => format!("{}?{query}", request.path),
+        None => request.path.clone(),
+    };
+    let mut outbound = Request::new(request.method, path);
+    // The body was inflated when it was received.
+    outbound
+        .headers
+        .extend(passed(request.headers.iter(), &["content-encoding", FORWARDED_FOR]));
+    outbound.body = request.body.clone();
+    let client = request.peer.ip();
+    let clients = match request.headers.get(FORWARDED_FOR) {
+        Some(earlier) => format!("{earlier}, {client}"),
+        None => client.to_string(),
+    };
+    outbound.header(FORWARDED_FOR, clients)
 }
 
 /// The header fields that are passed on.
@@ -146,12 +152,11 @@ fn passed<'h>(
         .map(|(name, value)| (name.to_owned().into(), value.trim().to_owned()))
 }
 
-/// The leader's answer as this replica gives it.
-async fn answer(
+/// Another master's answer as this replica gives it. A stream is aborted once that master is `deposed`.
+pub(super) async fn answer(
     response: Response,
     answers_head: bool,
-    view: watch::Receiver<LeaderView>,
-    leader: &str,
+    deposed: impl Future<Output = ()> + Send + 'static,
 ) -> Result<HttpResponse, ClientError> {
     let mut answer = HttpResponse::new(response.status);
     answer.headers = passed(response.headers.iter(), &[]).collect();
@@ -162,7 +167,7 @@ async fn answer(
         Some(Ok(length)) if length <= WHOLE_BYTES_MAX => Body::Full(response.body.collect(length).await?),
         _ => {
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-            tokio::spawn(pass_chunks(response.body, sender, view, leader.to_owned()));
+            tokio::spawn(pass_chunks(response.body, sender, deposed));
             Body::AbortableStream(chunks)
         }
     };
@@ -171,13 +176,8 @@ async fn answer(
 
 /// Passes a body on until it ends, its reader has gone, or it comes from a leader of the past. Ends as the leader's answer ends: in order,
 /// or broken off.
-async fn pass_chunks(
-    mut body: BodyReader,
-    chunks: mpsc::Sender<StreamItem>,
-    view: watch::Receiver<LeaderView>,
-    leader: String,
-) {
-    let mut deposed = std::pin::pin!(deposed(view, &leader));
+async fn pass_chunks(mut body: BodyReader, chunks: mpsc::Sender<StreamItem>, deposed: impl Future<Output = ()>) {
+    let mut deposed = std::pin::pin!(deposed);
     let broken = loop {
         let item = tokio::select! {
             biased;
@@ -196,17 +196,17 @@ async fn pass_chunks(
             Err(error) => break error.to_string(),
         }
     };
-    tracing::debug!(leader, reason = broken, "a forwarded response was interrupted");
+    tracing::debug!(reason = broken, "a forwarded response was interrupted");
     // The reader may have gone as well.
     chunks.send(StreamItem::Abort).await.ok();
 }
 
 /// Waits until somebody else has led for a while.
-async fn deposed(mut view: watch::Receiver<LeaderView>, leader: &str) {
+async fn deposed(mut view: watch::Receiver<LeaderView>, leader: String) {
     let is_other = |view: &LeaderView| match view {
         LeaderView::Unknown => false,
         LeaderView::Here { .. } => true,
-        LeaderView::Elsewhere { address, .. } => address != leader,
+        LeaderView::Elsewhere { address, .. } => *address != leader,
     };
     // An error means that this master is stopping: its port ends what is under way.
     if view.wait_for(is_other).await.is_err() {

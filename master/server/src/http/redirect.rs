@@ -22,6 +22,14 @@ const TERM: &str = "Mesoraft-Term";
 /// [`TaskDigest`](master_core::decide::TaskDigest).
 const MASTER: &str = "Mesoraft-Master";
 
+/// Of the same answer: the id of the cluster, and after a restore also that of the cluster in the backup.
+const LINEAGE: &str = "Mesoraft-Lineage";
+/// Everybody may ask, and a whole id would reveal those of all frameworks and agents.
+const LINEAGE_CHARACTERS: usize = 13;
+
+/// Of the same answer: see [`MemberAddresses::header`](crate::member_addresses::MemberAddresses::header).
+const MEMBERS: &str = "Mesoraft-Members";
+
 /// Of the request: the leader that the client has just lost, as `host:port`. Clients notice a death before followers have acted on it.
 const LOST: &str = "mesoraft-lost";
 
@@ -55,7 +63,13 @@ pub(super) async fn redirect(context: &Context, path: &str, request: &HttpReques
         LeaderView::Elsewhere { address, term } => (address, term),
         LeaderView::Here { term } => (own.clone(), term),
     };
+    let registry = &context.published.load().registry;
+    let restored = registry.restoration().and_then(|it| it.cluster_id.as_deref());
+    let ids = registry.cluster().id.as_deref().into_iter().chain(restored);
+    let lineage = Vec::from_iter(ids.map(|id| format!("{id:.LINEAGE_CHARACTERS$}")));
     HttpResponse::redirect(format!("//{address}"))
+        .header(LINEAGE, lineage.join(" "))
+        .header(MEMBERS, context.service.members.header())
         .header(TERM, term.to_string())
         .header(MASTER, format!("{own} {} digests", context.pid.address))
 }

@@ -17,8 +17,8 @@ use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
-    files, help, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status, redirect,
-    scheduler, system, weights, zookeeper,
+    files, gateway, help, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status,
+    redirect, scheduler, system, weights, zookeeper,
 };
 use crate::actor::{self, Context, Input};
 use crate::authentication::Realm;
@@ -190,6 +190,8 @@ impl Edge {
             relay.filter(|it| route == Route::Scheduler && !proxy::is_forwarded(&request) && it.takes(&request));
         let response = if !guard::allows_route(&caller.rights, route) {
             forbidden()
+        } else if let Some(target) = gateway::target(&self.context, &request) {
+            Box::pin(gateway::forward(&self.context, &self.web.client, target, &request)).await
         } else if relay.is_some() {
             match Box::pin(scheduler::call(&self.context, request, &caller, relay)).await {
                 Answer::Response(response) => response,

@@ -29,7 +29,10 @@ struct Authenticatee<'a> {
 /// Whether a challenge that reaches `authenticatee` shows that `client` is the one who answers it. Drivers of mesos-go
 /// authenticate from another port; for an agent that would be open to every task on its host.
 pub(crate) fn may_authenticate_for(authenticatee: &Upid, client: &Upid) -> bool {
-    authenticatee.address == client.address || (!is_agent(client) && authenticatee.address.ip() == client.address.ip())
+    match is_agent(client) {
+        true => authenticatee.address == client.address,
+        false => authenticatee.address.ip() == client.address.ip() && authenticatee.claimed_host().is_none(),
+    }
 }
 
 /// A text that was never used before and cannot be foreseen, in the form of RFC 2195.
@@ -118,7 +121,10 @@ impl Leadership {
         self.decoded::<AuthenticateMessage>(message, |this, pid, asked| {
             // A pid that names nobody is authenticated as little as in Mesos: nobody can register under it.
             let client = Upid::parse(&asked.pid).unwrap_or_else(|| pid.clone());
-            if may_authenticate_for(pid, &client) {
+            let may_claim = |host| crate::agent_names::may_claim(&this.registry, &client, host);
+            if !pid.claimed_host().is_none_or(may_claim) {
+                this.reject(message, "an agent with another host name is registered at its address");
+            } else if may_authenticate_for(pid, &client) {
                 this.begin_session(&client, Authenticatee { pid, origin });
             } else {
                 this.reject(message, "it tries to authenticate a process at another address");

@@ -224,6 +224,7 @@ impl Leadership {
             });
         }
         if allowed {
+            crate::agent_names::declare(&*self.context.seams.network, &self.registry, from, &info.hostname);
             return true;
         }
         self.context.metrics.dropped_message();

@@ -8,6 +8,8 @@ use std::net::SocketAddrV4;
 
 use serde::{Deserialize, Serialize};
 
+use crate::member_addresses::MemberAddress;
+
 /// So that no single agent decides who leads.
 const AGENTS_GAINED_MIN: u8 = 2;
 /// With one observer, the fault could as well be its own.
@@ -27,6 +29,8 @@ pub(crate) enum ClientPort {
 pub(crate) struct Evidence {
     /// Where the others probe it.
     pub(super) addresses: BTreeMap<ClientPort, SocketAddrV4>,
+    /// Its name in redirects. Release 0.5.0 leaves it out.
+    pub(super) hostname: Option<String>,
     /// Whether the ports of the other voters accept its connections.
     pub(super) ports: BTreeMap<u64, BTreeMap<ClientPort, bool>>,
     pub(super) agents: Reach,
@@ -77,6 +81,13 @@ impl Reach {
 }
 
 impl Evidence {
+    pub(super) fn member_address(&self) -> Option<MemberAddress> {
+        Some(MemberAddress::new(
+            self.hostname.as_ref()?,
+            *self.addresses.get(&ClientPort::Http)?,
+        ))
+    }
+
     fn reaches_more_agents(&self, other: &Evidence) -> bool {
         self.agents.is_better_than(other.agents, AGENTS_GAINED_MIN)
     }

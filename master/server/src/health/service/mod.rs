@@ -37,6 +37,7 @@ use self::ports::PortProbes;
 use crate::actor::Context;
 use crate::http::detours::Detours;
 use crate::leadership::impaired_agents::{self, Reasons};
+use crate::member_addresses::MemberAddresses;
 
 /// Longer with slow links or long election timers.
 const TICK: Duration = Duration::from_millis(250);
@@ -51,6 +52,7 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Service {
     pub(crate) agents: AgentProbes,
     pub(crate) detours: Detours,
+    pub(crate) members: MemberAddresses,
     /// While this master leads: the faults of connected agents that can still start tasks.
     pub(crate) agent_warnings: ArcSwap<Reasons>,
     /// The same about their settings.
@@ -67,6 +69,7 @@ impl Service {
         Service {
             agents: AgentProbes::new(seams, address),
             detours: Detours::default(),
+            members: MemberAddresses::default(),
             agent_warnings: ArcSwap::default(),
             agent_settings: ArcSwap::default(),
             failure: SetOnce::new(),
@@ -170,6 +173,7 @@ impl Checks {
         let registry = &context.published.load().registry;
         let own = Evidence {
             addresses: zookeeper.into_iter().chain([(ClientPort::Http, http)]).collect(),
+            hostname: Some(context.hostname.clone()),
             ports: self.ports.tick(),
             agents: service.agents.reach(),
             drivers: self.drivers.reach(),
@@ -183,6 +187,9 @@ impl Checks {
             seeks_successor: Some(context.log.seeks_successor()),
         };
         voters.0.insert(context.config.node_id, own);
+        service
+            .members
+            .update(context, |id| voters.0.get(&id)?.member_address());
         let is_well = follows && leader_id.and_then(|id| voters.defect(id)).is_none();
         self.persistence.observe_leader(is_well);
         voters

@@ -139,6 +139,7 @@ fn credentials_pass_and_what_belongs_to_a_connection_does_not() {
             ("Content-Length", "7"),
             ("connection", "keep-alive"),
             ("X-Mesoraft-Forwarded-By", "9"),
+            ("mesoraft-forward-to", "m1:5050"),
         ]),
         body: "{}".into(),
         peer: ([127, 0, 0, 1], 1).into(),
@@ -146,7 +147,7 @@ fn credentials_pass_and_what_belongs_to_a_connection_does_not() {
         turn: Default::default(),
     };
     assert!(is_forwarded(&request));
-    let outbound = Forwarder::new(3, Seams::real()).outbound(&request);
+    let outbound = outbound(&request);
     assert_eq!(outbound.path, "/api/v1/scheduler?a=%20b");
     let fields: Vec<(&str, &str)> = outbound
         .headers
@@ -154,7 +155,6 @@ fn credentials_pass_and_what_belongs_to_a_connection_does_not() {
         .map(|(name, value)| (&**name, &**value))
         .collect();
     let expected = [
-        (FORWARDED, "3"),
         ("authorization", "Basic dTpw"),
         ("Mesos-Stream-Id", "1-2"),
         ("X-Forwarded-For", "127.0.0.1"),
@@ -167,7 +167,7 @@ async fn a_leader_counts_as_deposed_once_another_has_led_for_a_while() {
     let view = watch::Sender::new(elsewhere("m1:5050", 1));
     let waiting = tokio::spawn({
         let view = view.subscribe();
-        async move { deposed(view, "m1:5050").await }
+        async move { deposed(view, "m1:5050".to_owned()).await }
     });
     for still in [LeaderView::Unknown, elsewhere("m1:5050", 3)] {
         view.send_replace(still);

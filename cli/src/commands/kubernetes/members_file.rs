@@ -1,0 +1,50 @@
+//! Remembers the cluster and its masters across restarts, so that `--master` may be outdated.
+
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use client::{LeaderFinder, MasterList};
+use tokio::sync::mpsc;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Reads the file, and keeps it current for as long as the runtime lives.
+pub(super) fn keep(masters: &MasterList, path: PathBuf) {
+    if let Err(error) = std::fs::read_to_string(&path).and_then(|text| masters.recall(&text))
+        && error.kind() != ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "ignoring the remembered masters");
+    }
+    tokio::spawn(keep_saved(masters.clone(), masters.memory(), path));
+}
+
+/// A standby has no subscription from which it would learn of new members.
+pub(super) async fn follow(masters: MasterList) {
+    let finder = LeaderFinder::new(&masters, masters.seams());
+    let (mut changes, (_never, mut suspicions)) = (finder.changes(), mpsc::channel(1));
+    loop {
+        changes.next(&mut suspicions).await;
+    }
+}
+
+async fn keep_saved(masters: MasterList, mut saved: String, path: PathBuf) {
+    loop {
+        let (text, target) = (masters.next_memory(&saved).await, path.clone());
+        let outcome = tokio::task::spawn_blocking(move || save(&target, &text).map(|()| text)).await;
+        match outcome.map_err(io::Error::from).flatten() {
+            Ok(text) => saved = text,
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot save the addresses of the masters; retrying");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+fn save(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    Ok(file.persist(path).map(drop)?)
+}

@@ -1,0 +1,81 @@
+//! Verifies a server whose certificate has no IP address, although libprocess connects by address.
+//!
+//! Such a certificate needs the name that was declared for that address. One with IP addresses needs the address, as before:
+//! certificates often share names.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use openssl::error::ErrorStack;
+use openssl::ssl::Ssl;
+use openssl::x509::verify::X509CheckFlags;
+use openssl::x509::{X509Ref, X509StoreContextRef, X509VerifyResult};
+
+/// Twice the largest fleet. Names that are still in use are declared again.
+const PEERS_MAX: usize = 200_000;
+/// `X509_V_ERR_HOSTNAME_MISMATCH`
+const HOSTNAME_MISMATCH: i32 = 62;
+/// `X509_V_ERR_IP_ADDRESS_MISMATCH`
+const IP_ADDRESS_MISMATCH: i32 = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct PeerNames(Mutex<BTreeMap<SocketAddr, String>>);
+
+impl PeerNames {
+    fn names(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, address: &str, name: &str) {
+        let (Ok(address), mut names) = (address.parse(), self.names()) else {
+            return;
+        };
+        if !is_host_name(name) {
+            names.remove(&address);
+        } else if names.get(&address).is_none_or(|known| known != name) {
+            if names.len() >= PEERS_MAX {
+                names.clear();
+            }
+            names.insert(address, name.to_owned());
+        }
+    }
+
+    /// Adds the name of `address`, if it has one, to a session that expects the address.
+    pub(crate) fn expect(&self, session: &mut Ssl, address: &str) -> Result<(), ErrorStack> {
+        let Some(name) = address.parse().ok().and_then(|it| self.names().get(&it).cloned()) else {
+            return Ok(());
+        };
+        let expected = session.param_mut();
+        expected.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | X509CheckFlags::NEVER_CHECK_SUBJECT);
+        expected.set_host(&name)?;
+        let mode = session.verify_mode();
+        session.set_verify_callback(mode, |is_valid, check| is_valid || excuse(check));
+        Ok(())
+    }
+}
+
+/// OpenSSL takes an empty name as no requirement, and one with a leading dot as a whole domain.
+pub(crate) fn is_host_name(name: &str) -> bool {
+    name.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '_')
+        && name.len() <= 254
+        && name.bytes().all(|it| it.is_ascii_graphic())
+        && name.parse::<std::net::IpAddr>().is_err()
+}
+
+/// OpenSSL checks both the name and the address, and reports each mismatch. Exactly one of them applies.
+fn excuse(check: &mut X509StoreContextRef) -> bool {
+    let is_irrelevant = matches!(
+        (check.error().as_raw(), check.current_cert().map(has_address)),
+        (HOSTNAME_MISMATCH, Some(true)) | (IP_ADDRESS_MISMATCH, Some(false))
+    );
+    if is_irrelevant {
+        check.set_error(X509VerifyResult::OK);
+    }
+    is_irrelevant
+}
+
+pub(crate) fn has_address(certificate: &X509Ref) -> bool {
+    let names = certificate.subject_alt_names();
+    names.iter().flatten().any(|name| name.ipaddress().is_some())
+}
