@@ -65,7 +65,10 @@ pub fn faults_of(config: &Config) -> Result<Deck, UsageError> {
 }
 
 fn basic(selection: &Selection) -> Deck {
-    let basic = |fault: &AnyFault| matches!(fault, AnyFault::Basic(_)).then(|| fault.recorded_as());
+    let basic = |fault: &AnyFault| match fault {
+        AnyFault::Basic(kind) => Some(*kind),
+        _ => None,
+    };
     Deck {
         kinds: selection.kinds.iter().filter_map(basic).collect(),
         left_out: selection

@@ -31,6 +31,7 @@ const EVENTS: &[&str] = &[
     "damage/snapshot",
     "end/stopped",
     "end/recovered",
+    "membership/all-replaced",
     "membership/promoted",
     "membership/removed",
     "membership/transferred",
@@ -64,6 +65,8 @@ const NOT_COUNTED: &[&str] = &[
     "master/commands_applied/update_settings",
     "master/commands_applied/prune_agents",
     "master/commands_applied/update_providers",
+    // It belongs to the emulation of a later release.
+    "master/commands_applied/rehearse",
 ];
 
 /// What was never reached. `kinds` are the faults there were to draw from, all if empty.

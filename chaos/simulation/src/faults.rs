@@ -6,6 +6,7 @@ mod conditions;
 mod damage;
 mod members;
 mod mistakes;
+mod replacement;
 mod restore;
 
 use anyhow::Result;
@@ -17,6 +18,7 @@ use self::commands::Commands;
 use self::conditions::{Loss, SlowDisk};
 use self::members::Removal;
 pub(crate) use self::mistakes::Image;
+use self::replacement::Replacement;
 pub(crate) use self::restore::Backups;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
@@ -90,6 +92,7 @@ pub(crate) struct Faults {
     /// Power losses that are still to come: when, whose, and what decides what is left on the disk.
     blackouts: Vec<(u64, HostId, u64)>,
     removals: Vec<Removal>,
+    replacement: Replacement,
     commands: Commands,
     /// Whether the operator has changed who is a member.
     pub(crate) has_changed_members: bool,

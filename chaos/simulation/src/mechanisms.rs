@@ -73,7 +73,9 @@ impl Mechanism {
     pub(crate) fn of(fault: AnyFault) -> Option<Mechanism> {
         use {AnyFault as F, FaultKind as K, Mechanism as M};
         Some(match fault {
-            F::Basic(K::AddMember | K::RemoveMember | K::ReplaceMember | K::Transfer | K::Snapshot) | F::Restore => {
+            F::Basic(K::AddMember | K::RemoveMember | K::ReplaceMember | K::Transfer | K::Snapshot)
+            | F::Restore
+            | F::ReplaceAllMasters => {
                 return None;
             }
             F::Basic(K::Kill | K::KillAll | K::Stop | K::Upgrade) => M::Restart,

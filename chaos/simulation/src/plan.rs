@@ -5,15 +5,17 @@
 mod faults;
 mod topology;
 
+use std::ops::Range;
 use std::time::Duration;
 
-use chaos::fault::AnyFault;
+use chaos::fault::{AnyFault, FaultKind};
 use chaos::lifecycle::{Operation, Settings};
 use chaos::workload::{Workload, ZkWorkload};
 
 pub(crate) use self::faults::{Fault, Span, Tempo, kinds_or_all};
 pub(crate) use self::topology::{Hosts, Topology};
 use crate::cluster::millis;
+use crate::network::HostId;
 use crate::random::Random;
 
 /// How many times faster than in a real cluster hollow agents and clients retry.
@@ -39,6 +41,8 @@ const WITHOUT_CHECKPOINT_PERCENT: u64 = 10;
 /// Seeds of a hundred that have explicit Raft timers, and which ones.
 const EXPLICIT_TIMERS_PERCENT: u64 = 10;
 const EXPLICIT_TIMERS: [[u64; 3]; 3] = [[30, 100, 200], [50, 150, 300], [100, 300, 600]];
+/// Seeds of a hundred whose Raft messages cross HTTP/2.
+const HTTP2_PERCENT: u64 = 10;
 /// Load of a seed that is not brief.
 const LONG_LOAD: f64 = 0.1;
 
@@ -61,6 +65,8 @@ pub(crate) struct Plan {
     pub(crate) real_agents: RealAgents,
     /// The heartbeat and the bounds of the election timeout; `None` for the defaults.
     pub(crate) timers: Option<[Duration; 3]>,
+    /// Otherwise Raft uses the lean transport of the replicated log.
+    pub(crate) has_http2: bool,
     /// Applied entries between two snapshots.
     pub(crate) snapshot_every: u64,
     /// Entries kept behind a snapshot.
@@ -111,6 +117,7 @@ impl Plan {
             tempo,
             real_agents,
             timers: has_timers.then(|| random.one_of(&EXPLICIT_TIMERS).map(millis)),
+            has_http2: Random::of(seed, "transport").percent(HTTP2_PERCENT),
             snapshot_every: *random.one_of(&[10, 30, 100, 400, 50_000]),
             entries_kept: *random.one_of(&[0, 5, 30]),
             latency_max: *random.one_of(&[2_000, 5_000, 15_000]),
@@ -146,11 +153,32 @@ impl Plan {
             plan.imports = count == 0 && random.percent(IMPORTS_PERCENT);
         }
         (plan.faults, plan.fault_phase) = faults::draw(&plan, kinds);
+        if plan.has_fault(AnyFault::ReplaceAllMasters) {
+            plan.topology.idle += plan.topology.voters;
+        }
         plan
     }
 
     pub(crate) fn hosts(&self) -> Hosts {
         self.topology.hosts()
+    }
+
+    pub(crate) fn has_fault(&self, kind: AnyFault) -> bool {
+        self.faults.iter().any(|fault| fault.kind == kind)
+    }
+
+    /// The machines in the `--master` of the real agents and of the canary. Where these always run, and masters only move in
+    /// order, they have to learn the others.
+    pub(crate) fn configured_masters(&self) -> Range<HostId> {
+        let abrupt = [
+            AnyFault::ForgottenProcess,
+            AnyFault::Restore,
+            AnyFault::Basic(FaultKind::RemoveMember),
+        ];
+        match self.real_agents {
+            RealAgents::Canary(_) if !abrupt.into_iter().any(|kind| self.has_fault(kind)) => 0..self.topology.members(),
+            _ => self.hosts().machines,
+        }
     }
 
     /// Whether its faults may last longer than the cluster takes to adapt.

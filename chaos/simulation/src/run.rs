@@ -131,7 +131,7 @@ impl Run {
         }
         let mut agents = Vec::new();
         for host in hosts.agents.clone() {
-            let (name, masters) = (net.name(host), hosts.machines.clone().map(http_address).collect());
+            let (name, masters) = (net.name(host), plan.configured_masters().map(http_address).collect());
             let (machine, processes) =
                 AgentMachine::new(host, name.clone(), address_of(host), masters, host_seams(host, &name));
             let purpose = format!("processes/{name}");
@@ -186,6 +186,7 @@ impl Run {
         if now_micros().is_multiple_of(CHECK_INTERVAL) {
             self.net.time_out_connections();
             self.continue_rolling_restart();
+            self.continue_replacement()?;
             self.check()?;
         }
         Ok(())
@@ -214,6 +215,7 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
     if let Some(only) = &request.only {
         plan.keep_only(only);
     }
+    replicated_log::use_lean_transport(!plan.has_http2);
     let trace = Trace::new(request.trace.as_deref()).context("cannot write the trace")?;
     let recorder = Recorder::new(now_micros);
     let recorder = match &request.history {

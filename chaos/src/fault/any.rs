@@ -55,6 +55,7 @@ any_fault! {
     FlippedMemory = "flipped-memory", "a bit of a master's state flips in memory";
     HoldVersion = "hold-version", "the operator holds the cluster version, and releases it";
     PauseAutopilot = "pause-autopilot", "the operator pauses the autopilot, and resumes it";
+    ReplaceAllMasters = "replace-all-masters", "the operator replaces one master after the other by a new one on another host";
     Restore = "restore", "the operator saves a backup, and later restores all masters from it";
     UnmountedVolume = "unmounted-volume", "a master starts without its volume, which is back after a reboot";
     OldImage = "old-image", "a master starts from an earlier image of its disk";
@@ -72,7 +73,7 @@ impl AnyFault {
             F::HoldVersion => FaultKind::Upgrade,
             F::DamagedEntries | F::LatentDamage | F::FlippedMemory => FaultKind::Corrupt,
             F::UnmountedVolume | F::OldImage | F::OutdatedFlags => FaultKind::Wipe,
-            F::HostOutage | F::ForgottenProcess => FaultKind::ReplaceMember,
+            F::HostOutage | F::ForgottenProcess | F::ReplaceAllMasters => FaultKind::ReplaceMember,
         }
     }
 }

@@ -18,7 +18,7 @@ use seams::Seams;
 use tokio::time::sleep;
 
 use super::{LAUNCHES_CONTINUE, TASKS_SURVIVE};
-use crate::cluster::{HTTP_PORT, RAFT_PORT, millis};
+use crate::cluster::{HTTP_PORT, RAFT_PORT, master_list, millis};
 use crate::lifecycle::{AGENT_PORT, AgentMachine};
 use crate::network::HostId;
 use crate::plan::RealAgents;
@@ -135,7 +135,7 @@ impl Run {
             ..FrameworkInfo::default()
         };
         let (config, seams) = (
-            SchedulerConfig::new(self.hosts.master_list()?, info),
+            SchedulerConfig::new(master_list(self.plan.configured_masters())?, info),
             self.seams(self.hosts.clients, "canary"),
         );
         let canary = Canary::default();
@@ -188,7 +188,7 @@ impl Run {
             && !self.faults.active.is_empty()
             && self.faults.active.iter().all(|fault| is_filter(fault.kind))
             // The operator's choice stands against the autopilot.
-            && !self.plan.faults.iter().any(|fault| fault.kind == AnyFault::Basic(FaultKind::Transfer))
+            && !self.plan.has_fault(AnyFault::Basic(FaultKind::Transfer))
             && self.members().into_iter().all(|host| self.is_settled(host));
         if applies && let Some(host) = self.members().into_iter().find(|host| self.could_lead(*host)) {
             let is_late = canary.0.borrow().last_start < deadline;

@@ -60,6 +60,7 @@ impl Run {
                 self.control(Control::Pause)?;
                 (Vec::new(), String::new(), vec![Undo::Control(Control::Resume)])
             }
+            AnyFault::ReplaceAllMasters => return Ok(self.replace_all().map(|old| (old, String::new(), Vec::new()))),
             // That operator restores by itself, and its checks have to know.
             AnyFault::Restore if self.plan.operations().is_some() => return Ok(None),
             AnyFault::Restore => {

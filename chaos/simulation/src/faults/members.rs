@@ -28,6 +28,11 @@ impl Run {
 
     /// Whether the master of a machine has its role or has left, and nothing that a fault began is still to happen to it.
     pub(crate) fn is_settled(&self, host: HostId) -> bool {
+        self.is_ready(host) && !self.faults.replacement.old.contains(&host)
+    }
+
+    /// The same, although it may still have to be replaced.
+    pub(super) fn is_ready(&self, host: HostId) -> bool {
         let machine = &self.machines[host];
         let is_pending = self.is_leaving(host)
             || self.rolling_restart.contains(&host)
@@ -73,7 +78,7 @@ impl Run {
     }
 
     /// Starts a new member, perhaps with `--spare` or as a learner.
-    fn join(&mut self, host: HostId, role: (bool, bool)) -> Result<()> {
+    pub(super) fn join(&mut self, host: HostId, role: (bool, bool)) -> Result<()> {
         let others = self.other_raft_addresses(host);
         let machine = &mut self.machines[host];
         machine.reinstall();

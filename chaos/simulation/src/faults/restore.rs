@@ -5,6 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::Result;
+use chaos::fault::AnyFault;
 use chaos::lifecycle::FleetError;
 use client::{Encoding, MasterList, Operator};
 use master_server::InitialState;
@@ -22,6 +23,8 @@ pub(crate) struct Backups {
     masters: MasterList,
     seams: Seams,
     last: watch::Sender<Option<(Arc<InitialState>, u64)>>,
+    /// Why a backup that the masters have served cannot be read.
+    defect: watch::Sender<Option<String>>,
 }
 
 impl Backups {
@@ -30,6 +33,7 @@ impl Backups {
             masters,
             seams,
             last: watch::Sender::default(),
+            defect: watch::Sender::default(),
         }
     }
 
@@ -48,7 +52,8 @@ impl Backups {
         let prefix = format!("simulated-backup-{}-", std::process::id());
         let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
         file.write_all(&content).map_err(harness)?;
-        let state = InitialState::read(file.path());
+        let state = InitialState::read(file.path())
+            .inspect_err(|error| drop(self.defect.send_replace(Some(error.to_string()))));
         let state = state.map_err(|error| FleetError::Defect(format!("the backup cannot be read: {error}")))?;
         self.last.send_replace(Some((Arc::new(state), began)));
         Ok(())
@@ -56,6 +61,14 @@ impl Backups {
 }
 
 impl Run {
+    /// A bit that has flipped in memory makes a backup unreadable, which `snapshot save` reports.
+    pub(crate) fn check_backups(&mut self) {
+        let defect = self.backups.defect.send_replace(None);
+        if let Some(error) = defect.filter(|_| !self.plan.has_fault(AnyFault::FlippedMemory)) {
+            self.oracle.violated("backup-is-readable", error);
+        }
+    }
+
     pub(super) fn back_up(&self) -> Result<()> {
         let (saving, counters) = (self.backups.clone().save(), self.counters.clone());
         self.observe(async move {
@@ -75,6 +88,7 @@ impl Run {
         };
         tracing::info!(?forgotten, "restoring");
         self.faults.removals.clear();
+        self.faults.replacement = Default::default();
         self.faults.has_changed_members = true;
         let (mut voters, mut hosts) = (self.intended_voters(), self.members());
         if let Some((host, is_listed)) = forgotten {

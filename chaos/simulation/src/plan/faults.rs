@@ -13,11 +13,13 @@ use crate::random::Random;
 
 /// Milliseconds after a change from which the liveness check expects the cluster to have adapted.
 const ADAPTED: u64 = 10_500;
+/// Long enough for the autopilot to act, and for the checks of quorums and launches to apply afterwards.
+const UNATTENDED_PHASE: u64 = 34_000;
 /// Conditions under which a cluster may bootstrap, with how many lasting seeds of a hundred do.
 const THROUGHOUT: [(K, u64); 3] = [(K::Delay, 50), (K::DiskSlow, 30), (K::Loss, 15)];
 /// Most seeds draw at most so many kinds, and add some of those that their topology is sensitive to.
 const KINDS_MAX: u64 = 6;
-/// Of a hundred faults, so many wait for a step of a mechanism.
+/// Of a hundred faults, so many wait for a step of a mechanism, and twice as many if there are few.
 const TRIGGERED_PERCENT: u64 = 25;
 
 /// The kinds that were asked for; all if none was. The log is written by a thread, which a simulation does not have.
@@ -35,12 +37,16 @@ pub(crate) enum Tempo {
     Mixed,
     /// One or two, which each outlast the time to adapt, so that the tightest bounds on liveness apply.
     Lasting,
+    /// Two or three that add up, because nobody repairs them before the end.
+    Unattended,
 }
 
 impl Tempo {
     pub(super) fn draw(random: &mut Random, topology: &Topology, agents: &RealAgents) -> Tempo {
         match (agents, random.between(1, 100)) {
             (RealAgents::Canary(Some(_)), _) => Tempo::Brief,
+            (RealAgents::Canary(None), 60..) | (RealAgents::None, 97..) => Tempo::Unattended,
+            (RealAgents::None, 45..=70) if topology.spares > 0 => Tempo::Unattended,
             (RealAgents::Canary(None), _) | (_, 1..=12) => Tempo::Mixed,
             (RealAgents::None, 13..=24) => Tempo::Lasting,
             (_, ..=70) if topology.spares > 0 => Tempo::Mixed,
@@ -109,6 +115,7 @@ pub(super) fn draw(plan: &Plan, allowed: &[AnyFault]) -> (Vec<Fault>, u64) {
     let (window, count) = match plan.tempo {
         _ if kinds.is_empty() => (ADAPTED, 0),
         Tempo::Lasting => return lasting(&kinds, allowed, &mut random),
+        Tempo::Unattended => return unattended(plan, &kinds, &mut random),
         Tempo::Mixed => (*random.one_of(&[10_000, 20_000]), random.between(4, 14)),
         Tempo::Brief if plan.operations().is_some() => {
             (*random.one_of(&[6_000, 10_000, 16_000]), random.between(2, 12))
@@ -131,7 +138,8 @@ fn subset(plan: &Plan, allowed: &[AnyFault], random: &mut Random) -> Vec<AnyFaul
     }
     let mut kinds = Vec::from_iter((0..random.between(1, KINDS_MAX)).map(|_| *random.one_of(allowed)));
     let (topology, has_canary) = (&plan.topology, matches!(plan.real_agents, RealAgents::Canary(_)));
-    let relevant: [(bool, &[AnyFault]); 6] = [
+    let relevant: [(bool, &[AnyFault]); 7] = [
+        (topology.learners > 0, &[Basic(K::AddMember)]),
         (true, &[Basic(K::Kill), Basic(K::Partition)]),
         (
             plan.tempo == Tempo::Lasting,
@@ -184,7 +192,9 @@ fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
         _ => *random.one_of(&[(20, 200), (200, 1_200), (200, 1_200), (1_200, 4_000)]),
     };
     let triggers = Vec::from_iter(TRIGGERS.into_iter().filter(|trigger| trigger.may_follow(plan, kinds)));
-    let trigger = random.percent(TRIGGERED_PERCENT).then(|| *random.one_of(&triggers));
+    let trigger = random
+        .percent(TRIGGERED_PERCENT * if plan.tempo == Tempo::Unattended { 2 } else { 1 })
+        .then(|| *random.one_of(&triggers));
     Fault {
         number,
         kind,
@@ -194,6 +204,23 @@ fn fault(plan: &Plan, number: u64, kinds: &[AnyFault], window: u64) -> Fault {
         span: if least < ADAPTED { Span::Brief } else { Span::Lasting },
         entropy: random.next(),
     }
+}
+
+/// In half of the seeds they are of one kind, as faults with a common cause are.
+fn unattended(plan: &Plan, kinds: &[AnyFault], random: &mut Random) -> (Vec<Fault>, u64) {
+    let common = [*random.one_of(kinds)];
+    let kinds = if random.percent(50) { &common } else { kinds };
+    let fault = |number| {
+        let drawn = fault(plan, number, kinds, 2_000);
+        Fault {
+            at: drawn.at + 2_000 * number,
+            trigger: drawn.trigger.filter(|_| number > 0),
+            lasts: UNATTENDED_PHASE,
+            span: Span::Lasting,
+            ..drawn
+        }
+    };
+    ((0..random.between(2, 3)).map(fault).collect(), UNATTENDED_PHASE)
 }
 
 /// Conditions from the start, then one or two faults that last.

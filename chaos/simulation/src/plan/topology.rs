@@ -11,9 +11,6 @@ use crate::cluster::master_list;
 use crate::network::HostId;
 use crate::random::Random;
 
-/// Machines without a master at the start, for new members.
-const IDLE_MACHINES: usize = 2;
-
 /// The machines are numbered in this order: voters, spares, learners, idle ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
@@ -22,6 +19,8 @@ pub(crate) struct Topology {
     pub(crate) founders: usize,
     pub(crate) spares: usize,
     pub(crate) learners: usize,
+    /// Machines without a master at the start, for new members.
+    pub(crate) idle: usize,
     /// Real ones.
     pub(crate) agents: usize,
     /// Whether the machines alternate between three zones.
@@ -49,6 +48,7 @@ impl Topology {
                 0
             },
             learners: random.percent(10).into(),
+            idle: 2,
             agents: 0,
             has_zones: random.percent(40),
             has_relays: random.percent(10),
@@ -67,7 +67,7 @@ impl Topology {
     }
 
     pub(super) fn hosts(&self) -> Hosts {
-        let count = self.members() + IDLE_MACHINES;
+        let count = self.members() + self.idle;
         Hosts {
             machines: 0..count,
             observer: count,

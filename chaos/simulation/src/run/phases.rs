@@ -46,6 +46,7 @@ impl Run {
         if has_recovered && self.oracle.excuse.is_none() && self.plan.operations().is_some() {
             self.await_checks()?;
         }
+        self.check_backups();
         self.final_checks(has_recovered)
     }
 
@@ -88,7 +89,7 @@ impl Run {
             self.run_until(NAME_SERVER_TIMEOUT.as_secs() * SECOND, |_| false)?;
         }
         let needs_repair = self.machines.iter().any(|it| it.severity() > Some(Severity::Transient));
-        if (needs_repair || !self.has_one_history()) && !self.run_until(limit, is_complete)? {
+        if (needs_repair || self.is_replacing() || !self.has_one_history()) && !self.run_until(limit, is_complete)? {
             self.not_live("full-strength-returns", "not all members take part after the faults");
             return Ok(false);
         }

@@ -59,8 +59,14 @@ pub(crate) fn obstacle(kind: AnyFault, around: &Surroundings, spares: usize) -> 
         F::Basic(kind) => unavailable(kind, around),
         F::Partial(_) if around.wires.is_none() => Some("needs --network=namespaces"),
         F::Partial(Kind::Descriptors) => lack_of_prlimit(),
+
         F::HostOutage if spares == 0 => Some("needs --spares"),
-        F::Partial(_) | F::HostOutage | F::IsolatedMasters | F::PauseAutopilot | F::UnmountedVolume => None,
+        F::Partial(_)
+        | F::HostOutage
+        | F::IsolatedMasters
+        | F::PauseAutopilot
+        | F::UnmountedVolume
+        | F::ReplaceAllMasters => None,
         F::Restore => Some("is an operation of --lifecycle"),
         _ => Some(ONLY_SIMULATED),
     }

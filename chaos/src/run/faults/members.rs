@@ -206,6 +206,26 @@ pub(super) async fn add_and_remove(arena: &Arena) -> Result<(), FaultError> {
     retire(arena, free.place).await
 }
 
+/// For each voter, a new one joins at another address, and then the old one leaves.
+pub(super) async fn replace_all(arena: &Arc<Arena>) -> Result<Begun, FaultError> {
+    let (voters, free) = (arena.voters().await, arena.cluster.free_place());
+    let mut free = free.ok_or_else(|| not_now("no free master slot"))?.place;
+    if voters.len() < arena.voter_count() {
+        return Err(not_now("not all voters are known"));
+    }
+    let (places, names): (Vec<_>, _) = voters.iter().map(|it| (it.place, it.name())).unzip();
+    let arena = Arc::clone(arena);
+    let end = async move {
+        for place in places {
+            master(&arena, free)?.wipe()?;
+            join(&arena, std::mem::replace(&mut free, place)).await?;
+            retire(&arena, place).await?;
+        }
+        Ok(())
+    };
+    Ok(Begun::new(names, "", Duration::ZERO, end))
+}
+
 /// A master dies for good, is removed, and another takes its place.
 pub(super) async fn replace(arena: &Arc<Arena>, mut dice: Dice) -> Result<Begun, FaultError> {
     let (victim, leads) = arena

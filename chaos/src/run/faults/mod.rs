@@ -167,6 +167,7 @@ pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Dice) -> Res
         AnyFault::Basic(kind) => begin_basic(kind, arena, dice).await?,
         AnyFault::Partial(kind) => return partial::begin(kind, arena, dice).await,
         AnyFault::HostOutage => autopilot::host_outage(arena, dice).await?,
+        AnyFault::ReplaceAllMasters => members::replace_all(arena).await?,
         AnyFault::PauseAutopilot => autopilot::pause(arena, dice).await?,
         AnyFault::IsolatedMasters => partition::isolate_masters(arena, dice),
         AnyFault::UnmountedVolume => damage::wipe(arena, true, dice).await?,
