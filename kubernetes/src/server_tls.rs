@@ -73,13 +73,16 @@ async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener,
     let address = listener.local_addr().map_err(|error| error.to_string())?;
     let (sender, proved) = mpsc::channel(WAITING_MAX);
     tokio::spawn(async move {
+        let mut failures = recurring::RecurringBy::default();
         loop {
             let (stream, caller) = tokio::select! {
                 () = sender.closed() => return,
                 accepted = listener.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection");
+                        if failures.is_due_at_once(&error.raw_os_error()) {
+                            tracing::warn!(%error, "cannot accept a connection");
+                        }
                         sleep(ACCEPT_RETRY).await;
                         continue;
                     }

@@ -4,10 +4,12 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use recurring::RecurringBy;
 use seams::{BoxStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
@@ -20,13 +22,22 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// Longest wait for the client to read the last responses.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// By error number. It outlives [`accept`], which its callers cancel and call again.
+static FAILURES: LazyLock<Mutex<RecurringBy<Option<i32>>>> = LazyLock::new(Mutex::default);
+
 /// Waits for the next connection, and retries after errors.
 pub async fn accept(listener: &mut dyn Listener) -> (BoxStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a ZooKeeper client");
+                if FAILURES
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .is_due_at_once(&error.raw_os_error())
+                {
+                    tracing::warn!(%error, "cannot accept a ZooKeeper client");
+                }
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }

@@ -24,12 +24,15 @@ const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
 pub(super) async fn serve(cache: Arc<Cache>, listener: TcpListener) {
     let mut connections = JoinSet::new();
+    let mut failures = recurring::RecurringBy::default();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => drop(connections.spawn(respond(cache.clone(), stream))),
                 Err(error) => {
-                    tracing::warn!("cannot accept a connection on --programs_port: {error}");
+                    if failures.is_due_at_once(&error.raw_os_error()) {
+                        tracing::warn!("cannot accept a connection on --programs_port: {error}");
+                    }
                     sleep(ACCEPT_BACKOFF).await;
                 }
             },
