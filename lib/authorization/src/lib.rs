@@ -5,6 +5,7 @@
 //! | `action.rs` | everything that can be allowed, and its entry in the file |
 //! | `acls.rs` | rules, and how they decide |
 //! | `parse.rs` | the JSON format |
+//! | `principals.rs` | warnings about misspelt principals |
 //! | `rights.rs` | the rules as they apply to one caller; start here |
 //! | `objects.rs` | which users and roles a task, an operation or an agent is judged by |
 //!
@@ -17,6 +18,7 @@ mod acls;
 mod action;
 mod objects;
 mod parse;
+mod principals;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -25,4 +27,5 @@ pub use acls::Acls;
 pub use action::Action;
 pub use objects::{Demand, executor_user, launch_users, operation_demands, process_user};
 pub use parse::{ACLS_BYTES_MAX, ParseError};
+pub use principals::PrincipalCheck;
 pub use rights::Rights;

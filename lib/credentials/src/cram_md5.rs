@@ -1,6 +1,8 @@
 //! CRAM-MD5 (RFC 2195), the only mechanism of Mesos: the answer to a challenge is `<principal> <HMAC-MD5 in hexadecimal>`,
 //! keyed with the secret.
 
+use std::sync::Arc;
+
 use hmac::{Hmac, Mac};
 use md5::Md5;
 use secrecy::{ExposeSecret, SecretString};
@@ -22,6 +24,35 @@ pub enum Verdict<'a> {
     Refused,
     /// The answer has not the form of one.
     Malformed,
+}
+
+/// A completed exchange. It shows whether the secret behind a session is still listed, without holding that secret.
+#[derive(Clone)]
+pub struct Proof {
+    pub(crate) principal: Arc<str>,
+    pub(crate) challenge: String,
+    pub(crate) answer: Vec<u8>,
+}
+
+impl Proof {
+    /// The principal that was proved.
+    pub fn principal(&self) -> &str {
+        &self.principal
+    }
+
+    /// Whether the exchange would succeed with these credentials.
+    pub fn holds(&self, credentials: &Credentials) -> bool {
+        matches!(
+            verify(credentials, self.challenge.as_bytes(), &self.answer),
+            Verdict::Proved(_)
+        )
+    }
+}
+
+impl std::fmt::Debug for Proof {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_tuple("Proof").field(&self.principal).finish()
+    }
 }
 
 /// The answer of whoever holds `credential`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use secrecy::SecretString;
+use secrecy::{ExposeSecret, SecretString};
 
 use crate::file::{self, CredentialsError};
 
@@ -34,12 +34,7 @@ impl Credential {
 
     /// `principal:secret`, as ZooKeeper's digest authentication takes it.
     pub fn user_and_password(&self) -> SecretString {
-        format!(
-            "{}:{}",
-            self.principal,
-            secrecy::ExposeSecret::expose_secret(&self.secret)
-        )
-        .into()
+        format!("{}:{}", self.principal, self.secret.expose_secret()).into()
     }
 }
 
@@ -76,6 +71,21 @@ impl Credentials {
     /// Whether this principal has a secret.
     pub fn contains(&self, principal: &str) -> bool {
         self.secrets.contains_key(principal)
+    }
+
+    /// The principals, in order.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.secrets.keys().map(String::as_str)
+    }
+
+    /// Whether every secret that `principal` has in `former` is still listed.
+    pub fn keeps_secrets(&self, principal: &str, former: &Credentials) -> bool {
+        let is_kept = |old: &SecretString| {
+            self.secrets(principal)
+                .iter()
+                .any(|it| it.expose_secret() == old.expose_secret())
+        };
+        former.secrets(principal).iter().all(is_kept)
     }
 
     /// How many principals there are.

@@ -84,7 +84,7 @@ type Client = (SocketAddrV4, String);
 #[derive(Debug)]
 enum State {
     Open(Session),
-    Proved(Arc<str>),
+    Proved(cram_md5::Proof),
 }
 
 #[derive(Debug)]
@@ -169,11 +169,15 @@ impl Sessions {
         };
         Some(match cram_md5::verify(known, challenge.as_bytes(), data) {
             cram_md5::Verdict::Proved(principal) => {
-                let principal = Arc::from(principal);
+                let proof = cram_md5::Proof {
+                    principal: principal.into(),
+                    challenge,
+                    answer: data.to_vec(),
+                };
                 let client = self.open.get(&number).cloned();
                 let step = self.ends(number, Answer::Completed);
                 if let Some(client) = client {
-                    self.clients.insert(client, State::Proved(principal));
+                    self.clients.insert(client, State::Proved(proof));
                 }
                 step
             }
@@ -215,7 +219,15 @@ impl Sessions {
         match self.clients.get(&client_of(pid)) {
             None => Standing::Unproved,
             Some(State::Open(_)) => Standing::Pending,
-            Some(State::Proved(principal)) => Standing::Proved(principal.clone()),
+            Some(State::Proved(proof)) => Standing::Proved(proof.principal.clone()),
+        }
+    }
+
+    /// The exchange behind [`Standing::Proved`].
+    pub fn proof(&self, pid: &Upid) -> Option<&cram_md5::Proof> {
+        match self.clients.get(&client_of(pid))? {
+            State::Proved(proof) => Some(proof),
+            State::Open(_) => None,
         }
     }
 

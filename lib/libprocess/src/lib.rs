@@ -40,6 +40,7 @@ mod links;
 mod message;
 pub mod percent;
 mod response;
+mod revocation;
 mod routes;
 mod server;
 mod service;

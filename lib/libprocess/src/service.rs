@@ -3,7 +3,7 @@
 //! Must never know how bytes are framed; that is `codec` and `server`.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::headers::Headers;
 use crate::response::HttpResponse;
+use crate::revocation::Validity;
 use crate::token::Token;
 use crate::turn::{Latch, Turn};
 use crate::upid::Upid;
@@ -116,7 +117,13 @@ impl BodyStream {
 /// Tells when the peer of a connection has closed it, or its sending side of it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct PeerClosed {
-    inner: Arc<Latch>,
+    pub(crate) inner: Arc<PeerState>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PeerState {
+    latch: Latch,
+    pub(crate) validity: Mutex<Validity>,
 }
 
 impl PeerClosed {
@@ -129,16 +136,16 @@ impl PeerClosed {
     ///
     /// Cancel safety: may be dropped and called again.
     pub async fn closed(&self) {
-        self.inner.closed().await;
+        self.inner.latch.closed().await;
     }
 
     /// Whether the peer has closed.
     pub fn is_closed(&self) -> bool {
-        self.inner.is_closed()
+        self.inner.latch.is_closed()
     }
 
     /// Records that the peer has closed and wakes everybody who waits for it.
     pub fn mark_closed(&self) {
-        self.inner.close();
+        self.inner.latch.close();
     }
 }

@@ -4,8 +4,10 @@ use std::path::Path;
 
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
-use openssl::ssl::{SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslSessionCacheMode, SslVersion};
-use openssl::x509::store::X509StoreRef;
+use openssl::ssl::{
+    SslContext, SslContextBuilder, SslFiletype, SslMethod, SslMode, SslOptions, SslSessionCacheMode, SslVersion,
+};
+use openssl::x509::store::{X509Lookup, X509Store, X509StoreBuilder, X509StoreRef};
 use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509VerifyResult};
 use user_file::Kind;
@@ -13,11 +15,20 @@ use user_file::Kind;
 use crate::{Error, Identity, Purpose, Settings, inspection};
 
 /// What handshakes are made with.
-#[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) ssl: SslContext,
     /// Its own certificate, then intermediate authorities; empty without an identity.
     pub(crate) chain: Vec<X509>,
+    /// Those of the CA file.
+    authorities: Vec<X509>,
+    /// Verifies without regard to dates. `None` with the system's authorities, which are not watched.
+    timeless: Option<X509Store>,
+}
+
+impl std::fmt::Debug for Context {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Context").finish_non_exhaustive()
+    }
 }
 
 impl Context {
@@ -34,8 +45,41 @@ impl Context {
         }
         check_kept_apart(&settings.purpose, &authorities)?;
         let chain = chain.unwrap_or_default();
-        Ok(Context { ssl, chain })
+        Ok(Context {
+            ssl,
+            chain,
+            timeless: timeless_store(settings, &authorities)?,
+            authorities,
+        })
     }
+
+    /// Whether a peer's chain leads to a trusted authority, expired or not. `None` if that is unknown.
+    pub(crate) fn trusts(&self, chain: &[X509]) -> Option<bool> {
+        let (_, problem) = inspection::verify(self.timeless.as_ref()?, chain).ok()?;
+        Some(problem.is_none())
+    }
+
+    /// Whether both have the same CA file, and the same of its authorities behind their own certificates.
+    pub(crate) fn has_authorities_of(&self, other: &Context) -> bool {
+        let has_issued_both_or_neither = |it| has_issued(it, &self.chain) == has_issued(it, &other.chain);
+        self.authorities == other.authorities && self.authorities.iter().all(has_issued_both_or_neither)
+    }
+}
+
+fn timeless_store(settings: &Settings, authorities: &[X509]) -> Result<Option<X509Store>, ErrorStack> {
+    let mut store = X509StoreBuilder::new()?;
+    match settings.ca_dir.as_deref().map(Path::to_str) {
+        Some(Some(folder)) => store
+            .add_lookup(X509Lookup::hash_dir())?
+            .add_dir(folder, SslFiletype::PEM)?,
+        None if !authorities.is_empty() => {}
+        _ => return Ok(None),
+    }
+    store.set_flags(X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;
+    for authority in authorities {
+        store.add_cert(authority.clone())?;
+    }
+    Ok(Some(store.build()))
 }
 
 fn protocols(settings: &Settings) -> Result<SslContextBuilder, Error> {

@@ -1,6 +1,6 @@
 //! Checks a process's own certificate the way a peer with the same settings would.
 //!
-//! Open connections are never verified again, so without this a broken certificate shows only at the next restart or failover.
+//! Open connections outlast their certificates, so without this a broken certificate shows only at the next restart or failover.
 
 #[cfg(test)]
 mod tests;
@@ -129,7 +129,7 @@ impl Inspection {
     }
 
     fn check_dates(&mut self, certificate: &X509, file: &str) -> Result<(), ErrorStack> {
-        let now = (SystemClock.now_micros() / 1_000_000).cast_signed();
+        let now = now_seconds();
         let (not_before, not_after) = (certificate.not_before(), certificate.not_after());
         let (start, end) = (unix_seconds(not_before)?, unix_seconds(not_after)?);
         self.expires_at = Some(self.expires_at.map_or(end, |earliest| earliest.min(end)));
@@ -149,11 +149,15 @@ impl Inspection {
 
 /// How long before its end a certificate is reported. Automatic renewal usually happens with a third of the lifetime left, so a
 /// fifth means that it has failed. Thirty days are enough to renew by hand, but replacing a ten-year authority deserves a quarter.
-fn notice_seconds(lifetime_seconds: i64) -> i64 {
+pub(crate) fn notice_seconds(lifetime_seconds: i64) -> i64 {
     (lifetime_seconds / 5).min(30 * DAY_SECONDS).max(lifetime_seconds / 40)
 }
 
-fn unix_seconds(time: &Asn1TimeRef) -> Result<i64, ErrorStack> {
+pub(crate) fn now_seconds() -> i64 {
+    (SystemClock.now_micros() / 1_000_000).cast_signed()
+}
+
+pub(crate) fn unix_seconds(time: &Asn1TimeRef) -> Result<i64, ErrorStack> {
     let since = Asn1Time::from_unix(0)?.diff(time)?;
     Ok(i64::from(since.days) * DAY_SECONDS + i64::from(since.secs))
 }

@@ -2,7 +2,7 @@
 //!
 //! `settings` says what is asked for, `variables` reads that under the names of Mesos, `context` turns the files into OpenSSL's
 //! contexts, `reload` keeps those current and `inspection` checks that peers would accept them. `network` connects, `spares`
-//! connects in advance, `listener` accepts, [`pki`] makes certificates.
+//! connects in advance, `peers` watches the certificates of open connections, `listener` accepts, [`pki`] makes certificates.
 //!
 //! The library is OpenSSL because agents and drivers of Apache Mesos offer, by default, only suites that rustls does not have.
 //! Only programs depend on this crate, so that the simulation and the fuzzer build without it. It must never know what is sent.
@@ -13,6 +13,7 @@ mod listener;
 mod names;
 mod network;
 mod peer_names;
+mod peers;
 pub mod pki;
 mod reload;
 mod settings;
@@ -29,6 +30,7 @@ use seams::Seams;
 
 pub use inspection::CertificateStatus;
 pub use network::TlsNetwork;
+pub use peers::PeerCertificate;
 pub use reload::request_reload;
 pub use settings::{Identity, NameCheck, Purpose, Settings};
 pub use variables::{Side, Variables};

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
+use crate::peers::Peer;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
 use crate::{Purpose, names};
@@ -220,13 +221,15 @@ async fn handshake(current: &Current, stream: impl Stream, peer: IpAddr) -> io::
     let settings = &current.settings;
     let mut stream = SslStream::new(current.session(settings.require_client_cert)?, stream)?;
     if let Err(error) = Pin::new(&mut stream).accept().await {
+        current.note_failed_handshake(Peer::Client(peer), stream.ssl());
         close(stream.get_mut(), &[]).await;
         return Err(explain_handshake(&error, stream.ssl()));
     }
     if settings.require_client_cert {
         names::check(settings, stream.ssl().peer_certificate(), &peer.to_string()).await?;
     }
-    Ok(Box::new(Connection::new(None, stream)))
+    let lease = current.peers.connected(Peer::Client(peer), stream.ssl());
+    Ok(Box::new(Connection::leased(lease, stream)))
 }
 
 /// Ends a refused connection so that the reason arrives.

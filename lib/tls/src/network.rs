@@ -4,22 +4,30 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use openssl::x509::verify::X509CheckFlags;
 use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
+use tokio::time::{sleep, timeout};
 use tokio_openssl::SslStream;
 
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
+use crate::peers::{Peer, PeerCertificate};
 use crate::reload::Current;
 use crate::spares::Spares;
 use crate::stream::{Connection, explain_handshake, refusal};
 use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 
+/// How often, and of how many servers at once, an expiring certificate is fetched again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RECHECKS_MAX: usize = 64;
+
 /// Adds TLS to another network. Changed certificates and authorities count for new connections within seconds.
+/// Connections whose authority was removed fail.
 ///
 /// Where one side refuses the other, the error is of the kind [`ErrorKind::InvalidData`].
 #[derive(Debug)]
@@ -70,6 +78,17 @@ impl TlsNetwork {
         self.current.status()
     }
 
+    /// The peers' certificates that have expired or expire soon, the earliest first.
+    pub fn expiring_peers(&self) -> Arc<Vec<PeerCertificate>> {
+        self.current.expiring_peers.load_full()
+    }
+
+    /// When the trusted authorities or the issuer of the own certificate last changed, in microseconds since the Unix epoch.
+    /// Either side may close an older connection for that reason.
+    pub fn authorities_changed_at(&self) -> Option<u64> {
+        Some(self.current.authorities_changed_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
+    }
+
     /// All messages of [`TlsNetwork::certificate_status`]. They are logged, too.
     pub fn warnings(&self) -> Vec<String> {
         self.current.warnings()
@@ -92,6 +111,10 @@ impl Network for TlsNetwork {
             }
             let below = self.connector.below.listen(address).await?;
             let listener = TlsListener::new(below, self.current.clone(), self.accepted.clone())?;
+            // Only masters report on their peers, and a fleet must not keep dialling them.
+            if self.current.is_advertised() {
+                tokio::spawn(recheck_peers(Arc::downgrade(&self.connector)));
+            }
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
@@ -141,6 +164,33 @@ impl Network for TlsNetwork {
     }
 }
 
+/// Only a new handshake shows that a server has renewed its certificate.
+async fn recheck_peers(connector: Weak<Connector>) {
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        let Some(connector) = &connector.upgrade() else { return };
+        let recheck = |address: String| async move {
+            let handshake = async {
+                connector
+                    .handshake(connector.below.connect(&address).await?, &address)
+                    .await
+            };
+            if !matches!(timeout(RECHECK_INTERVAL, handshake).await, Ok(Ok(_))) {
+                tracing::debug!(address, "cannot fetch a renewed certificate");
+            }
+        };
+        join_all(
+            connector
+                .current
+                .peers
+                .next_to_recheck(RECHECKS_MAX)
+                .into_iter()
+                .map(recheck),
+        )
+        .await;
+    }
+}
+
 /// The client's side of handshakes.
 #[derive(Debug)]
 pub(crate) struct Connector {
@@ -172,12 +222,16 @@ impl Connector {
             self.peer_names.expect(&mut session, address)?;
         }
         let mut stream = SslStream::new(session, stream)?;
-        let done = Pin::new(&mut stream).connect().await;
-        done.map_err(|error| explain_handshake(&error, stream.ssl()))?;
+        let peer = Peer::Server(address.to_owned());
+        if let Err(error) = Pin::new(&mut stream).connect().await {
+            self.current.note_failed_handshake(peer, stream.ssl());
+            return Err(explain_handshake(&error, stream.ssl()));
+        }
         if settings.verify_server_cert {
             names::check(settings, stream.ssl().peer_certificate(), host).await?;
         }
         self.initiated.fetch_add(1, Ordering::Relaxed);
-        Ok(Box::new(Connection::new(None, stream)))
+        let lease = self.current.peers.connected(peer, stream.ssl());
+        Ok(Box::new(Connection::leased(lease, stream)))
     }
 }

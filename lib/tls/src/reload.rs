@@ -1,4 +1,4 @@
-//! Keeps the context in step with its files. Open connections are not touched, so that a new certificate costs no election.
+//! Keeps the context in step with its files. A new certificate leaves open connections alone, so it costs no election.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use openssl::ssl::{Ssl, SslVerifyMode};
+use openssl::ssl::{Ssl, SslRef, SslVerifyMode};
+use seams::{Clock, SystemClock};
 use tokio::sync::watch;
 use tracing::{info, warn};
 use user_file::Kind;
 
 use crate::context::{self, Context};
 use crate::inspection::Inspection;
+use crate::peers::{Peer, PeerCertificate, Peers};
 use crate::{CertificateStatus, Error, Settings};
 
 /// Between two looks at the files. Looking works for every way to replace them: in place, by renaming, by a symbolic link.
@@ -33,6 +35,10 @@ pub(crate) struct Current {
     context: ArcSwap<Context>,
     checked: Mutex<Checked>,
     reloaded: watch::Sender<()>,
+    pub(crate) peers: Peers,
+    pub(crate) expiring_peers: ArcSwap<Vec<PeerCertificate>>,
+    /// In microseconds since the Unix epoch; 0 until they change.
+    pub(crate) authorities_changed_at: AtomicU64,
 }
 
 /// The last inspection of the context in use.
@@ -53,6 +59,9 @@ impl Current {
             context: ArcSwap::from_pointee(context),
             checked: Mutex::new(Checked { host: None, status }),
             reloaded: watch::Sender::default(),
+            peers: Peers::default(),
+            expiring_peers: ArcSwap::default(),
+            authorities_changed_at: AtomicU64::new(0),
             settings,
         });
         let watched = Arc::downgrade(&current);
@@ -84,10 +93,26 @@ impl Current {
             .is_some_and(|own| !crate::peer_names::has_address(own))
     }
 
+    pub(crate) fn note_failed_handshake(&self, peer: Peer, session: &SslRef) {
+        self.peers.rejected(peer, session, &self.context.load());
+    }
+
+    fn check_peers(&self) {
+        self.peers.revoke_untrusted(
+            &self.context.load(),
+            self.authorities_changed_at.load(Ordering::Relaxed),
+        );
+        self.expiring_peers.store(Arc::new(self.peers.sweep()));
+    }
+
     /// Sets the name or address that peers dial, which the certificate has to be for.
     pub(crate) fn advertise(&self, host: &str) {
         self.checked().host = Some(host.to_owned());
         self.inspect(self.status().reload_error);
+    }
+
+    pub(crate) fn is_advertised(&self) -> bool {
+        self.checked().host.is_some()
     }
 
     pub(crate) fn status(&self) -> CertificateStatus {
@@ -121,6 +146,10 @@ impl Current {
         if let Some(defect) = self.inspection(&context).regression_from(&former) {
             return Err(defect.to_owned());
         }
+        if self.settings.ca_dir.is_some() || !context.has_authorities_of(&self.context.load()) {
+            self.authorities_changed_at
+                .store(SystemClock.now_micros(), Ordering::Relaxed);
+        }
         self.context.store(Arc::new(context));
         self.reloaded.send_replace(());
         let identity = self.settings.identity.as_ref();
@@ -144,8 +173,8 @@ fn watch(current: &Weak<Current>, loaded: u64) {
             // Rejected files are retried: their certificate may not be valid yet.
             loaded = rejected.is_none().then_some(found);
         }
-        current
-            .inspect(rejected.map(|reason| format!("the previous certificates stay in use until a restart: {reason}")));
+        current.inspect(rejected.map(|reason| format!("the previous certificates stay in use: {reason}")));
+        current.check_peers();
         let warnings = current.warnings();
         for warning in warnings.iter().filter(|warning| !said.contains(*warning)) {
             warn!("{warning}");

@@ -9,23 +9,55 @@ use openssl::ssl::{self, SslRef};
 use openssl::x509::X509VerifyResult;
 use seams::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::context::reason;
+use crate::peers::Lease;
 
 /// A stream that gives back the byte which was read to tell TLS from plain text, and explains OpenSSL's errors.
 pub(crate) struct Connection<S> {
     first: Option<u8>,
     stream: S,
+    lease: Option<(Lease, Pin<Box<WaitForCancellationFutureOwned>>)>,
 }
 
 impl<S> Connection<S> {
     pub(crate) fn new(first: Option<u8>, stream: S) -> Self {
-        Connection { first, stream }
+        Connection {
+            first,
+            stream,
+            lease: None,
+        }
+    }
+
+    /// A connection that fails once its lease is cancelled.
+    pub(crate) fn leased(lease: Option<Lease>, stream: S) -> Self {
+        let lease = lease.map(|lease| (lease.clone(), Box::pin((*lease).clone().cancelled_owned())));
+        Connection {
+            first: None,
+            stream,
+            lease,
+        }
+    }
+
+    fn check_lease(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        match self
+            .lease
+            .as_mut()
+            .map(|(_, cancelled)| cancelled.as_mut().poll(context))
+        {
+            Some(Poll::Ready(())) => Err(io::Error::new(
+                ErrorKind::ConnectionAborted,
+                "TLS: the CA of the peer's certificate was removed",
+            )),
+            _ => Ok(()),
+        }
     }
 }
 
 impl<S: Stream> AsyncRead for Connection<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.check_lease(context)?;
         if let Some(first) = self.first.take_if(|_| out.remaining() > 0) {
             out.put_slice(&[first]);
             return Poll::Ready(Ok(()));
@@ -40,6 +72,7 @@ impl<S: Stream> AsyncRead for Connection<S> {
 
 impl<S: Stream> AsyncWrite for Connection<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_lease(context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -48,6 +81,7 @@ impl<S: Stream> AsyncWrite for Connection<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_lease(context)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 

@@ -10,6 +10,10 @@ const PREFIX: &str = "LIBPROCESS_SSL_";
 const FORMER_PREFIX: &str = "SSL_";
 /// Protocols that Mesos can be told to speak, and that are broken.
 const OLD_PROTOCOLS: [&str; 3] = ["ENABLE_SSL_V3", "ENABLE_TLS_V1_0", "ENABLE_TLS_V1_1"];
+/// All other variables, without a prefix.
+const NAMES: &str = "CA_DIR CA_FILE CERT_FILE CIPHERS ECDH_CURVES ENABLED ENABLE_TLS_V1_2 ENABLE_TLS_V1_3 \
+    HOSTNAME_VALIDATION_SCHEME KEY_FILE REQUIRE_CERT REQUIRE_CLIENT_CERT SUPPORT_DOWNGRADE VERIFICATION_DEPTH VERIFY_CERT \
+    VERIFY_IPADD VERIFY_SERVER_CERT";
 
 /// What kind of process reads the variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +45,14 @@ pub struct Variables {
 }
 
 impl Variables {
+    /// The names of all that are known.
+    pub fn names() -> impl Iterator<Item = String> {
+        NAMES
+            .split(' ')
+            .chain(OLD_PROTOCOLS)
+            .map(|name| format!("{PREFIX}{name}"))
+    }
+
     /// Those of this process.
     pub fn from_environment(side: Side) -> Self {
         let texts = std::env::vars_os().map(|(name, text)| (name.display().to_string(), text.display().to_string()));

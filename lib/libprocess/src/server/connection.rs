@@ -163,6 +163,7 @@ impl Connection {
         if taken.is_ok() {
             self.request_began = None;
             self.control.asked();
+            self.transport.closed.begin_request();
         }
         Some(taken)
     }

@@ -66,7 +66,12 @@ impl Connection {
             stalled: None,
             has_dropped_input: false,
         };
-        let is_clean = poll_fn(|context| self.poll_stream(&mut sending, context)).await;
+        let revoked = self.transport.closed.clone().revoked();
+        let is_clean = tokio::select! {
+            biased;
+            () = revoked => false,
+            is_clean = poll_fn(|context| self.poll_stream(&mut sending, context)) => is_clean,
+        };
         match (is_clean, sending.has_dropped_input) {
             (false, _) => Next::Abort,
             (true, true) => Next::Close,

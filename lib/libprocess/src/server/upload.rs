@@ -4,6 +4,7 @@
 //! hold more of a body than a few pieces.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -44,10 +45,12 @@ impl Connection {
         let mut sender = Some(sender);
         let mut waiting: Option<Next> = None;
         let mut is_complete = false;
+        let mut revoked = std::pin::pin!(self.transport.closed.clone().revoked().fuse());
         loop {
             tokio::select! {
                 biased;
                 response = &mut handling => return (response, is_complete),
+                () = &mut revoked => waiting = Some(Err(BodyBroken)),
                 next = next_piece(&mut self.transport, &mut pieces), if sender.is_some() && waiting.is_none() => match next {
                     Some(next) => waiting = Some(next),
                     None => {
