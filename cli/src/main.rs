@@ -124,7 +124,7 @@ enum Command {
 
 /// Exit code of `mesoraft status` when it could not look: 1 and 2 speak of the cluster.
 const STATUS_UNKNOWN: u8 = cluster_status::UNKNOWN;
-/// Exit code of all others for flags that cannot be read.
+/// Exit code of all others for flags that cannot be read. After it, systemd does not restart a service.
 const BAD_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -163,7 +163,7 @@ fn main() -> ExitCode {
         Command::Agent(args) => commands::agent::main(*args, &notes, warnings),
         Command::Local(args) => commands::local::main(args),
         #[cfg(feature = "kubernetes")]
-        Command::Kubernetes(args) => commands::kubernetes::main(*args),
+        Command::Kubernetes(args) => commands::kubernetes::main(*args, &warnings),
         Command::Run(args) => commands::run::main(args),
         Command::Status(args) => commands::status::main(args),
         Command::Top(args) => commands::top::main(args),
@@ -218,6 +218,10 @@ fn explain(unread: &Unread, bad_usage: u8) -> ExitCode {
             }
         }
         Unread::Refused(problem) => output::report_error(problem),
+        Unread::Unavailable(problem) => {
+            output::report_error(problem);
+            return ExitCode::FAILURE;
+        }
     }
     ExitCode::from(bad_usage)
 }

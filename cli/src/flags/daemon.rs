@@ -3,6 +3,7 @@
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command as Process;
 
@@ -11,10 +12,10 @@ use user_file::Kind;
 
 use super::formerly_ignored;
 use super::mesos::{Daemon, Fate, Flag, Group};
-use super::{spelling, table};
+use super::{Unread, spelling, table};
 
 /// Before the names of flags in the environment.
-const PREFIX: &str = "MESOS_";
+pub(super) const PREFIX: &str = "MESOS_";
 /// Variables that Mesos heeds where a flag says nothing, with that flag and what holds here.
 const LIBPROCESS: [(&str, &str, &str); 4] = [
     ("LIBPROCESS_IP", "ip", "set the listen address with `--ip`"),
@@ -59,6 +60,8 @@ pub(super) struct Settings {
     pub(super) warnings: Vec<String>,
     /// Flags whose value comes from the environment, with the variable.
     pub(super) variables: BTreeMap<String, String>,
+    /// Flags whose value comes from a file.
+    pub(super) from_files: BTreeSet<String>,
 }
 
 /// Reads what stands behind `mesoraft master` or `mesoraft agent`, and the environment. `command` is that subcommand, built.
@@ -69,7 +72,7 @@ pub(super) fn understand(
     command: &Command,
     words: Vec<OsString>,
     environment: &BTreeMap<String, String>,
-) -> Result<Settings, String> {
+) -> Result<Settings, Unread> {
     let mut reader = Reader {
         daemon,
         command,
@@ -132,7 +135,7 @@ impl Reader<'_> {
     }
 
     /// A word of the command line.
-    fn typed(&mut self, word: &str) -> Result<(), String> {
+    fn typed(&mut self, word: &str) -> Result<(), Unread> {
         let Some((name, value)) = spelling::flag_and_value(word) else {
             self.settings.arguments.push(word.into());
             return Ok(());
@@ -151,7 +154,7 @@ impl Reader<'_> {
     }
 
     /// A variable of the environment. What Mesos would not take for a flag is not looked at here either.
-    fn variable(&mut self, variable: &str, value: &str) -> Result<(), String> {
+    fn variable(&mut self, variable: &str, value: &str) -> Result<(), Unread> {
         let of_flag = self
             .command
             .get_arguments()
@@ -182,9 +185,9 @@ impl Reader<'_> {
         };
         let is_new = !self.settings.arguments.contains(&OsString::from(&word));
         match self.settings.variables.insert(name.to_owned(), variable.to_owned()) {
-            Some(other) if is_new => Err(format!(
+            Some(other) if is_new => Err(Unread::Refused(format!(
                 "{other} and {variable} are the same setting but have different values"
-            )),
+            ))),
             Some(_) => Ok(()),
             None => {
                 self.settings.arguments.push(word.into());
@@ -194,7 +197,7 @@ impl Reader<'_> {
     }
 
     /// A flag that we have, as clap reads it: with the text of the file that its value names. `None` if it says nothing.
-    fn own(&mut self, name: &str, value: Option<&str>, origin: &str) -> Result<Option<String>, String> {
+    fn own(&mut self, name: &str, value: Option<&str>, origin: &str) -> Result<Option<String>, Unread> {
         let Some(value) = value else {
             return Ok(Some(format!("--{name}")));
         };
@@ -215,14 +218,21 @@ impl Reader<'_> {
                     _ => Kind::FlagValue,
                 };
                 match user_file::read(path, kind) {
-                    Ok(text) => Ok(Some(format!("--{name}={}", text.trim_end()))),
+                    Ok(text) => {
+                        if name == "resources" && text.trim().is_empty() {
+                            let warning = format!("{origin}: {path} is empty, so all detected resources are offered");
+                            self.settings.warnings.push(warning);
+                        }
+                        self.settings.from_files.insert(name.to_owned());
+                        Ok(Some(format!("--{name}={}", text.trim_end())))
+                    }
                     Err(error) if formerly_ignored::contains(self.daemon, name) => {
                         self.settings
                             .warnings
                             .push(format!("{origin} is ignored: cannot read {path}: {error}"));
                         Ok(None)
                     }
-                    Err(error) => Err(format!("{origin}: cannot read {path}: {error}")),
+                    Err(error) => Err(Unread::Unavailable(format!("{origin}: cannot read {path}: {error}"))),
                 }
             }
             None if value.is_empty() && !says_something => Ok(None),
@@ -257,7 +267,7 @@ impl Reader<'_> {
         self.typed.contains(name) || self.settings.variables.contains_key(name)
     }
 
-    fn finish(mut self, environment: &BTreeMap<String, String>) -> Result<Settings, String> {
+    fn finish(mut self, environment: &BTreeMap<String, String>) -> Result<Settings, Unread> {
         for (variable, flag, reason) in LIBPROCESS {
             if environment.contains_key(variable) && !self.is_given(flag) {
                 self.ignored.entry(reason).or_default().push(variable.to_owned());
@@ -266,15 +276,17 @@ impl Reader<'_> {
         if !self.refused.is_empty() {
             let lines = sentences(&self.refused).map(|line| format!("\n{line}"));
             let lines: String = lines.collect();
-            return Err(format!(
+            return Err(Unread::Refused(format!(
                 "unsupported settings; remove them if you do not need them:{lines}"
-            ));
+            )));
         }
         self.settings.notes = sentences(&self.ignored).collect();
         let is_given_ip = self.is_given("ip");
         if let Some(program) = self.discovery {
             if is_given_ip {
-                return Err("--ip and --ip_discovery_command cannot both be set".to_owned());
+                return Err(Unread::Refused(
+                    "--ip and --ip_discovery_command cannot both be set".to_owned(),
+                ));
             }
             self.settings
                 .arguments
@@ -290,14 +302,18 @@ fn sentences(settings: &BTreeMap<&'static str, Vec<String>>) -> impl Iterator<It
         .map(|(reason, origins)| format!("{}: {}", origins.join(", "), reason.replace('`', "")))
 }
 
-/// What a command line of the shell prints, as Mesos runs it.
-fn printed_by(program: &str) -> Result<String, String> {
-    let fail = |problem: String| format!("--ip_discovery_command: '{program}' {problem}");
+/// The address that a command line of the shell prints, as Mesos runs it.
+fn printed_by(program: &str) -> Result<Ipv4Addr, Unread> {
+    let fail = |problem: String| Unread::Unavailable(format!("--ip_discovery_command: '{program}' {problem}"));
     let output = Process::new("/bin/sh").args(["-c", program]).output();
     let output = output.map_err(|error| fail(format!("cannot be run: {error}")))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         return Err(fail(format!("failed ({}): {said}", output.status)));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    let printed = String::from_utf8_lossy(&output.stdout);
+    printed
+        .trim()
+        .parse()
+        .map_err(|_| fail(format!("printed {:?}, which is not an IPv4 address", printed.trim())))
 }

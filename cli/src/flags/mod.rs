@@ -8,6 +8,7 @@ mod daemon;
 mod declaration;
 mod formerly_ignored;
 mod mesos;
+mod misspelt;
 mod mistakes;
 mod reported;
 mod spelling;
@@ -27,6 +28,9 @@ pub(crate) use self::declaration::Declaration;
 pub(crate) use self::mesos::Daemon;
 pub(crate) use self::reported::{Translator, Treatment};
 
+/// Flags whose parsers read a file.
+const READ_BY_PARSERS: [&str; 2] = ["master", "rate_limits"];
+
 /// The command line, understood.
 #[derive(Debug)]
 pub(crate) struct Read<C> {
@@ -44,6 +48,18 @@ pub(crate) enum Unread {
     Clap(clap::Error, Option<String>),
     /// Settings that must not be passed over.
     Refused(String),
+    /// A file or a program that supplies a setting of a service has failed. That may pass, for example later in the boot.
+    Unavailable(String),
+}
+
+impl Unread {
+    fn of_command(self, name: &str) -> Self {
+        match self {
+            Unread::Refused(problem) => Unread::Refused(format!("mesoraft {name}: {problem}")),
+            Unread::Unavailable(problem) => Unread::Unavailable(format!("mesoraft {name}: {problem}")),
+            clap => clap,
+        }
+    }
 }
 
 /// Reads the arguments of this program, without its name.
@@ -55,7 +71,15 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
 ) -> Result<Read<C>, Unread> {
     let mut command = C::command();
     command.build();
-    let settings = understand(&command, arguments, environment).map_err(Unread::Refused)?;
+    let mut settings = understand(&command, arguments, environment)?;
+    let service = service(&command, &settings.arguments);
+    if let Some(service) = service {
+        // First, because `status` shows one warning of each agent.
+        let given = environment.keys().map(String::as_str).collect();
+        settings
+            .warnings
+            .splice(0..0, misspelt::variables(&command, service, &given));
+    }
     let mut command = C::command();
     if let Some(daemon) = settings.daemon {
         command = command.mut_subcommand(daemon.subcommand(), |command| {
@@ -73,8 +97,11 @@ pub(crate) fn read<C: CommandFactory + FromArgMatches>(
             notes: settings.notes,
             warnings: settings.warnings,
         }),
+        Err(error) if service.is_some() && is_about_a_file(&error, &settings) => {
+            Err(Unread::Unavailable(error.to_string().trim_end().to_owned()))
+        }
         Err(error) => {
-            let variable = variable_of(&error, &settings);
+            let variable = flag_of(&error).and_then(|name| settings.variables.get(name).cloned());
             Err(Unread::Clap(error, variable))
         }
     }
@@ -87,7 +114,7 @@ fn understand(
     root: &Command,
     arguments: Vec<OsString>,
     environment: &BTreeMap<String, String>,
-) -> Result<Settings, String> {
+) -> Result<Settings, Unread> {
     let mut words = spelling::spelled_out(root, arguments);
     let asks_for_help = words.iter().any(|word| word == "--help" || word == "-h");
     let daemon = words.first().and_then(|word| Daemon::of_subcommand(word.to_str()?));
@@ -101,7 +128,7 @@ fn understand(
     };
     let behind = words.split_off(1);
     let mut settings = daemon::understand(daemon, command, behind, environment)
-        .map_err(|problem| format!("mesoraft {}: {problem}", daemon.subcommand()))?;
+        .map_err(|unread| unread.of_command(daemon.subcommand()))?;
     formerly_ignored::tolerate(daemon, command, &mut settings);
     settings.warnings.extend(mistakes::find(&settings.arguments));
     words.append(&mut settings.arguments);
@@ -111,11 +138,32 @@ fn understand(
     })
 }
 
-/// The variable that holds the value clap complains of.
-fn variable_of(error: &clap::Error, settings: &Settings) -> Option<String> {
+/// The subcommand that `arguments` name, if it runs as a service.
+fn service<'a>(root: &'a Command, arguments: &[OsString]) -> Option<&'a Command> {
+    let first = root.find_subcommand(arguments.first()?)?;
+    let command = arguments
+        .get(1)
+        .and_then(|word| first.find_subcommand(word))
+        .unwrap_or(first);
+    matches!(
+        (first.get_name(), command.get_name()),
+        ("master" | "agent", _) | ("kubernetes", "kubernetes" | "manager")
+    )
+    .then_some(command)
+}
+
+/// Whether the value that clap complains of comes from a file, which may be missing or incomplete for now.
+fn is_about_a_file(error: &clap::Error, settings: &Settings) -> bool {
+    let value = error.get(ContextKind::InvalidValue).map(ToString::to_string);
+    let is_path = value.is_some_and(|value| value.trim_start_matches("file://").starts_with('/'));
+    flag_of(error)
+        .is_some_and(|name| settings.from_files.contains(name) || (is_path && READ_BY_PARSERS.contains(&name)))
+}
+
+/// The flag that clap complains of.
+fn flag_of(error: &clap::Error) -> Option<&str> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else {
         return None;
     };
-    let name = flag.trim_start_matches('-').split([' ', '=', '[']).next()?;
-    settings.variables.get(name).cloned()
+    flag.trim_start_matches('-').split([' ', '=', '[']).next()
 }

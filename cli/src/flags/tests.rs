@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::{Command, CommandFactory};
 
 use super::mesos::{Daemon, Fate, Flag};
-use super::spelling;
+use super::{Unread, spelling};
 use crate::Cli;
 
 fn built() -> Command {
@@ -21,7 +21,10 @@ fn understood(line: &str, variables: &[(&str, &str)]) -> Result<String, String> 
     let variables = variables
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let settings = super::understand(&built(), arguments, &variables.collect())?;
+    let settings = super::understand(&built(), arguments, &variables.collect()).map_err(|unread| match unread {
+        Unread::Refused(problem) | Unread::Unavailable(problem) => problem,
+        Unread::Clap(error, _) => error.to_string(),
+    })?;
     Ok(settings.arguments.join(" ".as_ref()).into_string().unwrap())
 }
 
@@ -469,4 +472,38 @@ fn what_release_0_3_0_ignored_does_not_prevent_a_start() {
         restricting,
         "it is left to be rejected"
     );
+}
+
+#[test]
+fn a_misspelt_variable_is_reported_with_the_nearest_name_and_those_of_other_programs_are_not() {
+    let root = built();
+    for (line, given, nearest) in [
+        ("agent", "MESOS_ACL", "MESOS_ACLS"),
+        ("agent", "MESOS_AUTHENTICATE_HTTP", "MESOS_AUTHENTICATE_HTTP_READONLY"),
+        ("agent", "MESORAFT_ACLS", "MESOS_ACLS"),
+        ("master", "LIBPROCESS_SSL_ENABLE", "LIBPROCESS_SSL_ENABLED"),
+        ("master", "MESOS_CREDENTIAL", "MESOS_CREDENTIALS"),
+        ("kubernetes", "MESOS_TLSDIR", "MESOS_TLS_DIR"),
+        ("kubernetes manager", "MESOS_ZK_TSL", "MESOS_ZK_TLS"),
+        (
+            "master",
+            "MESOS_CREDENTIAL MESOS_CREDENTIALS MESOS_MASTER MESOS_RAFT",
+            "",
+        ),
+        (
+            "master",
+            "MESOS_QUORUM MESOS_AUTHENTICATE_SLAVES MESOS_work_dir MAIL",
+            "",
+        ),
+        ("agent", "MESOS_NATIVE_JAVA_LIBRARY MESOS_SANDBOX MESORAFT_CONFIG", ""),
+    ] {
+        let words = Vec::from_iter(line.split(' ').map(OsString::from));
+        let service = super::service(&root, &words).unwrap();
+        let expected =
+            (!nearest.is_empty()).then(|| format!("the variable {given} is ignored; did you mean {nearest}?"));
+        assert_eq!(
+            super::misspelt::variables(&root, service, &given.split(' ').collect()),
+            Vec::from_iter(expected)
+        );
+    }
 }

@@ -154,3 +154,25 @@ fn sighup_reloads_credentials_and_certificates_and_reopens_the_log() -> Result<(
     cluster.wait_for_agents(1)?;
     cluster.passed()
 }
+
+#[test]
+fn a_service_exits_with_2_only_if_a_restart_cannot_help() -> Result<()> {
+    let cluster = Cluster::builder().masters(0).lay_out()?;
+    fs::write(cluster.folder().join("empty"), "")?;
+    for (code, line, reason) in [
+        (1, "master --ip_discovery_command=false", "failed"),
+        (1, "agent --ip_discovery_command=true", "not an IPv4 address"),
+        (1, "agent --resources=file://absent", "cannot read"),
+        (1, "master --ip=file://empty", "--ip"),
+        (1, "master --rate_limits=$PWD/absent", "cannot read"),
+        (1, "agent --master=file://$PWD/absent", "cannot read"),
+        (1, "kubernetes --master=$PWD/empty", "is empty"),
+        (1, "kubernetes manager --master=$PWD/absent", "cannot read"),
+        (2, "master --ip=nonsense", "--ip"),
+        (2, "master --ip=127.0.0.1 --ip_discovery_command=false", "both"),
+        (2, "roles --master=$PWD/absent", "cannot read"),
+    ] {
+        super::refused(code, &cluster, &format!("mesoraft {line}"), reason)?;
+    }
+    cluster.passed()
+}

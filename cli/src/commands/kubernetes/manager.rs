@@ -241,8 +241,9 @@ impl ManagerFlags {
 }
 
 /// Runs until it is stopped.
-pub(super) fn main(flags: ManagerFlags) -> Result<ExitCode> {
+pub(super) fn main(flags: ManagerFlags, warnings: &[String]) -> Result<ExitCode> {
     run_member(&flags.log.clone(), &[], || {
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let tls = flags.tls.settings(flags.master.asks_for_tls())?;
         let verifies_clients = tls
             .as_ref()

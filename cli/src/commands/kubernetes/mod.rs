@@ -58,11 +58,11 @@ enum Command {
 }
 
 impl Command {
-    fn run(self, masters: MasterFlags, log: &LogFlags) -> anyhow::Result<ExitCode> {
+    fn run(self, masters: MasterFlags, log: &LogFlags, warnings: &[String]) -> anyhow::Result<ExitCode> {
         match self {
             Command::Cluster(command) => super::run_command(command.run(masters)).map(|()| ExitCode::SUCCESS),
             Command::Download(args) => super::run_command(download::run(args)),
-            Command::Manager(flags) => manager::main(*flags),
+            Command::Manager(flags) => manager::main(*flags, warnings),
             Command::Machine(command) => command.run(log),
             Command::Component => {
                 logging::start(log)?;
@@ -173,9 +173,9 @@ pub(crate) struct Args {
 }
 
 /// Runs until it is stopped; pods run on. Exit code 1 when the framework cannot go on, with the reason and what to do.
-pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn main(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> {
     if let Some(command) = args.command {
-        return command.run(args.masters, &args.log);
+        return command.run(args.masters, &args.log, warnings);
     }
     let (kubelets, port) = match (args.nodes, args.kubelets.given()) {
         (Nodes::Tasks, None) => (None, KUBELET_PORT),
@@ -194,6 +194,7 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         (Nodes::Kubelets, _) => (Some(args.kubelets.config()?), STANDBY_PORT),
     };
     logging::start_service(&args.log)?;
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     process::die_with_local()?;
     let masters = args.masters.masters()?;
     let seams = masters.seams();
