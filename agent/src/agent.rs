@@ -151,6 +151,7 @@ impl Agent {
         let warnings = Vec::from_iter(config.warnings.iter().cloned().chain(port.firewall_warnings()));
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
+        let principals = port.access.principals.clone();
         let server = Server::start(seams.clone(), address, limits(), Arc::new(port))
             .await
             .map_err(|source| AgentError::Listen { address, source })?;
@@ -183,7 +184,7 @@ impl Agent {
             groups,
             host.is_root(),
         );
-        (book.warnings, book.acls) = (warnings, acls.clone());
+        (book.warnings, book.acls, book.principals) = (warnings, acls.clone(), principals.clone());
         book.restore(recovered);
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
@@ -199,6 +200,7 @@ impl Agent {
                 .map(|authentication| authentication.credential.clone()),
             http,
             acls,
+            principals,
             seams: seams.clone(),
         };
         let mut actor = Actor::new(

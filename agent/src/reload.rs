@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use authorization::Acls;
+use authorization::{Acls, PrincipalCheck};
 use credentials::{BasicVerifier, Credential, Credentials};
 use seams::Seams;
 
@@ -15,6 +15,7 @@ pub struct CredentialsHandle {
     pub(crate) own: Option<Arc<ArcSwap<Credential>>>,
     pub(crate) http: Arc<ArcSwapOption<BasicVerifier>>,
     pub(crate) acls: Arc<ArcSwapOption<Acls>>,
+    pub(crate) principals: Arc<PrincipalCheck>,
     pub(crate) seams: Seams,
 }
 
@@ -34,11 +35,13 @@ impl CredentialsHandle {
 
     /// Sets the ACLs for further requests and launches.
     pub fn set_acls(&self, acls: Arc<Acls>) {
+        self.principals.set_acls(&acls);
         self.acls.store(Some(acls));
     }
 
-    /// Sets the credentials that HTTP requests are checked against.
+    /// Sets the credentials that HTTP requests are checked against. Streams that rest on a removed secret end.
     pub fn set_http_credentials(&self, credentials: &Credentials) {
+        self.principals.set_principals(credentials.names());
         self.http.store(Some(Arc::new(BasicVerifier::new(
             credentials,
             &self.seams.random_uuid(),

@@ -99,8 +99,9 @@ pub enum RunError {
     },
     /// The master will have the framework no more.
     #[error(
-        "the master ended framework '{framework_id}': {reason}. Its pods are no longer running. To register as a new \
-         framework, delete the ConfigMap {object} and restart; this never happens automatically"
+        "the master ended framework '{framework_id}': {reason}. If it has rejected the credential, correct that; the pods \
+         keep running. If it has removed the framework, its pods are no longer running. To register as a new framework \
+         in that case, delete the ConfigMap {object} and restart; this never happens automatically"
     )]
     Ended {
         /// The framework.

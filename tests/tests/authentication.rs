@@ -202,9 +202,11 @@ fn everybody_proves_who_he_is_and_does_so_again_with_the_next_leader() -> Result
     durable.check()?;
     driver.check()?;
 
-    // An agent with a wrong secret is refused in words and ends; one without a credential is not let in.
+    // A new agent with a wrong secret is refused in words and ends; one without a credential is not let in.
     let stranger = &mut cluster.agents[1];
     stranger.kill9()?;
+    stranger.set_flag("port", "0");
+    stranger.set_flag("work_dir", &secrets.path().join("stranger").display().to_string());
     stranger.set_flag("credential", &wrong.display().to_string());
     stranger.start()?;
     let status = stranger.wait_for_exit(PATIENCE)?;

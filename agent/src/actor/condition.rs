@@ -25,17 +25,14 @@ impl Actor {
     /// Empty if all is well. Every pong has it too.
     pub(super) fn condition(&self) -> Bytes {
         let reason = self.disk.is_full.then_some(DISK_FULL).or(self.outage.as_deref());
+        let mut settings = self.book.warnings.clone();
+        settings.extend(self.book.acls.load().as_ref().and_then(|acls| acls.warning()));
+        settings.extend(self.book.principals.warnings());
         let condition = Condition {
             reason: reason.unwrap_or_default().to_owned(),
             warning: seams::stalls::warnings().join(", and "),
-            setting: match &self.book.warnings[..] {
-                [] => self
-                    .book
-                    .acls
-                    .load()
-                    .as_ref()
-                    .and_then(|acls| acls.warning())
-                    .unwrap_or_default(),
+            setting: match &settings[..] {
+                [] => String::new(),
                 [only] => only.clone(),
                 [first, others @ ..] => format!("{first} ({} more in its log)", others.len()),
             },

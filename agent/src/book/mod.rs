@@ -80,6 +80,7 @@ pub(crate) struct Book {
     config: Arc<AgentConfig>,
     /// Those of the settings and of the port.
     pub(crate) warnings: Vec<String>,
+    pub(crate) principals: Arc<::authorization::PrincipalCheck>,
     /// Shared with the port, and replaced on SIGHUP.
     pub(crate) acls: Arc<ArcSwapOption<Acls>>,
     layout: Layout,
@@ -143,6 +144,7 @@ impl Book {
             authenticates_executors: config.authenticate_http_executors,
             config,
             warnings: Vec::new(),
+            principals: Arc::default(),
             layout,
             seams,
             pid,

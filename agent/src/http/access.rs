@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use audit::AuditLog;
-use authorization::{Acls, Rights};
+use authorization::{Acls, PrincipalCheck, Rights};
 use credentials::BasicVerifier;
 use libprocess::{Headers, HttpRequest, HttpResponse, Token};
 use seams::Seams;
@@ -32,6 +32,7 @@ pub(crate) struct Access {
     readonly: bool,
     readwrite: bool,
     pub(crate) acls: Arc<ArcSwapOption<Acls>>,
+    pub(crate) principals: Arc<PrincipalCheck>,
     pub(super) audit_log: AuditLog,
 }
 
@@ -39,7 +40,13 @@ impl Access {
     /// As configured.
     pub(crate) fn new(config: &AgentConfig, seams: &Seams) -> Self {
         let known = config.http_credentials.as_ref();
+        let principals = Arc::new(PrincipalCheck::default());
+        principals.set_principals(known.into_iter().flat_map(|known| known.names()));
+        if let Some(acls) = &config.acls {
+            principals.set_acls(acls);
+        }
         Access {
+            principals,
             known: Arc::new(ArcSwapOption::from_pointee(
                 known.map(|known| BasicVerifier::new(known, &seams.random_uuid())),
             )),
@@ -55,6 +62,18 @@ impl Access {
         let principal = realm
             .map_or(Ok(None), |realm| self.principal(realm, &request.headers))
             .inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
+        if principal.is_some() {
+            let (known, header) = (
+                self.known.clone(),
+                request.headers.get("Authorization").map(str::to_owned),
+            );
+            request.closed.valid_while(move || {
+                known
+                    .load()
+                    .as_ref()
+                    .is_some_and(|known| known.verify(header.as_deref()).is_some())
+            });
+        }
         let audit = self.audit_log.begin(request, principal.as_deref());
         if let Some(rejection) = libprocess::reject_cross_origin(request, false) {
             audit.settle(Some(rejection.status));

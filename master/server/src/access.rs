@@ -25,6 +25,7 @@ impl Access {
     /// Replaces the ACLs. Open streams of operator events end, because they were filtered by the previous ones.
     pub fn set_acls(&self, acls: Arc<Acls>) {
         let context = &self.context;
+        context.authentication.principals.set_acls(&acls);
         let previous = context.acls.swap(Some(acls.clone()));
         if previous.is_some_and(|previous| previous.checksum() == acls.checksum()) {
             return;

@@ -4,8 +4,8 @@ use std::fs;
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
-use cluster_tests::cluster::PATIENCE;
+use anyhow::{Context, Result, ensure};
+use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::pki::Pki;
 use cluster_tests::wait::wait_until;
 use openssl::asn1::Asn1Time;
@@ -14,7 +14,7 @@ use openssl::pkey::PKey;
 use openssl::x509::X509;
 use openssl::x509::extension::{ExtendedKeyUsage, SubjectAlternativeName};
 
-use crate::health::{ALL, NO_FAILOVER, holder, secured_cluster, shows, status_becomes};
+use crate::health::{ALL, NO_FAILOVER, holder, secured_cluster, shows, status_becomes, status_clears};
 
 const DAY: i64 = 86_400;
 const VALID: Range<i64> = -DAY..90 * DAY;
@@ -28,7 +28,11 @@ const API: &str = "";
 
 /// Replaces a master's certificate by one for the same key; `valid` is in seconds from now.
 fn renew(pki: &Pki, index: usize, port: &str, usages: &[&str], ip: &str, valid: Range<i64>) -> Result<()> {
-    let file = pki.path(&format!("{}/{port}cert.pem", holder(index)));
+    renew_of(pki, &holder(index), port, usages, ip, valid)
+}
+
+fn renew_of(pki: &Pki, holder: &str, port: &str, usages: &[&str], ip: &str, valid: Range<i64>) -> Result<()> {
+    let file = pki.path(&format!("{holder}/{port}cert.pem"));
     let former = X509::from_pem(&fs::read(&file)?)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().cast_signed();
     let mut draft = X509::builder()?;
@@ -168,5 +172,33 @@ fn a_master_that_trusts_another_authority_is_named_before_and_right_after_its_re
         Ok(true)
     })?;
     ensure!(!codes.contains(&Some(0)), "{codes:?}");
+    cluster.passed()
+}
+
+#[test]
+fn the_certificate_of_an_agent_is_reported_until_it_is_renewed() -> Result<()> {
+    let mut cluster = Cluster::builder().own_timers().masters(1).agents(1).tls().lay_out()?;
+    let pki = cluster.pki().cloned().context("the cluster has no TLS")?;
+    let renew = |valid| renew_of(&pki, "agent", API, BOTH, IP, valid);
+    let agent = format!("the certificate \"agent\" of {IP}:{}", cluster.agent_port(0));
+    renew(-DAY..3600)?;
+    cluster.start()?;
+    status_becomes(&cluster, &[0], 0, &[&format!("{agent} expires on")])?;
+    shows(
+        &cluster,
+        0,
+        "/metrics",
+        &["_peer_certificates_expiring{port=\"api\"} 1\n"],
+    )?;
+
+    // The open connections still have the first certificate.
+    renew(ALMOST_EXPIRED)?;
+    let expired = format!("{agent} expired on");
+    status_becomes(&cluster, &[0], 1, &[&expired])?;
+    cluster.wait_for_agents(1)?;
+    cluster.restart_master(0)?;
+    shows(&cluster, 0, "/raft/status", &["expired on"])?;
+    renew(VALID)?;
+    status_clears(&cluster, &[0], &agent)?;
     cluster.passed()
 }

@@ -7,14 +7,18 @@ mod conditions;
 mod damage;
 mod histories;
 mod links;
+mod revocation;
+mod settings;
 
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::http;
+use cluster_tests::node::Node;
 use cluster_tests::pki::Pki;
-use cluster_tests::wait::wait_for_slowly;
+use cluster_tests::wait::{wait_for_slowly, wait_until};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 const ALL: &[usize] = &[0, 1, 2];
@@ -67,6 +71,31 @@ fn status_becomes(cluster: &Cluster, named: &[usize], code: i32, messages: &[&st
             Ok(Some(serde_json::from_str(&json)?))
         },
     )
+}
+
+/// Waits until `status` exits with 0 and does not print `message`.
+fn status_clears(cluster: &Cluster, named: &[usize], message: &str) -> Result<()> {
+    wait_for_slowly(&format!("status no longer says {message:?}"), PATIENCE, || {
+        let (exit, _, errors) = status(cluster, named, "json")?;
+        ensure!(exit == Some(0) && !errors.contains(message), "{exit:?}: {errors}");
+        Ok(Some(()))
+    })
+}
+
+/// Runs `action`, and waits until each of the nodes has logged `line` once more.
+fn logs_after(nodes: &[&Node], line: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
+    let counts = || nodes.iter().map(|node| node.log_text().matches(line).count());
+    let before = Vec::from_iter(counts());
+    action()?;
+    wait_until(line, PATIENCE, || {
+        Ok(counts().zip(&before).all(|(now, before)| now > *before))
+    })
+}
+
+fn reload(node: &Node) -> Result<()> {
+    logs_after(&[node], "SIGHUP handled", || {
+        cluster_tests::processes::signal(node.pid().context("not running")?, Signal::SIGHUP)
+    })
 }
 
 /// Waits until a master's answer at `path` contains all `parts`.

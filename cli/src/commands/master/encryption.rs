@@ -1,6 +1,6 @@
 //! TLS of the two ports of a master.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, ensure};
 use master_server::health::{CertificateSource, Certificates, Port};
@@ -24,6 +24,10 @@ pub(super) struct EncryptionFlags {
     /// certificates to anyone besides masters and operators
     #[arg(long, setting = "NAMES", value_delimiter = ',', help_heading = HEADING)]
     raft_allowed_names: Vec<String>,
+
+    /// The network of [`EncryptionFlags::mutual_tls`]. Its clients are reported with those of the HTTP port.
+    #[arg(skip)]
+    mutual: Arc<OnceLock<Arc<TlsNetwork>>>,
 }
 
 impl EncryptionFlags {
@@ -39,7 +43,9 @@ impl EncryptionFlags {
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings.context("--zk_require_client_cert needs TLS with a CA: set --tls_dir or --ssl_ca_file")?
         };
-        Ok(tls_flags::secured(crate::patient_network::seams(), Some(settings))?.network)
+        let network =
+            TlsNetwork::new(crate::patient_network::seams().network, settings).context("cannot set up TLS")?;
+        Ok(self.mutual.get_or_init(|| Arc::new(network)).clone())
     }
 
     /// Sets the encryption of `config`. Returns `seams` with the TLS of the APIs, and the state of the certificates.
@@ -82,7 +88,10 @@ impl EncryptionFlags {
             let secured = ports
                 .iter()
                 .filter_map(|(port, network)| Some((*port, network.as_ref()?)));
-            secured.map(|(port, network)| certificates(port, network)).collect()
+            let mutual = |port| self.mutual.get().filter(|_| port == Port::Api).map(Arc::as_ref);
+            secured
+                .map(|(port, network)| certificates(port, network, mutual(port)))
+                .collect()
         };
         config.encryption = Encryption {
             api: protection(api.as_deref()),
@@ -94,13 +103,19 @@ impl EncryptionFlags {
     }
 }
 
-fn certificates(port: Port, network: &TlsNetwork) -> Certificates {
+fn certificates(port: Port, network: &TlsNetwork, mutual: Option<&TlsNetwork>) -> Certificates {
     let status = network.certificate_status();
     let mut certificates = Certificates::new(port);
     certificates.expires_at = status.expires_at.map(|seconds| seconds.saturating_mul(1_000_000));
     certificates.defects = status.defects;
     certificates.expiring = status.expiring;
     certificates.reload_error = status.reload_error;
+    certificates.authorities_changed_at = network.authorities_changed_at();
+    for peers in [network].into_iter().chain(mutual).map(TlsNetwork::expiring_peers) {
+        for peer in peers.iter() {
+            certificates.add_peer(&peer.message, peer.blocks_reconnection);
+        }
+    }
     certificates
 }
 

@@ -10,14 +10,19 @@
 
 mod realm;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
+use authorization::PrincipalCheck;
+use credentials::cram_md5::Proof;
+use credentials::sessions::{Sessions, Standing};
 use credentials::{BasicVerifier, Credentials, CredentialsError};
-use libprocess::{HttpRequest, HttpResponse};
+use libprocess::{HttpRequest, HttpResponse, Upid};
 use seams::Seams;
+use tokio::time::Instant;
 
 pub(crate) use realm::Realm;
 
@@ -26,17 +31,42 @@ use crate::config::MasterConfig;
 /// How often the credentials file is looked at for a change.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long an agent or a framework keeps its tasks after the removal of its secret, which may have been a mistake.
+pub(crate) const LOCKOUT_GRACE: Duration = Duration::from_secs(24 * 3600);
+
 /// The credentials in the form each way of proving needs.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) credentials: Credentials,
     basic: BasicVerifier,
+    /// When principals last lost a secret.
+    removals: BTreeMap<String, Instant>,
+}
+
+impl Known {
+    pub(crate) fn has_lost_secret_lately(&self, principal: &str) -> bool {
+        self.removals
+            .get(principal)
+            .is_some_and(|at| at.elapsed() < LOCKOUT_GRACE)
+    }
+
+    fn removals_with(&self, next: &Credentials) -> BTreeMap<String, Instant> {
+        let mut removals = self.removals.clone();
+        removals.retain(|principal, _| self.has_lost_secret_lately(principal));
+        let affected = self
+            .credentials
+            .names()
+            .filter(|name| !next.keeps_secrets(name, &self.credentials));
+        removals.extend(affected.map(|name| (name.to_owned(), Instant::now())));
+        removals
+    }
 }
 
 /// Whom this master knows, and from whom it demands a proof.
 #[derive(Debug)]
 pub(crate) struct Authentication {
     known: ArcSwapOption<Known>,
+    pub(crate) principals: PrincipalCheck,
     /// Hashes secrets; other in every process.
     key: [u8; 16],
     http_frameworks: bool,
@@ -59,11 +89,15 @@ impl Authentication {
     fn new(config: &MasterConfig, seams: &Seams) -> Result<Self, CredentialsError> {
         let authentication = Authentication {
             known: ArcSwapOption::empty(),
+            principals: PrincipalCheck::default(),
             key: seams.random_uuid(),
             http_frameworks: config.authenticate_http_frameworks,
             http_readonly: config.authenticate_http_readonly,
             http_readwrite: config.authenticate_http_readwrite,
         };
+        if let Some(acls) = &config.acls {
+            authentication.principals.set_acls(acls);
+        }
         if let Some(file) = &config.credentials {
             authentication.load(file)?;
         }
@@ -74,13 +108,52 @@ impl Authentication {
         let credentials = Credentials::read(file)?;
         tracing::info!(file = %file.display(), principals = credentials.principals(), "credentials loaded");
         let basic = BasicVerifier::new(&credentials, &self.key);
-        self.known.store(Some(Arc::new(Known { credentials, basic })));
+        self.principals.set_principals(credentials.names());
+        let removals = self
+            .known()
+            .map(|former| former.removals_with(&credentials))
+            .unwrap_or_default();
+        self.known.store(Some(Arc::new(Known {
+            credentials,
+            basic,
+            removals,
+        })));
         Ok(())
     }
 
     /// The credentials, if there are any.
     pub(crate) fn known(&self) -> Option<Arc<Known>> {
         self.known.load_full()
+    }
+
+    /// Whether the secret behind an agent's or a driver's session is still listed.
+    pub(crate) fn accepts(&self, proof: &Proof) -> bool {
+        self.known
+            .load()
+            .as_ref()
+            .is_some_and(|known| proof.holds(&known.credentials))
+    }
+
+    /// What `pid` has proved, as far as it still counts.
+    pub(crate) fn standing(&self, sessions: &Sessions, pid: &Upid) -> Standing {
+        match sessions.proof(pid) {
+            Some(proof) if !self.accepts(proof) => Standing::Unproved,
+            _ => sessions.standing(pid),
+        }
+    }
+
+    /// Ends the stream that responds to this request when its secret is removed.
+    pub(crate) fn watch(self: &Arc<Self>, realm: Option<Realm>, request: &HttpRequest) {
+        if realm.is_some_and(|realm| self.demands_proof(realm)) {
+            let (this, header) = (self.clone(), request.headers.get("authorization").map(str::to_owned));
+            request
+                .closed
+                .valid_while(move || this.verify(header.as_deref()).is_some());
+        }
+    }
+
+    fn verify(&self, authorization: Option<&str>) -> Option<Arc<str>> {
+        self.known.load().as_ref()?.basic.verify(authorization)
     }
 
     /// Who sends this request to an endpoint of `realm`. `None` where nobody has to say who he is; what he says there is
@@ -95,10 +168,7 @@ impl Authentication {
         let Some(realm) = realm.filter(|realm| self.demands_proof(*realm)) else {
             return Ok(None);
         };
-        let known = self.known.load();
-        let proved = known
-            .as_ref()
-            .and_then(|known| known.basic.verify(request.headers.get("authorization")));
+        let proved = self.verify(request.headers.get("authorization"));
         if proved.is_none() {
             tracing::debug!(peer = %request.peer, realm = realm.name(), "rejected a request without valid credentials");
             return Err(realm.unauthorized());

@@ -48,6 +48,13 @@ impl Monitor {
         }
     }
 
+    /// Whether a rotation of the CA can explain the end of a connection made at that microsecond of the wall clock.
+    pub(crate) fn has_new_authorities_since(&self, connected_at: u64) -> bool {
+        (self.certificates)()
+            .iter()
+            .any(|it| it.port == Port::Api && it.authorities_changed_at >= Some(connected_at))
+    }
+
     /// Runs the background checks until the log stops.
     pub(crate) fn start(context: &Arc<Context>) {
         let (context, mut status) = (context.clone(), context.log.status());

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::service::Evidence;
 
+const PEERS_NAMED_MAX: usize = 5;
+
 /// One member, as far as an observer knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -96,6 +98,22 @@ pub struct Certificates {
     pub expiring: Vec<String>,
     /// Why the files on disk were rejected in favour of the former ones.
     pub reload_error: Option<String>,
+    /// When the trusted authorities or the issuer last changed, in microseconds since the Unix epoch.
+    #[serde(skip)]
+    pub authorities_changed_at: Option<u64>,
+    /// Peers whose certificates have expired or expire soon, except for `peers_blocked`.
+    #[serde(default)]
+    pub(super) peers_expiring: PeerCertificates,
+    /// Connected peers that the next failover would lock out.
+    #[serde(default)]
+    pub(super) peers_blocked: PeerCertificates,
+}
+
+/// How many there are, and messages about the first few.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PeerCertificates {
+    pub(super) count: usize,
+    pub(super) first: Vec<String>,
 }
 
 impl Certificates {
@@ -107,6 +125,22 @@ impl Certificates {
             defects: Vec::new(),
             expiring: Vec::new(),
             reload_error: None,
+            authorities_changed_at: None,
+            peers_expiring: PeerCertificates::default(),
+            peers_blocked: PeerCertificates::default(),
+        }
+    }
+
+    /// Adds a peer's certificate that has expired or expires soon. One that `blocks_reconnection` degrades the cluster.
+    pub fn add_peer(&mut self, message: &str, blocks_reconnection: bool) {
+        let peers = if blocks_reconnection {
+            &mut self.peers_blocked
+        } else {
+            &mut self.peers_expiring
+        };
+        peers.count += 1;
+        if peers.first.len() < PEERS_NAMED_MAX {
+            peers.first.push(message.to_owned());
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Kind, Port, own_report};
 use crate::actor::Context;
 
 /// Each kind of finding with its name in metrics.
-const KINDS: [(Kind, &str); 19] = [
+const KINDS: [(Kind, &str); 21] = [
     (Kind::NoFailover, "no_failover"),
     (Kind::EvenVoters, "even_voters"),
     (Kind::Down, "down"),
@@ -26,6 +26,8 @@ const KINDS: [(Kind, &str); 19] = [
     (Kind::Damaged, "damaged"),
     (Kind::Repaired, "repaired"),
     (Kind::StateDisputed, "state_disputed"),
+    (Kind::PeerCertificate, "peer_certificate"),
+    (Kind::AgentsUnregistered, "agents_unregistered"),
 ];
 
 pub(crate) fn collect(context: &Context) -> Vec<Sample> {
@@ -78,6 +80,8 @@ pub(crate) fn collect(context: &Context) -> Vec<Sample> {
         push(format!("tls/{name}/certificate_defects"), defects as f64);
         push(format!("tls/{name}/certificates_expiring"), expiring as f64);
         push(format!("tls/{name}/renewal_rejected"), flag(rejected));
+        let peers = certificates.map_or(0, |it| it.peers_expiring.count + it.peers_blocked.count);
+        push(format!("tls/{name}/peer_certificates_expiring"), peers as f64);
         if let Some(end) = certificates.and_then(|it| it.expires_at) {
             push(format!("tls/{name}/expires_in_secs"), seconds(end) - now);
         }

@@ -5,6 +5,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use pages::text;
 use replicated_log::Repair;
 
@@ -59,6 +61,10 @@ pub enum Kind {
     Repaired,
     /// The members' histories differ, or their states do and none has a majority.
     StateDisputed,
+    /// The certificate of an agent or a client has expired, or expires soon.
+    PeerCertificate,
+    /// Agents respond to the leader, but do not register.
+    AgentsUnregistered,
 }
 
 impl Kind {
@@ -81,6 +87,8 @@ impl Kind {
             }
             Kind::DriversUnreachable => "Check the network between this master and the frameworks.",
             Kind::AgentsImpaired => "Run `mesoraft explain` for each agent's reason.",
+            Kind::PeerCertificate => "Renew it on that host before a master restarts.",
+            Kind::AgentsUnregistered => "Check the agent's log, its --master and its credential, or mark it gone.",
             Kind::HostWarning => "Check that host. The warning clears within a minute of the repair.",
             Kind::Lag => "If it does not catch up, check its disk and its network.",
             Kind::CertificateDefect | Kind::CertificateWarning => {
@@ -156,6 +164,7 @@ pub fn assess(leader: Option<u64>, members: &[Member]) -> Assessment {
                 }),
         );
     }
+    findings.extend(peer_certificates(members));
     if !planted::PartialBug::BlindStatus.is_injected() {
         findings.extend(service_findings(leader, &up));
     }
@@ -233,6 +242,12 @@ fn reported(member: &Member) -> Vec<(Kind, String)> {
     let warning = |text| (Kind::HostWarning, format!("{name} reports: {text}"));
     impaired
         .into_iter()
+        .chain(
+            evidence
+                .unregistered_agents
+                .clone()
+                .map(|text| (Kind::AgentsUnregistered, text)),
+        )
         .chain(evidence.warnings.iter().map(warning))
         .collect()
 }
@@ -313,6 +328,26 @@ fn certificates(member: &Member) -> Vec<(Kind, String)> {
     let unknown = |error| format!("the certificates of {name} are not known: {error}");
     found.extend((health.certificates_error.iter()).map(|error| (Kind::CertificateWarning, unknown(error))));
     found
+}
+
+/// Each once, although several masters see it.
+fn peer_certificates(members: &[Member]) -> impl Iterator<Item = Finding> {
+    let mut found = BTreeMap::<String, bool>::new();
+    for port in members.iter().flat_map(|it| &it.health).flat_map(|it| &it.certificates) {
+        for (peers, degrades) in [(&port.peers_blocked, true), (&port.peers_expiring, false)] {
+            let (count, state) = (peers.count, if degrades { "have expired" } else { "need renewal" });
+            let total = (count > peers.first.len()).then(|| format!("the certificates of {count} peers {state}"));
+            for text in peers.first.iter().cloned().chain(total) {
+                *found.entry(text).or_default() |= degrades;
+            }
+        }
+    }
+    found.into_iter().map(|(text, degrades)| Finding {
+        kind: Kind::PeerCertificate,
+        node_id: None,
+        degrades,
+        text,
+    })
 }
 
 /// Why `from` does not reach `to`. A link counts only once it has been measured, so a restarted member starts with none.

@@ -265,6 +265,8 @@ pub(super) async fn status(
     warnings.extend(crate::agreement::warnings(context));
     warnings.extend(context.whitelist.warning());
     warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));
+    warnings.extend(context.authentication.principals.warnings());
+    warnings.extend(context.service.excluded.load().warnings.iter().cloned());
     warnings.extend(context.config.warnings.iter().cloned());
     warnings.extend(impaired_agents::settings_warning(context));
     warnings.extend(crate::store::quota_warning(published.registry.zookeeper()));

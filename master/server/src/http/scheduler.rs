@@ -9,6 +9,7 @@ use proto::v1::scheduler::{Call, call};
 use super::caller::Caller;
 use super::limits::rejected;
 use crate::actor::{Context, Input};
+use crate::authentication::Realm;
 use crate::leadership::SchedulerCall;
 use crate::leadership::reply::{Answer, Reply};
 use crate::leadership::stream::MediaType;
@@ -21,6 +22,7 @@ pub(super) async fn call(
     caller: &Caller,
     relay: Option<&Arc<Relay>>,
 ) -> Answer {
+    context.authentication.watch(Some(Realm::Scheduler), &request);
     let (reply, answer) = Reply::channel();
     let turn = request.turn.clone();
     let mut lease = context.decoding.lease(&request.body);

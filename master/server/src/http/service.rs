@@ -188,6 +188,10 @@ impl Edge {
         }
         let relay =
             relay.filter(|it| route == Route::Scheduler && !proxy::is_forwarded(&request) && it.takes(&request));
+        // A forwarded subscription is left to the leader, which would take its end for the framework's exit.
+        if route != Route::Scheduler {
+            self.context.authentication.watch(route.realm(), &request);
+        }
         let response = if !guard::allows_route(&caller.rights, route) {
             forbidden()
         } else if let Some(target) = gateway::target(&self.context, &request) {
@@ -449,6 +453,7 @@ impl Service for Edge {
         // A session that is over answers nobody, which its peer cannot tell from a 404.
         names::is_master(id)
             || self.context.service.agents.is_actor(id)
+            || id == crate::leadership::unregistered::PROBER
             || sessions::session_of(id).is_some()
             || (self.context.relay.is_some() && relay::is_actor(id))
     }

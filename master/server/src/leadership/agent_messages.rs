@@ -39,6 +39,7 @@ impl Leadership {
                 if let Some(from) = &message.from {
                     self.agents.pong(from);
                 }
+                self.note_response(message);
                 self.offering().agent_condition(message);
             }
             CONDITION => self.offering().agent_condition(message),

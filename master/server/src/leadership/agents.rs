@@ -132,8 +132,9 @@ impl AgentHandler<'_> {
             .collect();
         let has_timed_out = self.context.links.take_timeout(exited);
         for agent_id in ids {
-            // Silence does not show that the agent has exited, so its pings decide about its tasks.
-            match has_timed_out {
+            // Neither silence nor the rotation of a CA shows that the agent has exited, so its pings decide about its tasks.
+            let linked_at = self.agents.get(&agent_id).map(|agent| agent.linked_at());
+            match has_timed_out || linked_at.is_some_and(|at| self.context.health.has_new_authorities_since(at)) {
                 true => self.await_reregistration(&agent_id),
                 false => self.disconnect_agent(&agent_id),
             }
@@ -147,7 +148,7 @@ impl AgentHandler<'_> {
         }
     }
 
-    fn await_reregistration(&mut self, agent_id: &AgentId) {
+    pub(super) fn await_reregistration(&mut self, agent_id: &AgentId) {
         let Some((disconnection, pid)) = self.agents.disconnect(agent_id) else {
             return;
         };

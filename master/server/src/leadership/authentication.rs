@@ -64,13 +64,7 @@ pub(crate) fn report(context: &Context, authenticatee: &Upid, answer: Answer) ->
             named(&AuthenticationCompletedMessage {})
         }
         Answer::Failed => {
-            tracing::warn!(%authenticatee, "authentication failed: unknown principal or wrong secret");
-            context.config.audit_log.record(|| audit::Entry {
-                peer: authenticatee.address.to_string(),
-                call: "AUTHENTICATE".to_owned(),
-                allowed: false,
-                ..audit::Entry::default()
-            });
+            record_failure(context, authenticatee);
             named(&AuthenticationFailedMessage {})
         }
         Answer::Error(error) => {
@@ -79,6 +73,16 @@ pub(crate) fn report(context: &Context, authenticatee: &Upid, answer: Answer) ->
             named(&AuthenticationErrorMessage { error })
         }
     }
+}
+
+fn record_failure(context: &Context, authenticatee: &Upid) {
+    tracing::warn!(%authenticatee, "authentication failed: unknown principal or wrong secret");
+    context.config.audit_log.record(|| audit::Entry {
+        peer: authenticatee.address.to_string(),
+        call: "AUTHENTICATE".to_owned(),
+        allowed: false,
+        ..audit::Entry::default()
+    });
 }
 
 /// The principal of the v0 framework at `pid`, if it has proved one; `claimed` is that of its `FrameworkInfo`.
@@ -174,23 +178,41 @@ impl Leadership {
             }
             "mesos.internal.AuthenticationStepMessage" => {
                 self.decoded::<AuthenticationStepMessage>(message, |this, pid, step| {
-                    let known = this.context.authentication.known();
-                    let none = credentials::Credentials::default();
-                    let known = known.as_ref().map_or(&none, |known| &known.credentials);
-                    let client = this.sessions.client(number);
-                    let step = this.sessions.answer(number, &origin.qualify(pid), &step.data, known);
-                    if step.as_ref().is_some_and(|step| step.answer == Answer::Completed)
-                        && let Some((client, origin)) = client.as_ref().and_then(Origin::split)
-                    {
-                        let links = &this.context.links;
-                        this.senders
-                            .bind(client, origin, number, |address| links.is_linked(address));
-                    }
-                    this.session_step(number, Authenticatee { pid, origin }, step);
+                    this.check_answer(number, Authenticatee { pid, origin }, &step.data);
                 });
             }
             _ => self.context.metrics.dropped_message(),
         }
+    }
+
+    fn check_answer(&mut self, number: u64, peer: Authenticatee<'_>, data: &[u8]) {
+        let (known, none) = (self.context.authentication.known(), credentials::Credentials::default());
+        let known = known.as_ref().map_or(&none, |known| &known.credentials);
+        let qualified = self.sessions.client(number);
+        let step = self
+            .sessions
+            .answer(number, &peer.origin.qualify(peer.pid), data, known);
+        if let Some(qualified) = qualified
+            && let Some((client, origin)) = Origin::split(&qualified)
+        {
+            if let Some(proof) = self.sessions.proof(&qualified) {
+                let links = &self.context.links;
+                self.senders.bind(client, origin, number, proof.clone(), |address| {
+                    links.is_linked(address)
+                });
+            } else if step.as_ref().is_some_and(|it| it.answer == Answer::Failed) && self.note_lockout(&client) {
+                // On a failure the agent would exit, with the tasks that do not checkpoint. On an error it retries.
+                record_failure(&self.context, peer.pid);
+                let error =
+                    Some("the principal is not in the leader's --credentials, or the secret differs".to_owned());
+                return self.reply(
+                    &sessions::actor(number),
+                    peer,
+                    named(&AuthenticationErrorMessage { error }),
+                );
+            }
+        }
+        self.session_step(number, peer, step);
     }
 
     fn session_step(&mut self, number: u64, peer: Authenticatee<'_>, step: Option<Step>) {
@@ -226,9 +248,11 @@ impl Leadership {
 
     /// What the origin that `pid` is bound to has proved.
     fn standing(&self, pid: &Upid) -> Standing {
-        let binding = self.senders.get(pid);
+        let binding = self.senders.get(pid).filter(|_| !self.senders.is_revoked(pid));
         binding.map_or(Standing::Unproved, |binding| {
-            self.sessions.standing(&binding.origin.qualify(pid))
+            self.context
+                .authentication
+                .standing(&self.sessions, &binding.origin.qualify(pid))
         })
     }
 

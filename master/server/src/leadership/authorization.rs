@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use super::Leadership;
 use super::accept::Pool;
+use super::state::unregistered::Cause;
 use crate::audited;
 
 impl Leadership {
@@ -203,9 +204,10 @@ impl Leadership {
     }
 
     /// Whether the agent at `from` has proved what it has to and may (re)register. If not, it is not told and tries again.
-    pub(super) fn may_register(&self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
+    pub(super) fn may_register(&mut self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
         if self.context.config.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
             tracing::warn!(%from, "dropping the registration of an agent without --domain, because of --require_agent_domain");
+            self.note_unregistered(from, Cause::Rejected("it has no --domain"));
             self.context.metrics.dropped_message();
             return false;
         }
@@ -230,8 +232,10 @@ impl Leadership {
         self.context.metrics.dropped_message();
         if let Err(problem) = &proof {
             tracing::warn!(%from, problem, "dropping the registration of an agent; was it started with --credential?");
+            self.note_unregistered(from, Cause::Rejected("it is not authenticated"));
             return false;
         }
+        self.note_unregistered(from, Cause::Rejected("the ACLs do not allow it"));
         let resources: Vec<_> = info.resources.iter().map(|it| WireText(it).to_string()).collect();
         tracing::warn!(
             "Refusing registration of agent at {from} ({}): Not authorized to register agent providing resources '{}' {}",

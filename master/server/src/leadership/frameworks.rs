@@ -17,6 +17,7 @@ use super::handlers::FrameworkHandler;
 use super::stream::{NotReading, error_event, event};
 use super::subscriber::Subscriber;
 use super::timers::{Owner, Timer};
+use crate::authentication::LOCKOUT_GRACE;
 
 /// Pause before the removal of a framework is proposed again.
 const REMOVAL_RETRY: Duration = Duration::from_secs(5);
@@ -56,6 +57,11 @@ impl FrameworkHandler<'_> {
             return;
         };
         let timeout = failover_timeout(framework.info.failover_timeout());
+        let is_locked_out = self.frameworks.get(framework_id).is_some_and(|it| it.is_locked_out());
+        if is_locked_out {
+            tracing::warn!(%framework_id, "keeping the tasks of a framework whose principal has lost a secret");
+        }
+        let grace = if is_locked_out { LOCKOUT_GRACE } else { grace };
         // A timeout beyond what the clock can express never comes.
         let due = timeout.and_then(|timeout| now.checked_add(timeout.max(grace)));
         self.frameworks.await_scheduler(framework_id, due);
@@ -138,11 +144,16 @@ impl FrameworkHandler<'_> {
         }
         self.offering().discard_offers_of_framework(framework_id);
         self.allocator.deactivate_framework(framework_id);
-        // Losing the relay is like losing the master, and not the framework's doing.
-        let relayed = self.frameworks.get(framework_id).and_then(|it| it.relayed());
-        let grace = match relayed {
-            Some(relayed) if !relayed.has_left.is_closed() => self.context.config.total_ping_timeout(),
-            _ => Duration::ZERO,
+        // Losing the relay is like losing the master, and not the framework's doing. Neither is the rotation of a CA.
+        let is_blameless = self.frameworks.get(framework_id).is_some_and(|it| {
+            it.relayed().is_some_and(|relayed| !relayed.has_left.is_closed())
+                || it
+                    .subscribed_at()
+                    .is_some_and(|at| self.context.health.has_new_authorities_since(at))
+        });
+        let grace = match is_blameless {
+            true => self.context.config.total_ping_timeout(),
+            false => Duration::ZERO,
         };
         self.start_failover_timer(framework_id, Instant::now(), grace);
     }

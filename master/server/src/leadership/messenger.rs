@@ -59,6 +59,10 @@ impl<'a> Messenger<'a> {
     }
 
     pub(super) fn send_encoded<M: prost::Name>(&self, actor: &str, pid: &Upid, body: Vec<u8>) {
+        // As after a broken link, an agent gets what it has missed when it reregisters.
+        if self.senders.is_revoked(pid) && !["PingSlaveMessage", "ShutdownMessage"].contains(&M::NAME) {
+            return;
+        }
         let (links, token) = (&self.context.links, self.senders.token(pid));
         links.send_with_token(actor, pid, &M::full_name(), body.into(), token);
     }

@@ -58,6 +58,7 @@ mod removals;
 mod reoffers;
 pub(crate) mod reply;
 pub(crate) mod retired;
+pub(crate) mod revocation;
 #[cfg(test)]
 mod scenario;
 mod senders;
@@ -76,6 +77,7 @@ mod timers;
 #[cfg(test)]
 mod timing_tests;
 mod unconfirmed;
+pub(crate) mod unregistered;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -119,6 +121,8 @@ use timers::{Timer, Timers};
 use unconfirmed::Unconfirmed;
 pub(crate) use unconfirmed::stuck;
 
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Soft state of this replica while it leads.
 #[derive(Debug)]
 pub(crate) struct Leadership {
@@ -136,6 +140,8 @@ pub(crate) struct Leadership {
     sessions: Sessions,
     /// Where the messages of those who have proved it come from.
     senders: Senders,
+    /// The credentials that those were last checked against.
+    checked_credentials: Option<Arc<crate::authentication::Known>>,
     /// Hosts whose messages were rejected.
     rejections: RecurringBy<IpAddr>,
     /// How they know this leadership.
@@ -175,6 +181,7 @@ impl Leadership {
             outage: Outage::default(),
             sessions: Sessions::default(),
             senders: Senders::default(),
+            checked_credentials: None,
             rejections: RecurringBy::default(),
             names: Names::new(term),
             throttle: Throttle::new(context.config.rate_limits.as_ref(), now),
@@ -210,11 +217,8 @@ impl Leadership {
             .timers
             .at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
         leadership.timers.at(now + nudge::FIRST_NUDGE, Timer::Nudge(None));
-        if config.credentials.is_some() {
-            leadership
-                .timers
-                .at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
-        }
+        leadership.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
+        leadership.recover_lockouts();
         leadership.framework_handler().recover_frameworks(now);
         leadership.schedule_outage_check(now);
         leadership.recover_settings();
@@ -277,9 +281,11 @@ impl Leadership {
                 Timer::Retry(call) => self.retry(call),
                 Timer::OfferTimeout(offer_id) => self.offering().rescind(&offer_id),
                 Timer::Authentication(number) => self.authentication_timeout(number),
-                Timer::WeakPeers => {
+                Timer::CheckPeers => {
+                    self.check_sessions(now);
+                    self.check_unregistered(now);
                     self.publish_weak_peers();
-                    self.timers.at(now + senders::WEAK_PEERS_INTERVAL, Timer::WeakPeers);
+                    self.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
                 }
                 Timer::Throttle(queue) => self.throttle_due(queue, now),
                 Timer::SweepProposals => {
@@ -414,6 +420,7 @@ impl Drop for Leadership {
     fn drop(&mut self) {
         self.context.metrics.allocation_runs.set_requests(0);
         self.context.weak_peers.store(Arc::default());
+        self.context.service.excluded.store(Arc::default());
         self.context.outage_warning.store(None);
         self.context.impaired_agents.store(Arc::default());
         self.context.service.agent_warnings.store(Arc::default());

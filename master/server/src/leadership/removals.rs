@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use libprocess::Upid;
 use master_core::Timestamp;
 use master_core::command::MarkAgentUnreachable;
 use master_core::ids::AgentId;
@@ -42,8 +43,18 @@ impl RemovalHandler<'_> {
             self.timers.at(again, Timer::RecoveredAgents);
             return;
         }
-        let turn: Vec<AgentId> = ids().filter(is_missing).take(UNREACHABLE_PER_TURN).cloned().collect();
-        let mut again = now + UNREACHABLE_PAUSE;
+        let turn: Vec<AgentId> = ids()
+            .filter(is_missing)
+            .filter(|id| !self.is_locked_out(id, now))
+            .take(UNREACHABLE_PER_TURN)
+            .cloned()
+            .collect();
+        let mut again = now
+            + if turn.is_empty() {
+                config.agent_ping_timeout
+            } else {
+                UNREACHABLE_PAUSE
+            };
         for agent_id in &turn {
             if let Err(next) = self.mark_unreachable(agent_id, "agent did not reregister after the failover", now) {
                 again = next;
@@ -53,12 +64,17 @@ impl RemovalHandler<'_> {
         self.timers.at(again, Timer::RecoveredAgents);
     }
 
-    /// Errors: removals are suspended, or too many agents were marked lately; try again then.
+    fn is_locked_out(&self, agent_id: &AgentId, now: Instant) -> bool {
+        let pid = self.registry.agent(agent_id).and_then(|agent| Upid::parse(&agent.pid));
+        pid.is_some_and(|pid| self.agents.unregistered.protects(&pid, now))
+    }
+
+    /// Errors: removals are suspended, the agent is locked out, or too many agents were marked lately; try again then.
     pub(super) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str, now: Instant) -> Result<(), Instant> {
         if self.agents.get(agent_id).is_some_and(|agent| agent.is_removing()) {
             return Ok(());
         }
-        if self.outage.suspends_removals() {
+        if self.outage.suspends_removals() || self.is_locked_out(agent_id, now) {
             return Err(now + self.context.config.agent_ping_timeout);
         }
         if let Some(limit) = self.context.config.agent_removal_rate_limit {
@@ -94,8 +110,27 @@ fn exceeds(missing: usize, admitted: usize, percent: f64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use master_core::fixture::{Fixture, understanding};
+
     use super::*;
+    use crate::leadership::fixture::{Led, Listening, admitted, master};
     use crate::leadership::state::agents::Agents;
+
+    #[tokio::test]
+    async fn a_locked_out_agent_is_not_marked_unreachable_for_a_day() {
+        let (agent, mut log) = (Listening::start().await, Fixture::new());
+        admitted(&mut log, &agent, understanding(0));
+        let master = master().await;
+        let mut led = Led::new(master.context(), log);
+        assert!(led.leadership.note_lockout(&agent.pid));
+        for (hours, proposals) in [(23, 0), (25, 1)] {
+            led.leadership
+                .removals()
+                .recovered_agents_due(Instant::now() + Duration::from_secs(hours * 3600));
+            assert_eq!(led.leadership.soft_state().proposals, proposals);
+        }
+        master.shutdown(false).await;
+    }
 
     #[test]
     fn removals_pass_one_at_a_time() {

@@ -4,7 +4,6 @@
 //! register in any name, so that there is nothing to protect.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use credentials::sessions;
 use libprocess::{Message, Token, Upid};
@@ -17,9 +16,6 @@ use crate::exposure::WeakPeers;
 
 /// Our agents send it after each authentication, unless they run with `--authenticate_http_executors`.
 const OPEN_EXECUTOR_API: &str = "mesoraft.OpenExecutorApi";
-
-/// How often the warnings about weak peers are brought up to date.
-pub(super) const WEAK_PEERS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What an agent sends in good faith to a leader that does not know it yet.
 const STRAY: [&str; 4] = [
@@ -48,6 +44,9 @@ pub(crate) fn is_agent(pid: &Upid) -> bool {
 impl Leadership {
     /// A libprocess message for the actor `master`, or for one of its authentication sessions.
     pub(crate) fn receive(&mut self, message: &Message, token: Option<Token>) {
+        if message.to == super::unregistered::PROBER {
+            return self.note_response(message);
+        }
         let origin = Origin::of(message, token);
         if self.authenticate(message, origin) || self.hold(message, origin) || !self.check_sender(message, token) {
             return;
@@ -65,7 +64,7 @@ impl Leadership {
         self.receive(message, None);
     }
 
-    /// Whether the message may be handled. If not, it has been reported.
+    /// Whether the message may be handled. If not, it has been counted.
     fn check_sender(&mut self, message: &Message, token: Option<Token>) -> bool {
         let config = &self.context.config;
         let (checks_agents, checks_drivers) = (config.authenticate_agents, config.authenticate_frameworks);
@@ -76,6 +75,11 @@ impl Leadership {
         let name = message.name.strip_prefix("mesos.internal.").unwrap_or(&message.name);
         let is_of_agents = STRAY.contains(&name) || OF_AGENTS.contains(&name) || name == OPEN_EXECUTOR_API;
         let is_checked = |is_agent: bool| if is_agent { checks_agents } else { checks_drivers };
+        // Its pongs still tell a locked-out agent from a dead one.
+        if self.senders.is_revoked(from) && name != "PongSlaveMessage" && !sessions::registers(message) {
+            self.context.metrics.dropped_message();
+            return false;
+        }
         let may_pass = match self.senders.get(from) {
             Some(binding) => binding.matches(from, message, token) || !is_checked(is_agent(from)),
             None if !is_checked(is_of_agents) => true,

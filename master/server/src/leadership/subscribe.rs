@@ -226,10 +226,15 @@ impl Leadership {
         let relayed = caller.relayed().cloned();
         let relay = relayed.as_ref().map(|relayed| relayed.node_id);
         let is_resubscription = self.frameworks.contains(framework_id);
+        let peer = match &caller {
+            Caller::Http { closed, .. } => Some(closed.clone()),
+            Caller::Driver { .. } => None,
+        };
         let (subscriber, answer) = self.connect(framework_id, caller);
         let subscriber_id = subscriber.id();
         self.framework_handler().replace_subscriber(framework_id, subscriber);
         self.frameworks.set_relayed(framework_id, relayed);
+        self.frameworks.set_peer(framework_id, peer);
         self.frameworks
             .set_preferences(framework_id, suppressed_roles, offer_constraints);
         self.roll_call.framework_subscribed(framework_id);

@@ -49,8 +49,8 @@ pub(crate) enum Timer {
     Throttle(QueueId),
     /// Proposals that have waited too long are answered as unknown.
     SweepProposals,
-    /// The warnings about peers that others could speak for.
-    WeakPeers,
+    /// End revoked sessions, and update the warnings about agents and frameworks.
+    CheckPeers,
 }
 
 /// A disconnected framework or agent.

@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 
 use credentials::Credentials;
 use credentials::sessions::{Answer, Sessions, Standing};
-use libprocess::{Links, Message, Upid};
+use libprocess::{Links, Message, PeerClosed, Upid};
 use proto::internal::{AuthenticateMessage, AuthenticationStartMessage, AuthenticationStepMessage};
 use tokio::time::Instant;
 
@@ -87,8 +87,18 @@ impl Authentications {
     }
 
     /// What the sender of a message has proved from the address that it came from.
-    pub(super) fn standing(&self, from: &Upid, message: &Message) -> Standing {
-        self.sessions.standing(&qualify(from, message))
+    pub(super) fn standing(&self, context: &Context, from: &Upid, message: &Message) -> Standing {
+        context.authentication.standing(&self.sessions, &qualify(from, message))
+    }
+
+    /// Revokes `session` when the secret that the sender of a message has proved is removed.
+    pub(super) fn watch(&self, context: &Context, from: &Upid, message: &Message, session: &PeerClosed) {
+        if context.config.authenticate_frameworks
+            && let Some(proof) = self.sessions.proof(&qualify(from, message)).cloned()
+        {
+            let authentication = context.authentication.clone();
+            session.valid_while(move || authentication.accepts(&proof));
+        }
     }
 
     pub(super) fn expire(&mut self, now: Instant) {

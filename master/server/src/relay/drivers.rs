@@ -33,6 +33,7 @@ use crate::leadership::driver::{Driver, send_error};
 use crate::leadership::driver_calls::{self, DriverMessage, OPERATION_ID};
 use crate::leadership::is_agent;
 use crate::leadership::reply::Reply;
+use crate::leadership::revocation::SECRET_REMOVED;
 use crate::leadership::subscriber::Subscriber;
 
 const PLAIN: &str = "master";
@@ -135,6 +136,7 @@ pub(super) async fn serve(
             Some(message) => drivers.receive(&message).await,
             None => {
                 drivers.authentications.expire(Instant::now());
+                drivers.end_revoked();
                 drivers.publish();
             }
         }
@@ -205,6 +207,15 @@ impl Drivers {
             Ending::Lost(_) if actor == PLAIN => send_error(&self.links, PLAIN, pid, DISCONNECTED),
             Ending::Lost(_) => self.next_generation(),
             Ending::Finished | Ending::Left | Ending::Unsubscribed => {}
+        }
+    }
+
+    fn end_revoked(&self) {
+        for (pid, driver) in &self.connected {
+            if !driver.has_left.is_closed() && driver.has_left.is_revoked() {
+                send_error(&self.links, &driver.actor, pid, SECRET_REMOVED);
+                driver.has_left.mark_closed();
+            }
         }
     }
 
@@ -300,7 +311,7 @@ impl Drivers {
         subscribe: call::Subscribe,
         force: bool,
     ) -> Result<Option<Request>, String> {
-        let standing = self.authentications.standing(from, message);
+        let standing = self.authentications.standing(&self.context, from, message);
         if standing == Standing::Pending {
             // The driver repeats it.
             return Ok(None);
@@ -308,10 +319,13 @@ impl Drivers {
         let claimed = subscribe.framework_info.principal.as_deref();
         let principal = driver_principal(&self.context, from, standing, claimed)?.map(|it| it.to_string());
         let is_same = |it: &Connected| it.actor == message.to && it.principal == principal && !it.has_left.is_closed();
-        if self.connected.get(from).is_some_and(is_same) {
+        if let Some(driver) = self.connected.get(from).filter(|it| is_same(it)) {
+            self.authentications
+                .watch(&self.context, from, message, &driver.has_left);
             return Ok(Some(Request::Subscribe(Box::new(subscribe), force)));
         }
         let (id, has_left) = (Uuid::from_bytes(self.context.seams.random_uuid()), PeerClosed::new());
+        self.authentications.watch(&self.context, from, message, &has_left);
         let link = self.links.link(from.address);
         let scheduler = Scheduler {
             open: Open {

@@ -153,6 +153,9 @@ pub(super) enum Up {
     /// The scheduler has disconnected.
     #[prost(message, tag = "4")]
     Leave(()),
+    /// The relay has disconnected the scheduler, because its secret was removed. Leaders up to 0.5.0 close the tunnel.
+    #[prost(message, tag = "5")]
+    Revoked(()),
 }
 
 /// From the leader to the relay.
@@ -180,7 +183,7 @@ pub(super) enum Down {
 
 #[derive(Message)]
 struct UpFrame {
-    #[prost(oneof = "Up", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Up", tags = "1, 2, 3, 4, 5")]
     frame: Option<Up>,
 }
 

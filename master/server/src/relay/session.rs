@@ -93,7 +93,12 @@ impl Session {
             }
             Ending::Left => {
                 if let Some(tunnel) = self.tunnel.take() {
-                    tokio::spawn(tokio::time::timeout(LEAVE_TIMEOUT, leave(tunnel)));
+                    let frame = if self.scheduler.has_left.is_revoked() {
+                        Up::Revoked(())
+                    } else {
+                        Up::Leave(())
+                    };
+                    tokio::spawn(tokio::time::timeout(LEAVE_TIMEOUT, leave(tunnel, frame)));
                 }
             }
             _ => tracing::warn!(
@@ -232,8 +237,8 @@ async fn reserve(outgoing: Option<mpsc::Sender<Bytes>>) -> Option<mpsc::OwnedPer
 }
 
 /// Tells the leader that the scheduler has gone, and waits until it closes the tunnel.
-async fn leave(mut tunnel: Tunnel) {
-    if tunnel.outgoing.send(Up::Leave(()).into_bytes()).await.is_ok() {
+async fn leave(mut tunnel: Tunnel, frame: Up) {
+    if tunnel.outgoing.send(frame.into_bytes()).await.is_ok() {
         while let Some(Ok(_)) = tunnel.incoming.next().await {}
     }
 }

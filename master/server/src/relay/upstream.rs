@@ -260,6 +260,10 @@ impl Upstream {
                 self.relayed.has_left.mark_closed();
                 return Err("the framework disconnected".to_owned());
             }
+            (Up::Revoked(()), _) => {
+                self.closed.revoke();
+                return Err("the framework's secret was removed".to_owned());
+            }
             (_, None) => return Err(NOT_LEADING.to_owned()),
             (Up::Call(relayed), _) => self.call(relayed).await?,
             (Up::Verify(known), Some((id, stream))) => {

@@ -41,6 +41,9 @@ pub(crate) struct Evidence {
     pub(super) all_agents_unreachable: bool,
     /// Every agent has told this leader that it cannot start tasks.
     pub(crate) all_agents_impaired: bool,
+    /// A sentence about the agents that respond to this leader but do not register.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unregistered_agents: Option<String>,
     /// Faults that do not keep it from leading, a sentence each.
     pub(crate) warnings: Vec<String>,
     pub(super) stuck: bool,

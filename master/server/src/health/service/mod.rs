@@ -57,6 +57,8 @@ pub(crate) struct Service {
     pub(crate) agent_warnings: ArcSwap<Reasons>,
     /// The same about their settings.
     pub(crate) agent_settings: ArcSwap<Reasons>,
+    /// While this master leads: the agents and frameworks that cannot get in.
+    pub(crate) excluded: ArcSwap<crate::leadership::unregistered::Excluded>,
     /// Set when this master has to exit, with the reason.
     pub(crate) failure: SetOnce<String>,
     has_progressed: AtomicBool,
@@ -72,6 +74,7 @@ impl Service {
             members: MemberAddresses::default(),
             agent_warnings: ArcSwap::default(),
             agent_settings: ArcSwap::default(),
+            excluded: ArcSwap::default(),
             failure: SetOnce::new(),
             has_progressed: AtomicBool::new(true),
             zookeeper_port,
@@ -180,6 +183,7 @@ impl Checks {
             driver_addresses: self.drivers.addresses.clone(),
             all_agents_unreachable: registry.agent_count() == 0 && registry.unreachable_agents().next().is_some(),
             all_agents_impaired: context.impaired_agents.load().len() >= registry.agent_count().max(1),
+            unregistered_agents: service.excluded.load().problem.clone(),
             warnings: self.warnings.clone(),
             stuck: self.ticks_without_progress >= SILENT_TICKS,
             resting: self.persistence.suspected().is_some(),

@@ -9,6 +9,8 @@ use libprocess::Upid;
 use master_core::ids::AgentId;
 use tokio::time::Instant;
 
+use super::unregistered::Unregistered;
+
 /// Soft state of one agent.
 #[derive(Debug)]
 pub(crate) struct AgentConnection {
@@ -28,6 +30,7 @@ pub(crate) struct AgentConnection {
     contested_at: Option<Instant>,
     removing: bool,
     registered_at: u64,
+    linked_at: u64,
     /// Number of the first operation that it has not got with the answer to its registration.
     operations_from: u64,
     /// Digest of the report that was answered last, until the agent shows that something of ours has reached it.
@@ -66,6 +69,11 @@ impl AgentConnection {
     /// Whether its unreachability is on its way through the log.
     pub(crate) fn is_removing(&self) -> bool {
         self.removing
+    }
+
+    /// When it first registered over its current link, microseconds of the wall clock.
+    pub(crate) fn linked_at(&self) -> u64 {
+        self.linked_at
     }
 
     /// When it (re)registered with this leadership, microseconds of the wall clock.
@@ -112,6 +120,7 @@ pub(crate) struct Agents {
     /// Counts registrations and disconnections, so that a late timer knows it is late.
     generation: u64,
     has_heard: bool,
+    pub(crate) unregistered: Unregistered,
 }
 
 impl Agents {
@@ -175,7 +184,9 @@ impl Agents {
     pub(crate) fn connect(&mut self, agent_id: &AgentId, pid: &Upid, link: u64, registered_at: u64) -> Connected {
         self.generation += 1;
         self.has_heard = true;
-        let is_new = self.remove(agent_id).is_none();
+        self.unregistered.remove(pid);
+        let former = self.remove(agent_id);
+        let is_new = former.is_none();
         let connection = AgentConnection {
             pid: pid.clone(),
             link,
@@ -187,6 +198,9 @@ impl Agents {
             contested_at: None,
             removing: false,
             registered_at,
+            linked_at: former
+                .filter(|it| it.link == link)
+                .map_or(registered_at, |it| it.linked_at),
             operations_from: 0,
             answered_report: None,
         };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
-use libprocess::Upid;
+use libprocess::{PeerClosed, Upid};
 use master_core::ids::{AgentId, FrameworkId, TaskId};
 use master_core::registry::AcceptStep;
 use proto::v1::scheduler::OfferConstraints;
@@ -44,11 +44,19 @@ pub(crate) struct FrameworkConnection {
     /// Tasks that its scheduler asked about and has not heard of, because it has to read other events first.
     questions: VecDeque<Question>,
     removing: bool,
+    /// The HTTP connection or the tunnel of its scheduler.
+    peer: Option<PeerClosed>,
+    is_locked_out: bool,
 }
 
 impl FrameworkConnection {
     pub(crate) fn is_subscribed(&self) -> bool {
         self.subscriber.is_some()
+    }
+
+    /// Whether it is disconnected because its secret was removed.
+    pub(crate) fn is_locked_out(&self) -> bool {
+        self.is_locked_out
     }
 
     /// Whether it is offered anything.
@@ -195,6 +203,7 @@ impl Frameworks {
     pub(crate) fn disconnect(&mut self, framework_id: &FrameworkId) -> Option<Subscriber> {
         let connection = self.by_id.get_mut(framework_id)?;
         connection.questions.clear();
+        connection.is_locked_out |= connection.peer.take().is_some_and(|peer| peer.is_revoked());
         connection.removal_due = None;
         connection.subscriber.take()
     }
@@ -202,6 +211,15 @@ impl Frameworks {
     /// Waits for a scheduler of the framework, which is added if it is not here, until then or for ever.
     pub(crate) fn await_scheduler(&mut self, framework_id: &FrameworkId, until: Option<Instant>) {
         self.by_id.entry(framework_id.clone()).or_default().removal_due = until;
+    }
+
+    /// Lasts until its next subscription. The framework is added if it is not here.
+    pub(crate) fn lock_out(&mut self, framework_id: &FrameworkId) {
+        self.by_id.entry(framework_id.clone()).or_default().is_locked_out = true;
+    }
+
+    pub(crate) fn set_peer(&mut self, framework_id: &FrameworkId, peer: Option<PeerClosed>) {
+        self.change(framework_id, |it| it.peer = peer);
     }
 
     /// Its driver has aborted.

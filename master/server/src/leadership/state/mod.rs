@@ -16,3 +16,4 @@ pub(super) mod roll_call;
 pub(super) mod senders;
 pub(super) mod tenure;
 pub(super) mod throttle;
+pub(super) mod unregistered;

@@ -6,7 +6,9 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddrV4};
 
+use credentials::cram_md5::Proof;
 use libprocess::{Message, Token, Upid};
+use tokio::time::Instant;
 
 /// Bindings that are kept; beyond it, those without a link are forgotten. More than a cluster has agents.
 const BINDINGS_MAX: usize = 200_000;
@@ -56,10 +58,21 @@ impl Origin {
     }
 }
 
+/// Whether the secret behind a binding still counts. Only another authentication makes it valid again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Validity {
+    Valid,
+    /// The secret was removed, and the peer has until then to prove another.
+    Until(Instant),
+    Revoked,
+}
+
 /// What an authentication has established.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Binding {
     pub(crate) origin: Origin,
+    pub(crate) proof: Proof,
+    pub(crate) validity: Validity,
     /// Number of the session; they count up.
     session: u64,
     /// The agent has said that it does not authenticate its executors.
@@ -92,6 +105,25 @@ impl Senders {
         self.bindings.get(pid)
     }
 
+    pub(crate) fn is_revoked(&self, pid: &Upid) -> bool {
+        self.get(pid)
+            .is_some_and(|binding| binding.validity == Validity::Revoked)
+    }
+
+    /// In order.
+    pub(crate) fn matching(&self, matches: impl Fn(&Upid, &Binding) -> bool) -> Vec<Upid> {
+        let found = self.bindings.iter().filter(|(pid, binding)| matches(pid, binding));
+        let mut pids = Vec::from_iter(found.map(|(pid, _)| pid.clone()));
+        pids.sort();
+        pids
+    }
+
+    pub(crate) fn set_validity(&mut self, pid: &Upid, validity: Validity) {
+        if let Some(binding) = self.bindings.get_mut(pid) {
+            binding.validity = validity;
+        }
+    }
+
     /// The token that messages to `pid` carry.
     pub(crate) fn token(&self, pid: &Upid) -> Option<Token> {
         self.get(pid)?.origin.token()
@@ -104,7 +136,14 @@ impl Senders {
     }
 
     /// A session has succeeded. One that ends after a later one has changes nothing: its peer has moved on.
-    pub(crate) fn bind(&mut self, pid: Upid, origin: Origin, session: u64, is_linked: impl Fn(SocketAddrV4) -> bool) {
+    pub(crate) fn bind(
+        &mut self,
+        pid: Upid,
+        origin: Origin,
+        session: u64,
+        proof: Proof,
+        is_linked: impl Fn(SocketAddrV4) -> bool,
+    ) {
         if self.get(&pid).is_some_and(|binding| binding.session > session) {
             return;
         }
@@ -113,6 +152,8 @@ impl Senders {
         }
         let binding = Binding {
             origin,
+            proof,
+            validity: Validity::Valid,
             session,
             has_open_executor_api: false,
         };

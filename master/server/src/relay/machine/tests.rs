@@ -115,7 +115,7 @@ impl Cluster {
             Up::Call(call) => self.call(call, rejects),
             Up::Verify(known) => known.tasks.iter().for_each(|task| self.update(&task.task_id.value)),
             Up::Deactivate(()) => self.is_deactivated = true,
-            Up::Leave(()) => {}
+            Up::Leave(()) | Up::Revoked(()) => {}
         }
     }
 

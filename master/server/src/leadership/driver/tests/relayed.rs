@@ -7,7 +7,7 @@ use proto::internal::{
 
 use super::authentication::{authenticate, register};
 use super::framework::{error, is_connected, named, registered, subscribe, until_connected_is, version};
-use super::peer::{Peer, agent, scalar};
+use super::peer::{Peer, agent, master_with, scalar};
 use crate::leadership::fixture::master_among;
 use crate::{Master, MasterConfig, RelaySettings};
 
@@ -126,4 +126,36 @@ async fn the_failover_timeout_starts_when_the_driver_dies() {
     drop(driver);
     until_connected_is(&master, &id, None).await;
     master.shutdown(false).await;
+}
+
+#[tokio::test]
+async fn a_removed_secret_disconnects_a_driver_with_or_without_a_relay_and_keeps_its_framework() {
+    for is_relayed in [false, true] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "marathon secret").unwrap();
+        let config = MasterConfig {
+            credentials: Some(file.path().to_owned()),
+            authenticate_frameworks: true,
+            ..MasterConfig::default()
+        };
+        let master = if is_relayed {
+            relay(config).await
+        } else {
+            master_with(config).await
+        };
+        let mut driver = Peer::start("scheduler(1)", &master).await;
+        authenticate(&mut driver, "marathon").await;
+        driver.send(&register(None));
+        let id = driver.next::<FrameworkRegisteredMessage>().await.framework_id;
+
+        std::fs::write(&file, "marathon other").unwrap();
+        master.reload_credentials().unwrap();
+        assert!(error(&mut driver).await.contains("its secret was removed"));
+        until_connected_is(&master, &id, Some(false)).await;
+        let warning = crate::actor::ask(master.context(), |it| it.revoked_frameworks_warning()).await;
+        assert!(warning.unwrap().unwrap().contains(&id.value));
+        driver.send(&register(None));
+        assert!(error(&mut driver).await.ends_with("is not authenticated"));
+        master.shutdown(false).await;
+    }
 }
