@@ -87,6 +87,12 @@ groups:
         labels: { severity: ticket }
         annotations: { summary: "A {{ $labels.port }} certificate or CA of master {{ $labels.instance }} expires soon." }
 
+      - alert: MesoraftPeerCertificateExpiring
+        expr: max(mesoraft_tls_peer_certificates_expiring) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations: { summary: "{{ $value }} certificates of agents or clients need renewal; mesoraft status names them." }
+
       - alert: MesoraftRenewalRejected
         expr: mesoraft_tls_renewal_rejected == 1
         for: 5m
@@ -120,6 +126,12 @@ groups:
         expr: sum(mesoraft_master_slaves_unreachable) > 0
         labels: { severity: ticket }
         annotations: { summary: "{{ $value }} agents are marked unreachable." }
+
+      - alert: MesoraftAgentsUnregistered
+        expr: max(mesoraft_raft_health_findings{kind="agents_unregistered"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations: { summary: "Agents respond but do not register; run mesoraft status for the cause." }
 
       - alert: MesoraftAgentsImpaired
         expr: sum(mesoraft_master_slaves_impaired) > 0
