@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use super::stream::{EventStream, MediaType};
 use super::subscriber::Subscriber;
+use super::unregistered::PROBER;
 use super::*;
 use crate::state_machine::AppliedCommand;
 use crate::{Master, MasterConfig};
@@ -43,6 +44,10 @@ impl Service for Port {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
+        // Probes ask nothing of an agent, and would come between the messages that a test expects.
+        if message.from.as_ref().is_some_and(|from| from.id == PROBER) {
+            return Box::pin(std::future::ready(()));
+        }
         Box::pin(async move { self.received.send(message).await.unwrap() })
     }
 
