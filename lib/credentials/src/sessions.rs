@@ -313,6 +313,7 @@ pub fn registers(message: &Message) -> bool {
         "mesos.internal.RegisterSlaveMessage"
         | "mesos.internal.ReregisterSlaveMessage"
         | "mesoraft.ReregisterWithDigest"
+        | "mesoraft.ReregisterFromOtherMachine"
         | "mesos.internal.RegisterFrameworkMessage"
         | "mesos.internal.ReregisterFrameworkMessage" => true,
         "mesos.scheduler.Call" => {

@@ -265,7 +265,9 @@ fn metric_of_message(name: &str) -> Option<&'static str> {
     Some(match name {
         "AuthenticateMessage" => "authenticate",
         "RegisterSlaveMessage" => "register_slave",
-        "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE => "reregister_slave",
+        "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE | master_core::decide::Claim::MESSAGE => {
+            "reregister_slave"
+        }
         "UnregisterSlaveMessage" => "unregister_slave",
         "StatusUpdateMessage" => "status_update",
         "ExitedExecutorMessage" => "exited_executor",

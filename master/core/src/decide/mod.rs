@@ -1,6 +1,7 @@
 //! Decisions the leader makes before it proposes anything: pure, so that each rule can be tested without a cluster.
 
 mod agent_update;
+mod claim;
 mod digest;
 mod facts;
 mod reconcile;
@@ -11,6 +12,7 @@ mod reregistration;
 mod tests;
 
 pub use agent_update::agent_update;
+pub use claim::{Claim, Evidence};
 pub use digest::TaskDigest;
 pub use facts::{facts_of_registration, facts_of_reregistration};
 pub use reconcile::{Awaited, reconcile_explicit, reconcile_implicit};

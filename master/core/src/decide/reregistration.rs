@@ -28,7 +28,7 @@ use crate::command::{ReregisterAgent, ReturnsFrom};
 use crate::effect::{SendKill, SendTasks};
 use crate::encoded::Encoded;
 use crate::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use crate::registry::{Agent, Operation, Registry, Task, is_terminal};
+use crate::registry::{Agent, AgentRecord, Operation, Registry, Task, is_terminal};
 
 /// Everything to do about a reregistration.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -122,6 +122,10 @@ fn refused(text: &str) -> Reregistration {
 /// Whether a report comes from another host than the one where the registry has the agent: its machine got another address, or its
 /// work directory was copied to another machine. On one host an agent may change its port.
 pub fn has_moved(agent: &Agent, hostname: &str, pid: &str) -> bool {
+    is_elsewhere(agent, hostname, pid)
+}
+
+pub(super) fn is_elsewhere(agent: &AgentRecord, hostname: &str, pid: &str) -> bool {
     fn address(pid: &str) -> Option<(&str, &str)> {
         pid.split_once('@')?.1.split_once(':')
     }

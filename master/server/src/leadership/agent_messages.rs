@@ -3,6 +3,7 @@
 use libprocess::{Message, Upid};
 use master_core::Encoded;
 use master_core::command::{AgentRemoval, RemoveAgent, RemoveExecutor, UpdateTaskStatus};
+use master_core::decide::{Claim, TaskDigest};
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
 use master_core::machine::CommandKind;
 use master_core::registry::uuid_bytes;
@@ -44,7 +45,7 @@ impl Leadership {
             }
             CONDITION => self.offering().agent_condition(message),
             "RegisterSlaveMessage" => self.decoded::<RegisterSlaveMessage>(message, Self::register),
-            "ReregisterSlaveMessage" | master_core::decide::TaskDigest::MESSAGE => self.report(message),
+            "ReregisterSlaveMessage" | TaskDigest::MESSAGE | Claim::MESSAGE => self.report(message),
             "StatusUpdateMessage" => self.decoded::<StatusUpdateMessage>(message, Self::status_update),
             "ExitedExecutorMessage" => {
                 self.decoded::<ExitedExecutorMessage>(message, |this, from, it| this.exited_executor(from, &it));

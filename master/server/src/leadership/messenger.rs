@@ -54,6 +54,12 @@ impl<'a> Messenger<'a> {
         self.send_encoded::<M>(self.names.known_to(pid), pid, message.encode_to_vec());
     }
 
+    /// The same for a message that Apache Mesos does not have.
+    pub(super) fn send_named(&self, pid: &Upid, name: &str, body: bytes::Bytes) {
+        let (links, actor) = (&self.context.links, self.names.known_to(pid));
+        links.send_with_token(actor, pid, name, body, self.token_of(pid));
+    }
+
     pub(crate) fn token_of(&self, pid: &Upid) -> Option<libprocess::Token> {
         self.senders.token(pid)
     }

@@ -102,6 +102,7 @@ pub(crate) use proposals::{Completion, Pending, unavailable, unknown_outcome};
 pub(crate) use senders::is_agent;
 pub(crate) use soft_state::{SoftState, StreamStart};
 use state::agents::Agents;
+use state::claims::Claims;
 use state::frameworks::Frameworks;
 use state::inverse_offers::InverseOffers;
 use state::launches::Launches;
@@ -165,6 +166,7 @@ pub(crate) struct Leadership {
     starvation_cursor: Option<master_core::ids::FrameworkId>,
     proposals: Proposals,
     roll_call: RollCall,
+    claims: Claims,
     timers: Timers,
 }
 
@@ -200,6 +202,7 @@ impl Leadership {
             whitelist: None,
             starvation_cursor: None,
             proposals: Proposals::new(term),
+            claims: Claims::default(),
             roll_call: RollCall::new(term, &registry, context.log.leader_silence()),
             timers: Timers::default(),
 

@@ -135,11 +135,11 @@ impl Leadership {
             return;
         }
         let Some(agent_id) = known_id.or(agent_id) else { return };
-        if !self.may_come_from(&agent_id, &message.slave.hostname, from) {
-            return;
-        }
         let is_short = sent.name == TaskDigest::MESSAGE;
         if is_short && !self.resolve_digest(&agent_id, from, &mut report, &sent.body) {
+            return;
+        }
+        if !self.may_come_from(&agent_id, from, &report, sent) {
             return;
         }
         let message = &mut report.message;
@@ -190,14 +190,8 @@ impl Leadership {
             return true;
         }
         self.context.metrics.event(Event::DigestRejected);
-        let (links, actor) = (&self.context.links, self.names.known_to(from));
-        links.send_with_token(
-            actor,
-            from,
-            TaskDigest::MISMATCH,
-            bytes::Bytes::new(),
-            self.messenger().token_of(from),
-        );
+        self.messenger()
+            .send_named(from, TaskDigest::MISMATCH, bytes::Bytes::new());
         false
     }
 

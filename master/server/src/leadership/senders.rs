@@ -26,7 +26,8 @@ const STRAY: [&str; 4] = [
 ];
 
 /// What else only agents send.
-const OF_AGENTS: [&str; 7] = [
+const OF_AGENTS: [&str; 8] = [
+    master_core::decide::Claim::MESSAGE,
     master_core::decide::TaskDigest::MESSAGE,
     "RegisterSlaveMessage",
     "ReregisterSlaveMessage",

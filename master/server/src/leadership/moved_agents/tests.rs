@@ -34,6 +34,7 @@ async fn an_agent_may_come_from_elsewhere_once_it_is_gone_from_where_it_was_and_
     led.leadership.agents.pong(&agent.pid);
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     led.confirm(1);
+    assert_eq!(other.next().await.name, Claim::DEFERRED);
     let refusal = ShutdownMessage::decode(other.next().await.body)
         .unwrap()
         .message
@@ -44,9 +45,21 @@ async fn an_agent_may_come_from_elsewhere_once_it_is_gone_from_where_it_was_and_
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     assert_eq!(proposed(&led), 0, "it may be slow");
-    let long_ago = Instant::now() - led.leadership.context.config.agent_ping_timeout;
-    led.leadership.agents.backdate_contest(&id, long_ago);
+    tokio::time::pause();
+    tokio::time::advance(led.leadership.context.config.agent_ping_timeout).await;
+    tokio::time::resume();
     led.leadership.message(&from_elsewhere(&id, &other.pid));
     assert_eq!(proposed(&led), 1, "it is taken back from there");
+    let third = Listening::start().await;
+    let long_ago = Instant::now() - led.leadership.context.config.agent_ping_timeout;
+    let report = from_elsewhere(&id, &third.pid);
+    let version = ReregisterSlaveMessage::decode(report.body.clone())
+        .unwrap()
+        .resource_version_uuid;
+    led.leadership
+        .claims
+        .note(&id, &third.pid, version.map(|it| it.value), long_ago);
+    led.leadership.message(&report);
+    assert_eq!(proposed(&led), 1, "only one of several clones gets the id");
     master.shutdown(false).await;
 }

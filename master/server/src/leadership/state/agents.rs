@@ -26,8 +26,6 @@ pub(crate) struct AgentConnection {
     /// Unanswered pings in a row.
     missed: u32,
     heard_at: Instant,
-    /// Since when somebody elsewhere claims to be this agent.
-    contested_at: Option<Instant>,
     removing: bool,
     registered_at: u64,
     linked_at: u64,
@@ -91,17 +89,6 @@ pub(crate) struct Connected {
     pub(crate) is_new: bool,
     /// Another agent that was at the address until now.
     pub(crate) displaced: Option<AgentId>,
-}
-
-/// How a claim stands to be an agent that is connected elsewhere.
-#[derive(Debug)]
-pub(crate) enum Contest {
-    /// It is new: the agent has to be asked whether it is still there.
-    Opened(Upid),
-    /// The agent has answered from there since.
-    Refuted(Upid),
-    /// The agent has not answered for so long.
-    Unanswered(Duration),
 }
 
 /// The connections of all agents.
@@ -195,7 +182,6 @@ impl Agents {
             answered: true,
             missed: 0,
             heard_at: Instant::now(),
-            contested_at: None,
             removing: false,
             registered_at,
             linked_at: former
@@ -277,22 +263,6 @@ impl Agents {
         agent.is_some_and(|agent| agent.answered_report == Some(digest) && agent.is_connected() && agent.missed == 0)
     }
 
-    /// Somebody elsewhere claims to be this agent. `None` if it is not connected, so that nothing speaks against that.
-    pub(crate) fn contest(&mut self, agent_id: &AgentId, now: Instant) -> Option<Contest> {
-        let agent = self.by_id.get_mut(agent_id).filter(|agent| agent.is_connected())?;
-        Some(match agent.contested_at {
-            None => {
-                agent.contested_at = Some(now);
-                Contest::Opened(agent.pid.clone())
-            }
-            Some(since) if agent.heard_at > since => {
-                agent.contested_at = None;
-                Contest::Refuted(agent.pid.clone())
-            }
-            Some(since) => Contest::Unanswered(now - since),
-        })
-    }
-
     /// Lets one removal pass in each `interval`. Errors: not now, but then.
     pub(crate) fn pace_removal(&mut self, interval: Duration, now: Instant) -> Result<(), Instant> {
         if let Some(next) = self.next_removal.filter(|next| now < *next) {
@@ -351,10 +321,5 @@ impl Agents {
 impl Agents {
     pub(crate) fn miss_pings(&mut self, agent_id: &AgentId, count: u32) {
         self.by_id.get_mut(agent_id).unwrap().missed = count;
-    }
-
-    pub(crate) fn backdate_contest(&mut self, agent_id: &AgentId, since: Instant) {
-        let agent = self.by_id.get_mut(agent_id).unwrap();
-        (agent.heard_at, agent.contested_at) = (since, Some(since));
     }
 }

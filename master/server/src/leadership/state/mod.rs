@@ -2,6 +2,7 @@
 //! whatever concerns two of them is done by the handlers in the folder above.
 
 pub(super) mod agents;
+pub(super) mod claims;
 pub(super) mod deliveries;
 pub(super) mod frameworks;
 pub(super) mod inverse_offers;
