@@ -3,6 +3,7 @@
 //! Must never send or answer anything, nor have a process started, before the changes it rests on are on disk ([`Actor::settle`]).
 
 mod authentication;
+mod claim;
 mod condition;
 mod disk;
 mod drivers;
@@ -36,6 +37,7 @@ use crate::book::{Book, Effect, ListedContainer, Ownership, Refusal, TaskContain
 use crate::config::AgentConfig;
 use crate::detector::Leader;
 use crate::host::Host;
+use crate::identity::Identity;
 use crate::processes::Change;
 use crate::registration::Registration;
 use crate::store::layout::Layout;
@@ -173,6 +175,7 @@ pub(crate) struct Actor {
     recheck_at: Option<Instant>,
     next_recheck: Instant,
     registration: Option<Registration>,
+    claimant: claim::Claimant,
     /// That the master does not answer registrations.
     unanswered: Recurring,
     ping_timeout: Duration,
@@ -209,7 +212,7 @@ impl Actor {
         book: Book,
         links: Links,
         suspicion: mpsc::Sender<String>,
-        host: Box<dyn Host>,
+        (host, identity): (Box<dyn Host>, Identity),
         authentication: Option<Authentication>,
     ) -> Self {
         let now = Instant::now();
@@ -234,6 +237,7 @@ impl Actor {
             recheck_at: None,
             next_recheck: now,
             registration: None,
+            claimant: claim::Claimant::new(identity),
             unanswered: Recurring::default(),
             ping_timeout: PING_TIMEOUT,
             ping_deadline: None,
@@ -478,6 +482,7 @@ impl Actor {
             self.next_sweep = now + SWEEP_INTERVAL;
             self.sweep(now);
             self.check_outage();
+            self.confirm_identity();
         }
         if self.next_heartbeat <= now {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;
@@ -503,6 +508,9 @@ impl Actor {
             }
             return;
         }
+        if self.drop_unanswered_claim() {
+            return;
+        }
         let (Some(leader), Some(registration)) = (&mut self.leader, &mut self.registration) else {
             return;
         };
@@ -510,7 +518,7 @@ impl Actor {
         if now < self.cleanup_deadline && self.book.has_abandoned_processes() {
             return registration.put_off(now + CLEANUP_POLL);
         }
-        let (name, body) = self.book.registration(leader.digest_attempts > 0);
+        let (name, body) = self.claimant.registration(&mut self.book, leader.digest_attempts > 0);
         leader.digest_attempts = leader.digest_attempts.saturating_sub(1);
         let leader = leader.clone();
         let is_exhausted = registration.is_exhausted();

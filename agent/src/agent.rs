@@ -22,12 +22,14 @@ use crate::authentication::Authentication;
 use crate::book::Book;
 use crate::config::{AgentConfig, ConfigError, DefaultHostname};
 use crate::detector;
-use crate::host::{Host, Linux};
+use crate::host::{Host, Linux, write_with_reserve};
 use crate::http::Port;
+use crate::identity::{Identity, Start};
 use crate::members;
 use crate::processes::Change;
 use crate::reload::CredentialsHandle;
-use crate::store::{Files, Layout, Recovered, StoreError, recover};
+use crate::resources::Capacity;
+use crate::store::{Layout, StoreError, recover};
 
 /// Inputs that may wait for the loop; a peer whose message finds no place waits with it.
 const INPUTS_MAX: usize = 4_096;
@@ -140,7 +142,7 @@ impl Agent {
     ) -> Result<Agent, AgentError> {
         let layout = Layout::new(config.work_dir.clone());
         let recovery_start = tokio::time::Instant::now();
-        let mut recovered = recover(host.files(), &layout)?;
+        let recovered = recover(host.files(), &layout)?;
         let boot_id = host.boot_id();
         let is_same_boot = recovered.boot_id.as_ref() == Some(&boot_id);
         let rebooted = recovered.boot_id.as_ref().is_some_and(|former| *former != boot_id);
@@ -159,19 +161,10 @@ impl Agent {
         let own = SocketAddrV4::new(config.advertised_ip(), config.advertise_port.unwrap_or(listens_on));
         let pid = Upid::new(ACTOR_ID, own);
         let registered = recovered.agent.as_ref().and_then(|agent| agent.info.as_ref());
-        let info = agent_info(&config, own, registered)?;
+        let mut info = agent_info(&config, own, registered, host.capacity())?;
         let cleans_up = config.cleans_up;
-        if let Some(change) = registered
-            .filter(|_| !cleans_up)
-            .and_then(|it| incompatible(&config, it, &info, &layout))
-        {
-            if !rebooted {
-                return Err(change);
-            }
-            tracing::warn!("{change}; the host was restarted, so this agent registers as a new one");
-            forget(host.files(), &layout)?;
-            recovered = Recovered::default();
-        }
+        let mut identity = Identity::new(&config, &recovered, host.fingerprint(), own, rebooted);
+        let start = identity.decide(&config, &recovered, &mut info, rebooted)?;
 
         let groups = host.attach(listens_on)?;
         let claimed_host = seams.network.is_known_by_name().then(|| info.hostname.clone());
@@ -180,12 +173,21 @@ impl Agent {
             layout.clone(),
             seams.clone(),
             pid.to_string(),
-            info,
+            info.clone(),
             groups,
             host.is_root(),
         );
         (book.warnings, book.acls, book.principals) = (warnings, acls.clone(), principals.clone());
         book.restore(recovered);
+        match start {
+            Start::Resume => {}
+            Start::NewId => book.forget_id(),
+            Start::NewAgent => book.become_new_agent(),
+        }
+        identity.record_start(&*host, book.resource_version(), &info)?;
+        // The processes in a copy's records are those of the original, and must not be killed as orphans.
+        let has_no_processes =
+            rebooted || identity.is_copy() && !book.live_processes().iter().any(|(_, it)| host.is_supervised(it));
         let (exited_sender, exited) = mpsc::channel(SIGNALS_MAX);
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
@@ -209,14 +211,14 @@ impl Agent {
             book,
             links,
             suspicion.clone(),
-            host,
+            (host, identity),
             authentication,
         );
-        actor.recover_processes(rebooted)?;
+        actor.recover_processes(has_no_processes)?;
         actor.book.set_recovery_time(recovery_start.elapsed());
         // Only now: until the processes of the former boot are settled, one of this boot may be taken for them.
         if !is_same_boot {
-            record_boot(actor.host(), &layout, &boot_id)?;
+            write_with_reserve(actor.host(), &layout.boot_id(), boot_id.as_bytes())?;
         }
         if cleans_up {
             actor.end_everything();
@@ -308,35 +310,15 @@ fn limits() -> Limits {
     limits
 }
 
-/// Forgets the former agent of this work directory: none of its processes live, and its master gives its tasks up when
-/// the new agent registers. Sandboxes stay.
-fn forget(files: &dyn Files, layout: &Layout) -> Result<(), StoreError> {
-    for path in [layout.frameworks(), layout.denied(), layout.agent()] {
-        files.remove(&path).map_err(StoreError::io("remove", &path))?;
-    }
-    files
-        .sync_directory(&layout.meta())
-        .map_err(StoreError::io("sync", &layout.meta()))
-}
-
-fn record_boot(host: &dyn Host, layout: &Layout, boot_id: &str) -> Result<(), StoreError> {
-    let path = layout.boot_id();
-    loop {
-        match host.files().write(&path, boot_id.as_bytes()) {
-            Err(error) if crate::disk::is_full(&error) && host.release_reserve(Some(&path)) => {}
-            written => return written.map_err(StoreError::io("write", &path)),
-        }
-    }
-}
-
 fn agent_info(
     config: &AgentConfig,
     own: SocketAddrV4,
     registered: Option<&AgentInfo>,
+    capacity: Capacity,
 ) -> Result<AgentInfo, AgentError> {
     let unusable =
         |flag: &'static str| move |text: String| AgentError::Config(ConfigError(format!("--{flag}: {text}")));
-    let resources = crate::resources::offered(&config.resources, &config.default_role, &config.work_dir);
+    let resources = crate::resources::offered(&config.resources, &config.default_role, &config.work_dir, capacity);
     let attributes = crate::resources::parse_attributes(&config.attributes);
     let default_hostname = match &config.default_hostname {
         DefaultHostname::Address => None,
@@ -358,22 +340,5 @@ fn agent_info(
         port: Some(i32::from(own.port())),
         domain: config.domain.clone(),
         checkpoint: Some(true),
-    })
-}
-
-/// What of the settings no longer fits the registered agent.
-fn incompatible(config: &AgentConfig, former: &AgentInfo, present: &AgentInfo, layout: &Layout) -> Option<AgentError> {
-    former.id.as_ref()?;
-    let mut former = former.clone();
-    // Its address stood in for its name, and a machine may come back with another one.
-    if config.hostname.is_none() && former.hostname.parse::<Ipv4Addr>().is_ok() {
-        former.hostname.clone_from(&present.hostname);
-    }
-    let change = config.reconfiguration_policy.refuses(&former, present)?;
-    Some(AgentError::Incompatible {
-        setting: change.setting,
-        former: change.former,
-        present: change.present,
-        path: layout.agent().display().to_string(),
     })
 }

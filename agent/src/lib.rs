@@ -12,6 +12,7 @@
 //! | `actor/` | the one loop; nothing leaves before it is on disk |
 //! | `host/` | all that the loop does to its machine, on Linux or simulated |
 //! | `store/` | records below `work_dir/meta` |
+//! | `identity/` | whether the id, reservations and volumes in the work directory belong to this machine |
 //! | `supervisor/` | the process that owns one task process and outlives the agent |
 //! | `spec/` | the files through which the agent, its supervisors and their containers communicate |
 //! | `containers/` | containers through containerd, and CNI networks |
@@ -46,6 +47,7 @@ mod detector;
 mod disk;
 mod host;
 mod http;
+mod identity;
 mod members;
 mod messages;
 mod output;

@@ -122,7 +122,7 @@ mod tests {
     fn info(resources: &str, attributes: &str) -> AgentInfo {
         AgentInfo {
             hostname: "h".to_owned(),
-            resources: crate::resources::offered(resources, "*", Path::new("/")).unwrap(),
+            resources: crate::resources::offered(resources, "*", Path::new("/"), Default::default()).unwrap(),
             attributes: crate::resources::parse_attributes(attributes).unwrap(),
             ..AgentInfo::default()
         }

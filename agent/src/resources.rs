@@ -1,5 +1,6 @@
 //! Resources and attributes as texts, the host's own resources, and the older format that masters are told.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use master_core::resources::{Resources, flag_items, parse_flag_items, parse_ranges};
@@ -17,14 +18,43 @@ const DISK_RESERVE_MB: f64 = 5.0 * 1024.0;
 /// Ports offered when none are named.
 const DEFAULT_PORTS: (u64, u64) = (31_000, 32_000);
 
+/// The amounts that a host has for tasks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Capacity {
+    cpus: f64,
+    memory_megabytes: f64,
+    pub(crate) disk_megabytes: f64,
+}
+
+impl Capacity {
+    pub(crate) fn detect(work_dir: &Path) -> Capacity {
+        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let disk = nix::sys::statvfs::statvfs(work_dir).map_or(0.0, |fs| {
+            fs.blocks() as f64 * fs.fragment_size() as f64 / 1024.0 / 1024.0
+        });
+        let without = |total: f64, reserve: f64| (total - reserve).max(total / 2.0).floor();
+        Capacity {
+            // A machine has far fewer than 2^32 processors.
+            cpus: f64::from(u32::try_from(cpus).unwrap_or(1)),
+            memory_megabytes: without(memory_megabytes().unwrap_or(MEMORY_RESERVE_MB), MEMORY_RESERVE_MB),
+            disk_megabytes: without(disk, DISK_RESERVE_MB),
+        }
+    }
+}
+
 /// What the agent offers: `--resources`, and what the host has of cpus, mem, disk and ports where these are not named. Always in the same
 /// order, whatever that of the flag is.
 ///
 /// Errors: the entry that cannot be read, or that this agent cannot offer, and why.
-pub(crate) fn offered(text: &str, default_role: &str, work_dir: &Path) -> Result<Vec<Resource>, String> {
+pub(crate) fn offered(
+    text: &str,
+    default_role: &str,
+    work_dir: &Path,
+    capacity: Capacity,
+) -> Result<Vec<Resource>, String> {
     let mut named = parse(text, default_role)?;
     named.iter().try_for_each(|resource| prepare_disk(resource, work_dir))?;
-    add_host_defaults(&mut named, default_role, work_dir);
+    named.extend(host_defaults(&named, default_role, capacity));
     let all = Resources::from_proto(&named).map_err(|error| error.to_string())?;
     Ok(all.to_proto())
 }
@@ -109,38 +139,26 @@ fn parse_attribute(entry: &str) -> Result<Attribute, String> {
     Ok(attribute)
 }
 
-/// Adds what the host has of cpus, mem, disk and ports where nothing is named, not even an amount of zero.
-fn add_host_defaults(resources: &mut Vec<Resource>, default_role: &str, work_dir: &Path) {
-    let is_named = |name: &str| resources.iter().any(|resource| resource.name == name);
-    let mut missing = Vec::new();
-    if !is_named("cpus") {
-        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        // A machine has far fewer than 2^32 processors.
-        missing.push(resource::scalar("cpus", f64::from(u32::try_from(cpus).unwrap_or(1))));
-    }
-    if !is_named("mem") {
-        let total = memory_megabytes().unwrap_or(MEMORY_RESERVE_MB);
-        missing.push(resource::scalar(
-            "mem",
-            (total - MEMORY_RESERVE_MB).max(total / 2.0).floor(),
-        ));
-    }
-    if !is_named("disk") {
-        let total = nix::sys::statvfs::statvfs(work_dir).map_or(0.0, |fs| {
-            fs.blocks() as f64 * fs.fragment_size() as f64 / 1024.0 / 1024.0
-        });
-        missing.push(resource::scalar(
-            "disk",
-            (total - DISK_RESERVE_MB).max(total / 2.0).floor(),
-        ));
-    }
-    if !is_named("ports") {
-        missing.push(resource::ranges("ports", &[DEFAULT_PORTS]));
-    }
-    for resource in &mut missing {
+/// The host's cpus, mem, disk and ports where nothing is named, not even an amount of zero.
+fn host_defaults(named: &[Resource], default_role: &str, capacity: Capacity) -> Vec<Resource> {
+    let mut defaults = vec![
+        resource::scalar("cpus", capacity.cpus),
+        resource::scalar("mem", capacity.memory_megabytes),
+        resource::scalar("disk", capacity.disk_megabytes),
+        resource::ranges("ports", &[DEFAULT_PORTS]),
+    ];
+    defaults.retain(|default| named.iter().all(|resource| resource.name != default.name));
+    for resource in &mut defaults {
         resource.role = Some(default_role.to_owned());
     }
-    resources.extend(missing);
+    defaults
+}
+
+/// The names of the resources that a valid `--resources` leaves to the host.
+pub(crate) fn detected_names(text: &str, default_role: &str) -> BTreeSet<String> {
+    let named = parse(text, default_role).unwrap_or_default();
+    let defaults = host_defaults(&named, default_role, Capacity::default());
+    defaults.into_iter().map(|resource| resource.name).collect()
 }
 
 /// The memory of the host.
@@ -196,6 +214,10 @@ pub(crate) fn downgraded(resources: &[Resource]) -> Vec<Resource> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn offered(text: &str, default_role: &str, work_dir: &Path) -> Result<Vec<Resource>, String> {
+        super::offered(text, default_role, work_dir, Capacity::detect(work_dir))
+    }
 
     fn offer(text: &str) -> Vec<Resource> {
         offered(text, "*", Path::new("/")).unwrap()

@@ -3,6 +3,8 @@
 //! An item is in use while the process spec of a live supervisor names it. A supervisor [`hold`]s a lock until its spec
 //! does, so items can be removed safely whether or not the agent runs.
 
+mod orphans;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -16,6 +18,7 @@ use crate::disk::{self, Space, if_present};
 use crate::spec::{ProcessSpec, VolumeSource, is_supervised, names};
 use crate::store::layout::SET_ASIDE;
 use crate::store::{Files, Layout, LocalFiles};
+pub use orphans::orphaned_volumes;
 
 /// Begins the name of a volume that is being filled, which ends with the name of its process.
 pub(crate) const UNFINISHED: &str = ".new-";
@@ -30,6 +33,8 @@ pub enum Kind {
     Image,
     /// A named volume, with the only copy of its data.
     Volume,
+    /// A persistent volume of an earlier agent id. Only [`orphaned_volumes`] returns it, and it is never pruned.
+    OrphanedVolume,
 }
 
 /// A volume or an image.
@@ -53,7 +58,7 @@ impl Item {
     }
 }
 
-/// All items in an agent's work directory.
+/// The named volumes and images in an agent's work directory.
 pub fn list(work_dir: &Path) -> io::Result<Vec<Item>> {
     let layout = layout_of(work_dir)?;
     items(&layout, &Usage::read(&layout)?)
@@ -71,6 +76,8 @@ fn layout_of(work_dir: &Path) -> io::Result<Layout> {
     let layout = Layout::new(std::path::absolute(work_dir)?);
     match if_present(fs::read_dir(layout.meta()))? {
         Some(_) => Ok(layout),
+        // The operator has deleted `meta` to get a new id.
+        None if layout.persistent_volumes("").is_dir() => Ok(layout),
         None => Err(io::Error::other("it is not the work directory of an agent")),
     }
 }
@@ -192,7 +199,7 @@ fn items(layout: &Layout, usage: &Usage) -> io::Result<Vec<Item>> {
         for path in paths {
             let recorded = match kind {
                 Kind::Image => if_present(fs::read_to_string(name_record(layout, &path)))?,
-                Kind::Volume => None,
+                Kind::Volume | Kind::OrphanedVolume => None,
             };
             let real = path.canonicalize()?;
             items.push(Item {

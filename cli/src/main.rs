@@ -88,7 +88,7 @@ enum Command {
     Certs(commands::certs::Args),
     /// List, inspect, drain, deactivate and reactivate agents, or mark them gone
     Agents(commands::agents::Args),
-    /// List and prune the named volumes and unpacked images of the agent on this host
+    /// List and prune the volumes and unpacked images of the agent on this host
     Storage(commands::storage::Args),
     /// Schedule, start and stop machine maintenance
     Maintenance(commands::maintenance::Args),

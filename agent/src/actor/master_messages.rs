@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use libprocess::{Message, Token};
+use master_core::decide::Claim;
 use proto::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
     DatedShutdownFrameworkMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
@@ -114,6 +115,7 @@ impl Actor {
                     registration.put_off(Instant::now());
                 }
             }
+            Claim::DEFERRED => self.claim_deferred(&String::from_utf8_lossy(&message.body)),
             from_master::RUN_TASK => {
                 if let Some(run) = decode::<RunTaskMessage>(message).filter(|_| self.ends_by.is_none()) {
                     self.book.run_task(run);
@@ -200,6 +202,7 @@ impl Actor {
         self.unanswered = Recurring::default();
         self.is_registered = true;
         self.book.registered(id);
+        self.confirm_identity();
         // A busy leader pings late.
         if !self.condition().is_empty() {
             self.send_condition();
@@ -210,6 +213,9 @@ impl Actor {
     /// The master wants this agent to end, with everything on it.
     fn shut_down(&mut self, message: &Message) {
         let reason = decode::<ShutdownMessage>(message).and_then(|shutdown| shutdown.message);
+        if let Some(refusal) = reason.as_ref().filter(|it| it.ends_with(Claim::REFUSAL)) {
+            return self.claim_refused(refusal);
+        }
         tracing::warn!(
             reason = reason.unwrap_or_default(),
             "shutting down at the master's request"

@@ -14,6 +14,7 @@ mod denied;
 mod disk;
 mod executor_calls;
 mod garbage;
+mod identity;
 mod kill;
 mod launch;
 mod limits;

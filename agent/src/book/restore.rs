@@ -14,6 +14,7 @@ use crate::store::{Recovered, RecoveredExecutor, RecoveredFramework};
 impl Book {
     /// Takes over what a former agent of this work directory left.
     pub(crate) fn restore(&mut self, recovered: Recovered) {
+        let has_forgotten_id = recovered.agent.as_ref().is_some_and(|agent| agent.info.is_none());
         if let Some(agent) = recovered.agent {
             self.checkpointed_resources = agent.checkpointed_resources;
             self.drain = agent.drain;
@@ -29,6 +30,10 @@ impl Book {
         }
         for framework in recovered.frameworks {
             self.restore_framework(framework);
+        }
+        // The previous agent may have stored the end of its id without that of its runs.
+        if has_forgotten_id {
+            self.shut_down_everything();
         }
         self.kill_abandoned();
         // The previous agent may have stored the drain without its kills, and a restored master does not repeat it.

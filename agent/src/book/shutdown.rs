@@ -74,9 +74,7 @@ impl Book {
             tracing::warn!(left, "some processes did not exit; the next start kills them again");
         }
         tracing::info!(agent_id, "cleaned up; the next start registers a new agent");
-        (self.registered_info, self.drain) = (None, None);
-        self.operations.pending.clear();
-        self.save_agent();
+        self.forget_id();
     }
 
     fn abandon_framework(&mut self, framework: &str) {

@@ -25,9 +25,11 @@ use crate::disk::Space;
 use crate::output::discard::discard;
 use crate::processes::{self, Change, Held, Listener, Supervisors};
 use crate::reserve::Reserve;
+use crate::resources::Capacity;
 use crate::sessions::Sessions;
 use crate::spec::{Cache, CgroupSpec, ProcessStatus, StatusError, is_supervised};
 use crate::store::layout::{SANDBOX_LEVELS, file_name};
+use crate::store::record::Fingerprint;
 use crate::store::{Files, Layout, LocalFiles, StoreError, create_directories, remove_with_empty_parents};
 use crate::supervisor::shelter;
 
@@ -93,6 +95,14 @@ impl Host for Linux {
         std::fs::read_to_string(&self.config.boot_id_file)
             .map(|text| text.trim().to_owned())
             .unwrap_or_default()
+    }
+
+    fn fingerprint(&self) -> Fingerprint {
+        super::fingerprint::read(&self.layout.lock())
+    }
+
+    fn capacity(&self) -> Capacity {
+        Capacity::detect(&self.config.work_dir)
     }
 
     fn is_root(&self) -> bool {

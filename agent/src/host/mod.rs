@@ -2,6 +2,7 @@
 //!
 //! The actor reaches the machine only through [`Host`], so the same code runs on Linux and in the seeded simulation.
 
+mod fingerprint;
 mod linux;
 #[cfg(any(test, feature = "fixture"))]
 pub mod simulated;
@@ -16,7 +17,9 @@ use tokio::time::Instant;
 use crate::book::{StartProcess, VolumeLinks};
 use crate::cgroup::Groups;
 use crate::disk::Space;
+use crate::resources::Capacity;
 use crate::spec::{CgroupSpec, ProcessStatus, StatusError};
+use crate::store::record::Fingerprint;
 use crate::store::{Files, StoreError};
 pub(crate) use linux::Linux;
 
@@ -31,6 +34,10 @@ pub(crate) trait Host: Debug + Send + Sync {
 
     /// Changes whenever the machine restarts.
     fn boot_id(&self) -> String;
+
+    fn fingerprint(&self) -> Fingerprint;
+
+    fn capacity(&self) -> Capacity;
 
     fn is_root(&self) -> bool;
 
@@ -94,4 +101,14 @@ pub(crate) trait Host: Debug + Send + Sync {
     fn cache_bytes(&self) -> u64;
 
     fn clear_cache(&self);
+}
+
+/// Writes a file without which the agent cannot start, also on a full disk.
+pub(crate) fn write_with_reserve(host: &dyn Host, path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    loop {
+        match host.files().write(path, content) {
+            Err(error) if crate::disk::is_full(&error) && host.release_reserve(Some(path)) => {}
+            written => return written.map_err(StoreError::io("write", path)),
+        }
+    }
 }

@@ -100,6 +100,11 @@ impl Layout {
     }
 
     /// See [`crate::store`].
+    pub(crate) fn identity(&self) -> PathBuf {
+        self.meta().join("identity")
+    }
+
+    /// See [`crate::store`].
     pub(crate) fn denied(&self) -> PathBuf {
         self.meta().join("denied")
     }
@@ -161,14 +166,17 @@ impl Layout {
         self.work_dir.join("volumes/docker")
     }
 
+    /// Persistent volumes by role, on the disk with this root. That of the work directory's own disk is empty.
+    pub(crate) fn persistent_volumes(&self, disk: &str) -> PathBuf {
+        self.work_dir.join(disk).join("volumes/roles")
+    }
+
     /// Directory of a persistent volume.
     pub(crate) fn volume(&self, resource: &proto::v1::Resource) -> Option<PathBuf> {
         let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
         let role = resource.reservations.last()?.role.as_deref()?;
-        let root = self
-            .work_dir
-            .join(crate::resources::disk_root(resource).unwrap_or_default());
-        Some(root.join("volumes/roles").join(file_name(role)).join(file_name(id)))
+        let root = self.persistent_volumes(crate::resources::disk_root(resource).unwrap_or_default());
+        Some(root.join(file_name(role)).join(file_name(id)))
     }
 }
 

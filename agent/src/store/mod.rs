@@ -11,6 +11,7 @@
 //! meta/reserve-inodes/                        holds inodes for them
 //! meta/agent                                  AgentRecord
 //! meta/members                                the cluster and its masters, as text
+//! meta/identity                               IdentityRecord
 //! meta/denied                                 DeniedRecord
 //! meta/sessions/<n>/...                       supervisor files of sessions; nothing that a next agent needs
 //! meta/frameworks/<f>/framework               FrameworkRecord

@@ -35,6 +35,50 @@ pub(crate) struct AgentRecord {
     pub(crate) destroyed_volumes: Vec<String>,
 }
 
+/// The machine to which the agent's id belongs.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct IdentityRecord {
+    /// As of the last registration.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) origin: Option<Origin>,
+    /// Whether the boot id has changed since then.
+    #[prost(bool, tag = "2")]
+    pub(crate) has_rebooted: bool,
+    /// The resource versions of the process that registered then, and of all later ones. Empty if any is unknown.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub(crate) versions: Vec<Vec<u8>>,
+    /// The roots of all PATH and MOUNT disks that were ever configured, and so may hold volumes.
+    #[prost(string, repeated, tag = "4")]
+    pub(crate) disks: Vec<String>,
+}
+
+/// The circumstances of a registration.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Origin {
+    #[prost(message, required, tag = "1")]
+    pub(crate) fingerprint: Fingerprint,
+    /// The advertised `ip:port`.
+    #[prost(string, tag = "2")]
+    pub(crate) address: String,
+    /// The resources that were detected, then or earlier: an amount that is set to bridge a shortage can be unset again.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) detected: Vec<String>,
+}
+
+/// The marks of a machine that outlast a reboot. Each is empty if it is unknown.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Fingerprint {
+    /// The UUID of the board or virtual machine.
+    #[prost(string, tag = "1")]
+    pub(crate) hardware: String,
+    /// The id of the operating system's installation.
+    #[prost(string, tag = "2")]
+    pub(crate) installation: String,
+    /// Changes when the work directory is copied file by file, but not with an image of its disk.
+    #[prost(string, tag = "3")]
+    pub(crate) directory: String,
+}
+
 /// Tasks the agent has said it does not know, oldest first.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct DeniedRecord {

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::record::{self, AgentRecord, DeniedRecord, ExecutorRecord, FrameworkRecord, TaskRecord};
+use super::record::{self, AgentRecord, DeniedRecord, ExecutorRecord, FrameworkRecord, IdentityRecord, TaskRecord};
 use super::{Files, Layout, StoreError, atomic};
 
 /// One run of an executor as found on disk.
@@ -31,6 +31,8 @@ pub(crate) struct Recovered {
     pub(crate) agent: Option<AgentRecord>,
     /// Boot id of the former start.
     pub(crate) boot_id: Option<String>,
+    /// Empty in a work directory of 0.5.0 or earlier.
+    pub(crate) identity: IdentityRecord,
     /// Frameworks with records.
     pub(crate) frameworks: Vec<RecoveredFramework>,
     /// What the agent has denied.
@@ -51,6 +53,7 @@ pub(crate) fn recover(files: &dyn Files, layout: &Layout) -> Result<Recovered, S
     let mut recovered = Recovered {
         agent: record::read(files, &layout.agent())?,
         boot_id,
+        identity: record::read(files, &layout.identity())?.unwrap_or_default(),
         frameworks: Vec::new(),
         denied: record::read(files, &layout.denied())?.unwrap_or_default(),
         orphans: Vec::new(),

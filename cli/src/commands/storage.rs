@@ -1,4 +1,4 @@
-//! `mesoraft storage`: the named volumes and unpacked images of the agent on this host.
+//! `mesoraft storage`: the volumes and unpacked images of the agent on this host.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,6 +13,8 @@ use crate::flags::Declaration;
 use crate::output::{Form, columns, say, say_json};
 use crate::question::is_agreed;
 
+const ORPHANED: &str = "orphaned-volume";
+
 /// Flags of `storage`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -26,7 +28,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List Docker's named volumes and the images unpacked from --image_dir, with their sizes
+    /// List Docker's named volumes, the images unpacked from --image_dir, and the persistent volumes of earlier agent ids
     List {
         /// Output format
         #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
@@ -57,7 +59,8 @@ struct Row {
 
 pub(crate) fn main(Args { work_dir, action }: Args) -> Result<ExitCode> {
     let context = || format!("--work_dir={}", work_dir.display());
-    let items = storage::list(&work_dir).with_context(context)?;
+    let mut items = storage::list(&work_dir).with_context(context)?;
+    items.extend(storage::orphaned_volumes(&work_dir).with_context(context)?);
     match action {
         Action::List { output } => super::run_command(print(items, output))?,
         Action::Prune { names, volumes, yes } => {
@@ -80,7 +83,11 @@ pub(crate) fn main(Args { work_dir, action }: Args) -> Result<ExitCode> {
 }
 
 fn kind(item: &Item) -> &'static str {
-    if item.kind == Kind::Volume { "volume" } else { "image" }
+    match item.kind {
+        Kind::Volume => "volume",
+        Kind::OrphanedVolume => ORPHANED,
+        _ => "image",
+    }
 }
 
 async fn print(items: Vec<Item>, form: Form) -> Result<()> {
@@ -97,17 +104,35 @@ async fn print(items: Vec<Item>, form: Form) -> Result<()> {
     if let Form::Json = form {
         return say_json(&rows);
     }
-    let cells = rows.into_iter().map(|row| {
+    let cells = rows.iter().map(|row| {
         let state = if row.in_use { "in use" } else { "unused" };
-        [row.kind.to_owned(), row.name, state.to_owned(), bytes(row.bytes as f64)]
+        [
+            row.kind.to_owned(),
+            row.name.clone(),
+            state.to_owned(),
+            bytes(row.bytes as f64),
+        ]
     });
     columns(["kind", "name", "state", "size"], cells)
         .iter()
         .for_each(|line| say(line));
+    for row in rows.iter().filter(|row| row.kind == ORPHANED) {
+        say(&format!(
+            "{} belongs to an earlier agent id; its data is in {}",
+            row.name, row.path
+        ));
+    }
     Ok(())
 }
 
 fn select(mut items: Vec<Item>, names: &[String], all_volumes: bool, yes: bool) -> Result<Vec<Item>> {
+    for orphan in items.extract_if(.., |item| item.kind == Kind::OrphanedVolume) {
+        ensure!(
+            !names.contains(&orphan.name),
+            "persistent volumes are never pruned: delete {} yourself; nothing was removed",
+            orphan.path.display()
+        );
+    }
     for name in names {
         let mut named = items.iter().filter(|item| item.name == *name).peekable();
         ensure!(

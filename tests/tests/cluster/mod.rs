@@ -1,6 +1,7 @@
 //! Scenarios on real clusters. They share one program because cargo runs programs one after another, and these tests
 //! mostly wait.
 
+mod agent_identity;
 mod agents_on_real_hosts;
 mod agents_out_of_use;
 mod apache_agent;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// Writes that the reserve has room for.
 const RESERVE_WRITES: u32 = 16;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Node {
     /// It is durable once its parent was synced.
     Directory {
@@ -17,7 +17,7 @@ enum Node {
     File(Vec<u8>),
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     nodes: BTreeMap<PathBuf, Node>,
     pub(super) is_full: bool,

@@ -26,8 +26,9 @@ use crate::book::{StartProcess, VolumeLinks};
 use crate::cgroup::Groups;
 use crate::disk::Space;
 use crate::processes::Change;
+use crate::resources::Capacity;
 use crate::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
-use crate::store::record::{self, ExecutorRecord, FrameworkRecord};
+use crate::store::record::{self, ExecutorRecord, Fingerprint, FrameworkRecord};
 use crate::store::{Files, Layout, StoreError};
 use crate::{Agent, AgentConfig, AgentError};
 pub use process::{Command, Process, Sandbox};
@@ -47,6 +48,7 @@ struct State {
     layout: Layout,
     disk: Disk,
     boot: u64,
+    capacity: Capacity,
     last_pid: i32,
     /// By directory, also those that have exited.
     supervisors: BTreeMap<PathBuf, Supervisor>,
@@ -65,6 +67,7 @@ impl Machine {
             layout: Layout::new(work_dir.to_owned()),
             disk: Disk::default(),
             boot: 0,
+            capacity: Capacity::default(),
             last_pid: 0,
             supervisors: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -80,7 +83,7 @@ impl Machine {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Like [`Agent::open`]. `config` must name the machine's work directory and all resources.
+    /// Like [`Agent::open`]. `config` must name the machine's work directory, CPUs and memory.
     pub fn start_agent(&self, config: AgentConfig, seams: Seams) -> BoxFuture<'static, Result<Agent, AgentError>> {
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
         let mut state = self.state();
@@ -112,6 +115,23 @@ impl Machine {
         let (work_dir, meta) = (state.layout.work_dir().to_owned(), state.layout.meta());
         state.disk.remove(&work_dir);
         state.disk.create_directory(&meta, true);
+    }
+
+    /// Boots from an image of the disk of `original`, which has the same work directory. The agent must be down.
+    pub fn boot_image_of(&self, original: &Machine) {
+        let (disk, boot) = {
+            let original = original.state();
+            (original.disk.clone(), original.boot)
+        };
+        let mut state = self.state();
+        (state.disk, state.boot) = (disk, state.boot.max(boot));
+        drop(state);
+        self.lose_power();
+    }
+
+    /// Sets the amount of `disk` that an agent detects.
+    pub fn set_detected_disk(&self, megabytes: u32) {
+        self.state().capacity.disk_megabytes = megabytes.into();
     }
 
     /// Fills the disk, or frees it.
@@ -149,6 +169,7 @@ impl Machine {
                 .write(path, content)
                 .map_err(StoreError::io("write", path))
         };
+        self.state().disk.remove(&layout.identity());
         let frameworks = self.state().disk.list(&layout.frameworks());
         for directory in frameworks {
             let runs = self.state().disk.list(&directory.join("executors"));
@@ -220,6 +241,15 @@ impl Host for Machine {
 
     fn boot_id(&self) -> String {
         self.state().boot.to_string()
+    }
+
+    /// It has no marks, which is the hardest case for telling it from its clones.
+    fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::default()
+    }
+
+    fn capacity(&self) -> Capacity {
+        self.state().capacity
     }
 
     fn is_root(&self) -> bool {
