@@ -9,6 +9,14 @@ pub const CPUS: u32 = 8;
 /// The other resources of a machine, in the syntax of `--resources`.
 pub const OTHER_RESOURCES: &str = "mem:8192;disk:1024";
 
+/// The `--resources` of a machine. It detects its disk after [`Fleet::set_disk`].
+pub fn resources_flag(added_cpus: u32, detects_disk: bool) -> String {
+    let others = OTHER_RESOURCES
+        .split(';')
+        .filter(|it| !detects_disk || !it.starts_with("disk:"));
+    format!("cpus:{};{}", CPUS + added_cpus, Vec::from_iter(others).join(";"))
+}
+
 /// A machine with one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
@@ -118,6 +126,16 @@ pub trait Fleet: Send + Sync + 'static {
 
     /// Carries out an action on a machine.
     fn on_machine(&self, machine: usize, action: MachineAction) -> FleetResult<'_, ()>;
+
+    /// Resizes the disk so that the agent detects this amount, and omits it from `--resources`. The agent is stopped.
+    fn set_disk(&self, _machine: usize, _megabytes: u32) -> FleetResult<'_, ()> {
+        Box::pin(async { Err(FleetError::Unsupported) })
+    }
+
+    /// Boots a reinstalled machine from an image of another one. Its flags stay. Both agents are stopped.
+    fn boot_image(&self, _machine: usize, _original: usize) -> FleetResult<'_, ()> {
+        Box::pin(async { Err(FleetError::Unsupported) })
+    }
 
     /// Carries out an action on the masters.
     fn on_masters(&self, action: MasterAction) -> FleetResult<'_, ()>;

@@ -99,6 +99,8 @@ pub(super) struct MachineRecord {
     /// The agents that were marked gone, each with the [`Ledger::epoch`] in which that began.
     pub(super) gone: BTreeSet<(String, u32)>,
     pub(super) added_cpus: u32,
+    /// In MB; `None` if `--resources` has the disk.
+    pub(super) detected_disk: Option<u32>,
     pub(super) runs_previous_release: bool,
     /// The error of the last attempt to start the agent.
     pub(super) start_error: Option<String>,

@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::executor::run_executor;
 pub use self::fleet::{
     CPUS, Fleet, FleetError, FleetResult, Machine, MachineAction, MasterAction, OTHER_RESOURCES, Process,
+    resources_flag,
 };
 use self::ledger::Ledger;
 pub use self::operator::Operation;

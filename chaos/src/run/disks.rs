@@ -133,6 +133,18 @@ impl Small {
         Ok(small)
     }
 
+    pub(crate) fn resize(&self, megabytes: u32) -> Result<()> {
+        let size = format!("size={megabytes}m");
+        mount(
+            Some("tmpfs"),
+            &self.mount,
+            Some("tmpfs"),
+            MsFlags::MS_REMOUNT,
+            Some(&*size),
+        )
+        .with_context(|| format!("cannot resize the disk at {}", self.mount.display()))
+    }
+
     /// Writes until nothing more fits.
     pub(crate) fn fill(&self) -> Result<()> {
         let path = self.mount.join(FILLER);

@@ -67,6 +67,18 @@ impl Fleet for SimulatedFleet {
         Box::pin(std::future::ready(runs))
     }
 
+    fn set_disk(&self, machine: usize, megabytes: u32) -> FleetResult<'_, ()> {
+        self.machines[machine].state().detects_disk = true;
+        self.machines[machine].simulated.set_detected_disk(megabytes);
+        ready(())
+    }
+
+    fn boot_image(&self, machine: usize, original: usize) -> FleetResult<'_, ()> {
+        let original = &self.machines[original].simulated;
+        self.machines[machine].simulated.boot_image_of(original);
+        ready(())
+    }
+
     fn on_machine(&self, machine: usize, action: MachineAction) -> FleetResult<'_, ()> {
         self.request(Action::OnMachine(self.machines[machine].clone(), action))
     }

@@ -7,9 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use agent::simulated::{self, Process, Sandbox};
 use agent::{AgentConfig, AgentError, ReconfigurationPolicy};
-use chaos::lifecycle::{
-    CPUS, OTHER_RESOURCES, Script, TASK_VARIABLE, TOKEN_FILE, VOLUME_PATH, WRONG_TOKEN, run_executor,
-};
+use chaos::lifecycle::{Script, TASK_VARIABLE, TOKEN_FILE, VOLUME_PATH, WRONG_TOKEN, resources_flag, run_executor};
 use seams::Seams;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
@@ -45,6 +43,7 @@ pub(super) struct Failure {
 pub(super) struct State {
     pub(super) agent: AgentState,
     pub(super) added_cpus: u32,
+    pub(super) detects_disk: bool,
     /// Its links are cut, as after a power failure.
     pub(super) is_off: bool,
     /// The task of every process that has started.
@@ -78,6 +77,7 @@ impl AgentMachine {
         let state = State {
             agent: AgentState::Down,
             added_cpus: 0,
+            detects_disk: false,
             is_off: false,
             starts: Vec::new(),
             stop: Arc::default(),
@@ -103,7 +103,7 @@ impl AgentMachine {
         let added_cpus = self.state().added_cpus;
         let mut config = AgentConfig::new(self.masters.clone(), WORK_DIR.into());
         (config.ip, config.port, config.hostname) = (self.address, AGENT_PORT, Some(self.name.clone()));
-        config.resources = format!("cpus:{};{OTHER_RESOURCES};ports:[31000-32000]", CPUS + added_cpus);
+        config.resources = resources_flag(added_cpus, self.state().detects_disk);
         if added_cpus > 0 {
             config.reconfiguration_policy = ReconfigurationPolicy::Additive;
         }

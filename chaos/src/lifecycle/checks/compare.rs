@@ -124,15 +124,15 @@ fn resources(ledger: &Ledger, machine: usize, master: &MasterView, view: &Machin
     let Some(agent) = master.agent(&view.agent_id) else {
         return found;
     };
-    let (total, configured) = (
-        amount(&agent.total_resources, "cpus"),
-        CPUS + ledger.machines[machine].added_cpus,
-    );
-    if total != f64::from(configured) {
-        found.push((
-            Check::Resources,
-            format!("it has {configured} CPUs, but the master counts {total}"),
-        ));
+    let record = &ledger.machines[machine];
+    for (name, expected) in [("cpus", Some(CPUS + record.added_cpus)), ("disk", record.detected_disk)] {
+        let total = amount(&agent.total_resources, name);
+        if let Some(expected) = expected.filter(|it| f64::from(*it) != total) {
+            found.push((
+                Check::Resources,
+                format!("it has {expected} {name}, but the master counts {total}"),
+            ));
+        }
     }
     let tasks = master.tasks.tasks.iter();
     let tasks = tasks.filter(|it| it.agent_id.value == view.agent_id && !it.state().is_terminal());

@@ -22,6 +22,11 @@ impl Operator {
             if let Err(error) = self.choose_release(machine, &mut draw).await {
                 self.record(Operation::Upgrade, self.hostname(machine), Err(error));
             }
+            if self.context.settings.operations.contains(&Operation::Resize)
+                && let Err(error) = self.resize_disk(machine).await
+            {
+                self.record(Operation::Resize, self.hostname(machine), Err(error));
+            }
             self.start(machine).await;
             background.spawn(Arc::clone(self).keep_running(machine));
         }
@@ -46,7 +51,7 @@ impl Operator {
     }
 
     /// If the agent refuses, the service manager retries, and the checks report the error if it lasts.
-    async fn start(&self, machine: usize) {
+    pub(super) async fn start(&self, machine: usize) {
         let error = self.context.fleet.start_agent(machine).await.err();
         let what = match &error {
             None => "the agent is started".to_owned(),
@@ -63,7 +68,7 @@ impl Operator {
         ledger.machines[machine].start_error = error.map(|error| error.to_string());
     }
 
-    async fn act(&self, machine: usize, action: MachineAction) -> Outcome {
+    pub(super) async fn act(&self, machine: usize, action: MachineAction) -> Outcome {
         self.context.fleet.on_machine(machine, action).await?;
         self.context.step(self.hostname(machine), format!("{action:?}"));
         Ok(())
@@ -124,6 +129,8 @@ impl Operator {
                 self.context.ledger().machines[machine].runs_previous_release = false;
             }
             Operation::Reinstall => return self.reinstall(machine, draw).await,
+            Operation::Resize => return self.resize(machine, draw).await,
+            Operation::Clone => return self.replace_by_clone(machine, draw).await,
             _ => self.act(machine, A::Stop).await?,
         }
         self.hold(draw).await;
@@ -131,6 +138,15 @@ impl Operator {
     }
 
     async fn reinstall(&self, machine: usize, draw: &mut Draw) -> Outcome {
+        self.retire(machine, draw).await?;
+        match self.choose_release(machine, draw).await {
+            Err(FleetError::Unsupported) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Marks the agent gone, and empties its machine.
+    pub(super) async fn retire(&self, machine: usize, draw: &mut Draw) -> Outcome {
         let agent = self.agent_id(machine)?;
         // The machine has died, or is retired while it works.
         if draw.percent(50) {
@@ -142,10 +158,7 @@ impl Operator {
         self.hold(draw).await;
         self.act(machine, MachineAction::Reinstall).await?;
         self.discard_volumes(machine);
-        match self.choose_release(machine, draw).await {
-            Err(FleetError::Unsupported) => Ok(()),
-            outcome => outcome,
-        }
+        Ok(())
     }
 
     fn discard_volumes(&self, machine: usize) {

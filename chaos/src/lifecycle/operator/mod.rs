@@ -5,6 +5,7 @@
 
 mod agents;
 mod cluster;
+mod identity;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,8 @@ operations! {
     RollingRestart = "rolling-restart", "Restarts the masters one at a time.";
     ReplaceMember = "replace-member", "Replaces a master.";
     Restore = "restore", "Saves a backup, and later restores the masters from it.";
+    Resize = "resize", "Restarts an agent on a smaller or larger disk, whose size it detects.";
+    Clone = "clone", "Replaces a machine by a clone of another one, whose agent restarts meanwhile.";
 }
 
 impl FromStr for Operation {
@@ -231,6 +234,10 @@ impl Operator {
         let short = Some(self.context.settings.failover_timeout);
         let (count, applies): (usize, &dyn Fn(usize) -> bool) = match (operation, lanes(operation, 0)[0]) {
             (Operation::Upgrade, _) => (ledger.machines.len(), &|it| ledger.machines[it].runs_previous_release),
+            (Operation::Resize, _) => (ledger.machines.len(), &|it| !ledger.machines[it].runs_previous_release),
+            (Operation::Clone, _) => (ledger.machines.len(), &|it| {
+                identity::original_for(&ledger, it).is_some()
+            }),
             (Operation::Expiry, _) => (self.frameworks.len(), &|it| {
                 self.frameworks[it].profile.failover_timeout <= short
             }),
@@ -322,6 +329,9 @@ fn lanes(operation: Operation, target: usize) -> Vec<Lane> {
             vec![Lane::Process(target)]
         }
         O::Reinstall => vec![Lane::Process(target), Lane::Service(target), Lane::Disk(target)],
+        O::Resize => vec![Lane::Process(target), Lane::Disk(target)],
+        // A restore would make the masters forget that the original has continued.
+        O::Clone => [lanes(O::Reinstall, target), vec![Lane::Masters]].concat(),
         O::Drain | O::Deactivate | O::Maintenance => vec![Lane::Service(target)],
         O::FullDisk => vec![Lane::Disk(target)],
         O::Failover | O::Expiry | O::Teardown | O::ChangeRoles => vec![Lane::Framework(target)],

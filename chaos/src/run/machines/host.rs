@@ -214,6 +214,15 @@ impl Host {
         }
     }
 
+    /// Copies the records and volumes, except those of containerd and the firewall, which the machines share.
+    pub(super) fn boot_image_of(&self, original: &Host) -> Result<()> {
+        for part in ["meta", "volumes"] {
+            let from = original.work_dir.join(part);
+            copy(&from, &self.work_dir.join(part)).with_context(|| format!("cannot copy {}", from.display()))?;
+        }
+        self.change_boot_id()
+    }
+
     /// A real reinstallation also erases containerd's state and the firewall. The machines share those, so the agent's
     /// records of them stay, and the new agent cleans up.
     pub(super) fn wipe(&self) -> Result<()> {
@@ -234,6 +243,26 @@ impl Host {
             io::Result::Ok(())
         };
         wipe().with_context(|| format!("cannot empty {}", self.work_dir.display()))
+    }
+}
+
+/// Copies directories and regular files, of which running supervisors may remove some meanwhile.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let copied = from.symlink_metadata().and_then(|kind| {
+        if kind.is_file() {
+            fs::copy(from, to)?;
+        } else if kind.is_dir() && !from.ends_with(RUNTIME_STATE) {
+            fs::create_dir_all(to)?;
+            for entry in fs::read_dir(from)? {
+                let name = entry?.file_name();
+                copy(&from.join(&name), &to.join(&name))?;
+            }
+        }
+        Ok(())
+    });
+    match copied {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        copied => copied,
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::containers::Containers;
 use super::harness;
 use super::host::Host;
-use crate::lifecycle::{CPUS, FleetError, Machine, MachineAction, OTHER_RESOURCES};
+use crate::lifecycle::{FleetError, Machine, MachineAction, resources_flag};
 use crate::run::arena::Arena;
 use crate::run::cluster::agent::Agent;
 use crate::run::disks::{Disk, Small};
@@ -34,6 +34,7 @@ struct State {
     /// The previous release, while the machine has it.
     previous: Option<PathBuf>,
     added_cpus: u32,
+    detects_disk: bool,
     is_disk_full: bool,
     /// Whether the running agent has had a reason to fail: a full disk, or being the previous release.
     may_fail: bool,
@@ -134,8 +135,8 @@ impl RealMachine {
             flags.retain(|flag| !flag.starts_with("--work_dir=") && !flag.starts_with("--resources="));
             flags.push(format!("--work_dir={}", self.host.work_dir.display()));
             flags.push(format!(
-                "--resources=cpus:{};{OTHER_RESOURCES}",
-                CPUS + state.added_cpus
+                "--resources={}",
+                resources_flag(state.added_cpus, state.detects_disk)
             ));
             flags.push(format!("--hostname={}", self.describe().hostname));
             if state.added_cpus > 0 {
@@ -201,6 +202,15 @@ impl RealMachine {
             _ => Ok(None),
         });
         change.await?.ok_or(FleetError::Unsupported)
+    }
+
+    pub(super) fn set_disk(&self, megabytes: u32) -> Result<(), FleetError> {
+        let Disk::Small(small) = &*self.disk else {
+            return Err(FleetError::Unsupported);
+        };
+        self.state().detects_disk = true;
+        // An agent offers half of a small disk.
+        small.resize(2 * megabytes).map_err(harness)
     }
 
     pub(super) async fn act(&self, action: MachineAction) -> Result<(), FleetError> {

@@ -125,8 +125,8 @@ impl Lifecycle {
 fn unavailable(operation: Operation, config: &Config) -> Option<&'static str> {
     match operation {
         Operation::Upgrade if config.other_program.is_none() => Some("needs --other_binary"),
-        Operation::Upgrade if config.real_agents < 2 => Some("needs two real agents"),
-        Operation::FullDisk if !host::can_mount() => Some("needs root that may mount"),
+        Operation::Upgrade | Operation::Clone if config.real_agents < 2 => Some("needs two real agents"),
+        Operation::FullDisk | Operation::Resize if !host::can_mount() => Some("needs root that may mount"),
         _ => None,
     }
 }
@@ -158,7 +158,9 @@ impl Operating {
 impl RealFleet {
     pub(super) fn new(arena: Arc<Arena>, lifecycle: &Lifecycle) -> Result<RealFleet> {
         let settings = lifecycle.settings(&arena.config);
-        let has_small_disk = settings.operations.contains(&Operation::FullDisk);
+        let has_small_disk = [Operation::FullDisk, Operation::Resize]
+            .iter()
+            .any(|it| settings.operations.contains(it));
         let containers = settings.image.as_ref().map(|_| Containers::inspect().map(Arc::new));
         let containers = containers.transpose()?;
         let machine = |place| RealMachine::new(place, Arc::clone(&arena), has_small_disk, containers.clone());
@@ -262,6 +264,15 @@ impl Fleet for RealFleet {
 
     fn agent_runs(&self, machine: usize) -> BoxFuture<'_, bool> {
         Box::pin(self.machines[machine].runs())
+    }
+
+    fn set_disk(&self, machine: usize, megabytes: u32) -> FleetResult<'_, ()> {
+        Box::pin(async move { self.machines[machine].set_disk(megabytes) })
+    }
+
+    fn boot_image(&self, machine: usize, original: usize) -> FleetResult<'_, ()> {
+        let original = self.machines[original].host.clone();
+        Box::pin(self.machines[machine].on_host(move |host| host.boot_image_of(&original)))
     }
 
     fn on_machine(&self, machine: usize, action: MachineAction) -> FleetResult<'_, ()> {
