@@ -131,15 +131,16 @@ impl Site {
         }))
     }
 
-    /// Waits until the agent has also stored its id.
+    /// Waits until the agent has also stored its id and its memory.
     fn registered(&self, agent: usize) -> Result<Listed> {
         let (port, ip) = (self.cluster.agent_port(agent), self.cluster.agents[agent].flag("ip"));
         http::set_host(port, ip.context("no --ip")?.parse()?);
         let listed = wait_for("the agent is active", PATIENCE, || self.listed(agent))?;
-        wait_until("the agent has stored its id", PATIENCE, || {
+        wait_until("the agent has stored its registration", PATIENCE, || {
             let metrics = http::get(port, "/metrics/snapshot", http::TIMEOUT)?.json()?;
             let record = fs::read(self.work_dir(agent).join("meta/agent"))?;
-            Ok(metrics["slave/registered"] == 1.0 && String::from_utf8_lossy(&record).contains(&listed.id))
+            let has = |bytes: &[u8]| record.windows(bytes.len()).any(|it| it == bytes);
+            Ok(metrics["slave/registered"] == 1.0 && has(listed.id.as_bytes()) && has(&listed.memory.to_le_bytes()))
         })?;
         Ok(listed)
     }
@@ -331,6 +332,15 @@ fn clones_become_new_agents_and_keep_the_copied_volumes_on_disk() -> Result<()> 
     ensure!(site.join(3, clone(4))? == second);
     site.check_running(&task)?;
 
+    // A disk image outlives its template.
+    let template = site.registered(1)?;
+    site.stop(1)?;
+    let call = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": {"agent_id": {"value": template.id}}});
+    ensure!(http::post_json(site.cluster.port(0), "/api/v1", &call, &[])?.status == 200);
+    site.cluster.agents[1].set_flag("ip", "127.0.1.2");
+    site.boot(1, host(5))?;
+    site.check_is_new(1, &template)?;
+
     ensure!(site.storage(3, &["prune", "--volumes", "--yes"])?.status.success());
     ensure!(!site.storage(3, &["prune", "db/rows", "--yes"])?.status.success());
     ensure!(site.has_orphan(3)? && !site.has_orphan(0)?);
@@ -405,6 +415,9 @@ fn ids_are_kept_during_an_upgrade() -> Result<()> {
     let task = site.run_task()?;
     site.boot(1, host(2))?;
     site.check_is_new(1, &original)?;
+
+    site.cluster.agents[1].set_flag("ip", "127.0.1.2");
+    site.join(1, host(4))?;
 
     site.copy_to(2)?;
     site.boot(2, host(3))?;
