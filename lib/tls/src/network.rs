@@ -148,7 +148,8 @@ impl Network for TlsNetwork {
     }
 
     fn is_known_by_name(&self) -> bool {
-        self.current.lacks_address()
+        // With the `legacy` scheme, peers get the name from reverse DNS.
+        self.settings().name_check == NameCheck::Dialled && self.current.lacks_address()
     }
 
     fn keep_spare(&self, address: &str) -> Option<SpareGuard> {
