@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hyper_util::rt::TokioIo;
 use seams::Seams;
 use tokio::time::Instant;
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
 pub use self::control::{Control, ControlError};
 pub use self::error::AdminError;
 use crate::NodeId;
-use crate::network::channel::{self, Channel, Timeouts};
 use crate::network::proto::admin_client::AdminClient;
 use crate::network::proto::{self, StatusReply};
 use crate::network::{LEADER_ADDRESS, reason};
@@ -386,14 +387,14 @@ impl Admin {
 
     /// A connection of its own: a tool asks a few questions and goes.
     fn channel(&self, address: &str) -> Result<Channel, String> {
-        let timeouts = Timeouts {
-            connect: CONNECT_TIMEOUT,
-            keepalive: crate::network::BULK_KEEPALIVE,
-        };
-        let (network, target) = (Arc::clone(&self.seams.network), address.to_owned());
-        channel::open(address, timeouts, move || {
-            let (network, target) = (Arc::clone(&network), target.clone());
-            async move { network.connect(&target).await }
-        })
+        let endpoint = Endpoint::from_shared(format!("http://{}", seams::address::authority(address)))
+            .map_err(|error| format!("address '{address}': {error}"))?
+            .connect_timeout(CONNECT_TIMEOUT);
+        let (network, address) = (Arc::clone(&self.seams.network), address.to_owned());
+        let connector = tower::service_fn(move |_: Uri| {
+            let (network, address) = (Arc::clone(&network), address.clone());
+            async move { Ok::<_, std::io::Error>(TokioIo::new(network.connect(&address).await?)) }
+        });
+        Ok(endpoint.connect_with_connector_lazy(connector))
     }
 }

@@ -71,9 +71,6 @@ pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
 pub use log_store::MemoryStore;
-#[cfg(feature = "lean-transport")]
-#[doc(hidden)]
-pub use network::lean::use_lean_transport;
 pub use network::tunnel::Tunnel;
 pub use repair::Repair;
 pub use state_machine::StateMachine;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 mod address_book;
 mod admin_service;
-pub(crate) mod channel;
 mod checksummed;
 mod client;
 mod closable;
@@ -16,8 +15,6 @@ mod commits;
 mod connections;
 mod head_start;
 mod identity;
-#[cfg(feature = "lean-transport")]
-pub(crate) mod lean;
 mod peer_service;
 mod peers;
 mod screening;
@@ -62,7 +59,7 @@ pub(crate) const LEADER_ADDRESS: &str = "leader-address";
 
 /// Interval and timeout of the pings on a connection that may carry much. They are a last resort, because a ping waits behind all that
 /// was sent before it, and TCP carries some 45 kB/s at 300 ms and 2 % loss. The probes on the control lane notice a dead link.
-pub(crate) const BULK_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
+const BULK_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// Bytes of one stream on their way: several append requests, so that a round trip does not limit throughput.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// Bytes of one connection on their way.

@@ -41,8 +41,6 @@ const WITHOUT_CHECKPOINT_PERCENT: u64 = 10;
 /// Seeds of a hundred that have explicit Raft timers, and which ones.
 const EXPLICIT_TIMERS_PERCENT: u64 = 10;
 const EXPLICIT_TIMERS: [[u64; 3]; 3] = [[30, 100, 200], [50, 150, 300], [100, 300, 600]];
-/// Seeds of a hundred whose Raft messages cross HTTP/2.
-const HTTP2_PERCENT: u64 = 10;
 /// Load of a seed that is not brief.
 const LONG_LOAD: f64 = 0.1;
 
@@ -65,8 +63,6 @@ pub(crate) struct Plan {
     pub(crate) real_agents: RealAgents,
     /// The heartbeat and the bounds of the election timeout; `None` for the defaults.
     pub(crate) timers: Option<[Duration; 3]>,
-    /// Otherwise Raft uses the lean transport of the replicated log.
-    pub(crate) has_http2: bool,
     /// Applied entries between two snapshots.
     pub(crate) snapshot_every: u64,
     /// Entries kept behind a snapshot.
@@ -117,7 +113,6 @@ impl Plan {
             tempo,
             real_agents,
             timers: has_timers.then(|| random.one_of(&EXPLICIT_TIMERS).map(millis)),
-            has_http2: Random::of(seed, "transport").percent(HTTP2_PERCENT),
             snapshot_every: *random.one_of(&[10, 30, 100, 400, 50_000]),
             entries_kept: *random.one_of(&[0, 5, 30]),
             latency_max: *random.one_of(&[2_000, 5_000, 15_000]),

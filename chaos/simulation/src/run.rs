@@ -215,7 +215,6 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
     if let Some(only) = &request.only {
         plan.keep_only(only);
     }
-    replicated_log::use_lean_transport(!plan.has_http2);
     let trace = Trace::new(request.trace.as_deref()).context("cannot write the trace")?;
     let recorder = Recorder::new(now_micros);
     let recorder = match &request.history {

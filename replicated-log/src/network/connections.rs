@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use seams::Network;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
+use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::channel::{self, Channel, Timeouts};
 use super::closable::Closable;
 use super::proto::repair_client::RepairClient;
-use super::{BULK_KEEPALIVE, MESSAGE_BYTES_MAX};
+use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 
 /// Time to open a connection: three long round trips with TLS, and a lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -67,24 +68,31 @@ impl Connections {
         if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
-        let keepalive = match lane {
+        let (interval, timeout) = match lane {
             Lane::Control => CONTROL_KEEPALIVE,
             Lane::Entries | Lane::Snapshots => BULK_KEEPALIVE,
             Lane::Tunnels => TUNNEL_KEEPALIVE,
         };
+        let endpoint = Endpoint::from_shared(format!("http://{}", seams::address::authority(address)))
+            .map_err(|error| Status::invalid_argument(format!("address '{address}': {error}")))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(interval)
+            .keep_alive_timeout(timeout)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let close = self.stop.child_token();
-        let connect = {
+        let connector = {
             let (network, close, address) = (Arc::clone(&self.network), close.clone(), address.to_owned());
-            move || {
+            tower::service_fn(move |_: Uri| {
                 let (network, close, address) = (Arc::clone(&network), close.clone(), address.clone());
-                async move { Ok(Closable::new(network.connect(&address).await?, close, None)) }
-            }
+                async move {
+                    let stream = network.connect(&address).await?;
+                    Ok::<_, std::io::Error>(TokioIo::new(Closable::new(stream, close, None)))
+                }
+            })
         };
-        let timeouts = Timeouts {
-            connect: CONNECT_TIMEOUT,
-            keepalive,
-        };
-        let channel = channel::open(address, timeouts, connect).map_err(Status::invalid_argument)?;
+        let channel = endpoint.connect_with_connector_lazy(connector);
         channels.insert(key, (channel.clone(), close));
         Ok(channel)
     }

@@ -12,10 +12,10 @@ use recurring::RecurringBy;
 use seams::Seams;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
-use super::channel::Channel;
 use super::commits::AwaitedCommits;
 use super::connections::{Connections, Lane};
 use super::head_start::HeadStart;

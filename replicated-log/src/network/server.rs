@@ -87,11 +87,6 @@ pub(crate) async fn serve_damaged(damaged: Damaged, listener: Box<dyn Listener>,
 
 async fn run(source: Source, rest: Rest, listener: Box<dyn Listener>, stop: CancellationToken) {
     let repair = RepairServer::new(source);
-    #[cfg(feature = "lean-transport")]
-    if super::lean::is_used() {
-        let serving = super::lean::serve(Dispatch { repair, rest }, incoming(listener, stop.clone()));
-        return stop.run_until_cancelled(serving).await.unwrap_or(());
-    }
     let served = Server::builder()
         .http2_keepalive_interval(Some(BULK_KEEPALIVE.0))
         .http2_keepalive_timeout(Some(BULK_KEEPALIVE.1))
