@@ -28,7 +28,7 @@ use crate::disk::Space;
 use crate::processes::Change;
 use crate::resources::Capacity;
 use crate::spec::{CgroupSpec, Phase, ProcessStatus, StatusError};
-use crate::store::record::{self, ExecutorRecord, Fingerprint, FrameworkRecord};
+use crate::store::record::{self, ExecutorRecord, Fingerprint, FrameworkRecord, IdentityRecord};
 use crate::store::{Files, Layout, StoreError};
 use crate::{Agent, AgentConfig, AgentError};
 pub use process::{Command, Process, Sandbox};
@@ -119,14 +119,21 @@ impl Machine {
 
     /// Boots from an image of the disk of `original`, which has the same work directory. The agent must be down.
     pub fn boot_image_of(&self, original: &Machine) {
-        let (disk, boot) = {
+        let (mut disk, boot) = {
             let original = original.state();
             (original.disk.clone(), original.boot)
         };
         let mut state = self.state();
+        disk.is_full = state.disk.is_full;
         (state.disk, state.boot) = (disk, state.boot.max(boot));
         drop(state);
         self.lose_power();
+    }
+
+    /// Whether the records tell this machine's agent processes from those of a clone. A full disk delays that.
+    pub fn has_recorded_identity(&self) -> bool {
+        let path = self.state().layout.identity();
+        matches!(record::read::<IdentityRecord>(self, &path), Ok(Some(it)) if !it.versions.is_empty())
     }
 
     /// Sets the amount of `disk` that an agent detects.

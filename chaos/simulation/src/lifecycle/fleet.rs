@@ -75,6 +75,9 @@ impl Fleet for SimulatedFleet {
 
     fn boot_image(&self, machine: usize, original: usize) -> FleetResult<'_, ()> {
         let original = &self.machines[original].simulated;
+        if !original.has_recorded_identity() {
+            return Box::pin(async { Err(FleetError::Refused("the original's disk was full".to_owned())) });
+        }
         self.machines[machine].simulated.boot_image_of(original);
         ready(())
     }
