@@ -121,7 +121,7 @@ pub(crate) enum Input {
         show_nested: bool,
         reply: oneshot::Sender<Vec<ListedContainer>>,
     },
-    /// What is measured, except the machine itself.
+    /// The metrics of the agent and its machine.
     Metrics { reply: oneshot::Sender<Vec<Sample>> },
     /// A question about the agent's state.
     View {
@@ -372,6 +372,7 @@ impl Actor {
             Input::Metrics { reply } => {
                 let mut samples = self.book.metrics(self.host.cache_bytes());
                 samples.extend(self.disk_samples());
+                samples.extend(self.host.samples());
                 if reply.send(samples).is_err() {
                     tracing::debug!("the metrics request was cancelled");
                 }

@@ -105,6 +105,10 @@ impl Host for Linux {
         Capacity::detect(&self.config.work_dir)
     }
 
+    fn samples(&self) -> Vec<metrics::Sample> {
+        metrics::host::samples()
+    }
+
     fn is_root(&self) -> bool {
         nix::unistd::geteuid().is_root()
     }

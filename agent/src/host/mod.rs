@@ -39,6 +39,9 @@ pub(crate) trait Host: Debug + Send + Sync {
 
     fn capacity(&self) -> Capacity;
 
+    /// Metrics of its load and memory.
+    fn samples(&self) -> Vec<metrics::Sample>;
+
     fn is_root(&self) -> bool;
 
     /// Begins to watch processes, for the agent that listens on `port`.

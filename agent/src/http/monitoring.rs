@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use authorization::{Action, Rights};
 use libprocess::HttpResponse;
-use metrics::{Sample, host, prometheus};
+use metrics::{Sample, prometheus};
 use proto::json::JsonMessage;
 use proto::v1::ResourceStatistics;
 use serde_json::{Map, Value, json};
@@ -22,7 +22,6 @@ impl Port {
         let (reply, answer) = oneshot::channel();
         self.put(Input::Metrics { reply }).await;
         let mut samples = answer.await.ok()?;
-        samples.extend(host::samples());
         samples.push(Sample::counter("logging/dropped_lines", log_file::dropped_lines()));
         samples.push(Sample::counter("audit/lost_lines", self.access.audit_log.lost_lines()));
         samples.push(Sample::gauge(

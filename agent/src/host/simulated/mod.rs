@@ -259,6 +259,10 @@ impl Host for Machine {
         self.state().capacity
     }
 
+    fn samples(&self) -> Vec<metrics::Sample> {
+        Vec::new()
+    }
+
     fn is_root(&self) -> bool {
         true
     }
