@@ -150,8 +150,7 @@ impl Agent {
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
         let port = Port::new(&config, layout.clone(), inputs_sender.clone(), &seams);
-        let warnings = Vec::from_iter(config.warnings.iter().cloned().chain(port.firewall_warnings()));
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let warnings = log_warnings(&config, &port, &seams);
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let principals = port.access.principals.clone();
         let server = Server::start(seams.clone(), address, limits(), Arc::new(port))
@@ -167,7 +166,7 @@ impl Agent {
         let start = identity.decide(&config, &recovered, &mut info, rebooted)?;
 
         let groups = host.attach(listens_on)?;
-        let claimed_host = seams.network.is_known_by_name().then(|| info.hostname.clone());
+
         let mut book = Book::new(
             config.clone(),
             layout.clone(),
@@ -194,8 +193,7 @@ impl Agent {
         let links = Links::new(seams.clone(), own, exited_sender);
         let masters = config.masters.join(",").parse::<MasterList>();
         let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
-        let saved_members = members::recall(&masters, host.files(), &layout);
-        let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(claimed_host));
+        let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
         let credentials = CredentialsHandle {
             own: authentication
                 .as_ref()
@@ -223,9 +221,9 @@ impl Agent {
         if cleans_up {
             actor.end_everything();
         }
-        let saving = members::keep_saved(masters.clone(), saved_members, inputs_sender.clone());
+        let saving = members::keep(&masters, actor.host().files(), &layout, inputs_sender.clone());
         let following = detector::follow(masters, seams, suspicions, suspicion, leader_sender);
-        let detector = (!cleans_up).then(|| tokio::spawn(select(Box::pin(following), Box::pin(saving)).map(drop)));
+        let detector = (!cleans_up).then(|| tokio::spawn(select(Box::pin(following), saving).map(drop)));
         let inbox = Inbox {
             inputs,
             leaders,
@@ -308,6 +306,20 @@ fn limits() -> Limits {
     let mut limits = Limits::default();
     limits.max_connections = limits.max_connections.min(for_clients);
     limits
+}
+
+fn log_warnings(config: &AgentConfig, port: &Port, seams: &Seams) -> Vec<String> {
+    let mut warnings = Vec::from_iter(config.warnings.iter().cloned().chain(port.firewall_warnings()));
+    let has_name = config.hostname.is_some()
+        || matches!(
+            config.default_hostname,
+            DefaultHostname::LookedUp(_) | DefaultHostname::Registered
+        );
+    if seams.network.is_known_by_name() && !has_name {
+        warnings.push("its certificate has no IP address, so masters can verify it only with --hostname".to_owned());
+    }
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    warnings
 }
 
 fn agent_info(

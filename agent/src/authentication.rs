@@ -196,9 +196,9 @@ impl Authentication {
     }
 
     /// For an agent whose certificate has no IP address. The leader learns its name only when it registers.
-    pub(crate) fn claiming(self, host: Option<String>) -> Self {
+    pub(crate) fn claiming(self, seams: &seams::Seams, hostname: &str) -> Self {
         Authentication {
-            claimed_host: host,
+            claimed_host: seams.network.is_known_by_name().then(|| hostname.to_owned()),
             ..self
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::MasterList;
+use futures_util::future::BoxFuture;
 use recurring::RecurringBy;
 use tokio::sync::{mpsc, oneshot};
 
@@ -12,8 +13,18 @@ use crate::store::layout::Layout;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// Reads the file at once. The result keeps it current.
+pub(crate) fn keep(
+    masters: &MasterList,
+    files: &dyn Files,
+    layout: &Layout,
+    inputs: mpsc::Sender<Input>,
+) -> BoxFuture<'static, Option<()>> {
+    Box::pin(keep_saved(masters.clone(), recall(masters, files, layout), inputs))
+}
+
 /// Returns the saved text. Without a valid file the agent still has `--master`.
-pub(crate) fn recall(masters: &MasterList, files: &dyn Files, layout: &Layout) -> String {
+fn recall(masters: &MasterList, files: &dyn Files, layout: &Layout) -> String {
     let path = layout.members();
     let recalled = files.read(&path).and_then(|bytes| {
         let text = String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
@@ -26,7 +37,7 @@ pub(crate) fn recall(masters: &MasterList, files: &dyn Files, layout: &Layout) -
 }
 
 /// Runs until the event loop ends, which owns the files.
-pub(crate) async fn keep_saved(masters: MasterList, mut saved: String, inputs: mpsc::Sender<Input>) -> Option<()> {
+async fn keep_saved(masters: MasterList, mut saved: String, inputs: mpsc::Sender<Input>) -> Option<()> {
     let mut failures = RecurringBy::default();
     loop {
         let (text, (reply, outcome)) = (masters.next_memory(&saved).await, oneshot::channel());
