@@ -140,7 +140,18 @@ mod tests {
         assert!(read == record && snapshot == b"first part, second part");
 
         assert!(error(b"other", &rotated).contains("not written by"));
-        for position in (MAGIC.len()..file.len()).rev().skip(10).step_by(11) {
+        let format = MAGIC.len() + size_of::<u32>();
+        for bit in 0..u8::BITS {
+            let mut damaged = file.clone();
+            damaged[format] ^= 1 << bit;
+            assert!(
+                verify(&damaged[..], &rotated)
+                    .ok()
+                    .is_none_or(|(read, _)| read == record),
+                "bit {bit}"
+            );
+        }
+        for position in (MAGIC.len()..format).chain((format + 1..file.len()).step_by(11)) {
             assert!(error(&file[..position], &rotated).contains("truncated"));
             let mut damaged = file.clone();
             damaged[position] ^= 1;

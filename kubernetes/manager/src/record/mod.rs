@@ -134,7 +134,8 @@ impl Record {
             "it has format {format}, which this release cannot read"
         );
         let mut record: Record = serde_json::from_slice(&keys.decrypt(encrypted)?)?;
-        if *format == FORMAT_OF_0_3 {
+        // The format is not authenticated, so the content has to agree.
+        if *format == FORMAT_OF_0_3 && record.control_plane_role.is_empty() {
             (record.control_plane_role, record.has_former_quota) = (control_plane_role(&record.spec), true);
             for member in &mut record.state.members {
                 member.size = Size::of(&record.spec);
