@@ -98,7 +98,7 @@ pub(crate) const JQ: &[Need] = &[Need {
 pub(crate) const HAPROXY: &[Need] = &[Need {
     what: "HAProxy",
     packages: &["haproxy"],
-    present: || has("haproxy"),
+    present: || shell::quietly(Command::new("haproxy").arg("-v")),
 }];
 
 /// Counts the system calls of a write.
