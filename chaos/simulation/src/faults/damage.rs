@@ -102,7 +102,9 @@ impl Run {
             && random.percent(30)
             && let Some(flipped) = machine.store.corrupt(random.next())
         {
-            self.harm(host, Severity::Lost).needs_repair = true;
+            // One that has not joined yet has nothing to repair.
+            let has_joined = machine.status.applied.is_some();
+            self.harm(host, Severity::Lost).needs_repair = has_joined;
             return flipped;
         }
         self.damage_file(host, random)

@@ -54,7 +54,7 @@ impl Backups {
         file.write_all(&content).map_err(harness)?;
         let state = InitialState::read(file.path())
             .inspect_err(|error| drop(self.defect.send_replace(Some(error.to_string()))));
-        let state = state.map_err(|error| FleetError::Defect(format!("the backup cannot be read: {error}")))?;
+        let state = state.map_err(|error| FleetError::Refused(format!("the backup cannot be read: {error}")))?;
         self.last.send_replace(Some((Arc::new(state), began)));
         Ok(())
     }
