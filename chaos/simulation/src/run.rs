@@ -225,7 +225,7 @@ pub(crate) fn run(request: &Request) -> Result<(Report, History)> {
         }
     };
     tracing::info!("{plan:?}");
-    trace.text(0, "plan", &format_args!("{plan:?}"));
+    trace.text(0, "faults", &format_args!("{:?}", plan.faults));
     recorder.record(Record::Run(chaos::history::Run {
         format: FORMAT,
         harness: "simulation".to_owned(),

@@ -95,7 +95,7 @@ fn report(arguments: &Arguments) -> Result<Report> {
         let (again, _) = run_alone(&again, arguments.planted)?;
         anyhow::ensure!(
             again == report,
-            "the seed {} gave two different runs: {report:?} and {again:?}",
+            "the seed {} gave two different runs: repeat it with --trace=FILE, and compare FILE with FILE.second",
             arguments.seed
         );
     }

@@ -52,9 +52,14 @@ impl Backups {
         let prefix = format!("simulated-backup-{}-", std::process::id());
         let mut file = tempfile::NamedTempFile::with_prefix(prefix).map_err(harness)?;
         file.write_all(&content).map_err(harness)?;
-        let state = InitialState::read(file.path())
-            .inspect_err(|error| drop(self.defect.send_replace(Some(error.to_string()))));
-        let state = state.map_err(|error| FleetError::Refused(format!("the backup cannot be read: {error}")))?;
+        let state = InitialState::read(file.path()).map_err(|error| {
+            // The name differs between two runs of a seed.
+            let error = error
+                .to_string()
+                .replace(&*file.path().to_string_lossy(), "of the backup");
+            self.defect.send_replace(Some(error.clone()));
+            FleetError::Refused(error)
+        })?;
         self.last.send_replace(Some((Arc::new(state), began)));
         Ok(())
     }
