@@ -335,9 +335,10 @@ mod tests {
         let folder = shell::target().join("test-output");
         fs::create_dir_all(&folder).unwrap();
         let path = folder.join(format!("{name}-{}.sh", std::process::id()));
-        fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
-        let mode = Command::new("chmod").arg("+x").arg(&path).status().unwrap();
-        assert!(mode.success());
+        // A child writes it. A file that this process has open leaks into the forks of other tests, and cannot be executed then.
+        let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$2" && chmod +x "$2""#;
+        let written = Command::new("sh").args(["-c", write, "sh", script]).arg(&path).status();
+        assert!(written.unwrap().success());
         Program {
             name: name.to_owned(),
             path,
