@@ -140,7 +140,8 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
             .unwrap_or_default(),
     );
     let quarantine = Quarantine::read(&directory)?;
-    if let Some(Quarantine::Empty(_)) = quarantine {
+    let is_empty = matches!(quarantine, Some(Quarantine::Empty(_)));
+    if is_empty {
         // The next start asks the members again, in case the operator has decided to begin a new cluster.
         Quarantine::lift(&directory)?;
     }
@@ -155,6 +156,7 @@ fn assess(data: &Directory, node: &NodeRecord, format: ViewFormat, reason: Strin
         reason,
         history,
         log,
+        is_empty,
         needs_operator: matches!(quarantine, Some(Quarantine::Conflict(_))),
     })
 }

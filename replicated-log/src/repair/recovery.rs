@@ -47,6 +47,8 @@ pub(crate) struct Damage {
     pub(crate) history: History,
     /// The files may be the last copy of a committed write, so an operator must decide.
     pub(crate) needs_operator: bool,
+    /// The directory is intact and empty.
+    pub(crate) is_empty: bool,
 }
 
 /// Why an attempt has not succeeded.
@@ -79,7 +81,8 @@ struct Recovery<'a> {
     notices: Notices,
 }
 
-/// Returns when the directory is repaired. Meanwhile the Raft port serves only the repairs of other members.
+/// Returns when the directory is repaired, or the start has to be decided again. Meanwhile the Raft port serves only the
+/// repairs of other members.
 pub(crate) async fn run(
     config: &ReplicaConfig,
     seams: &Seams,
@@ -122,7 +125,8 @@ pub(crate) async fn run(
             recovery.warn(&format!("its files are kept. {}", History::REMEDY));
             std::future::pending::<()>().await;
         }
-        recovery.retry().await
+        let restores = damage.is_empty && !config.founding_terms.is_empty() && config.initial_members.len() > 1;
+        recovery.retry(restores).await
     };
     let (repaired, ()) = tokio::join!(repairing, serving);
     repaired
@@ -162,7 +166,7 @@ impl Recovery<'_> {
         );
     }
 
-    async fn retry(&self) -> Result<(), StartError> {
+    async fn retry(&self, restores: bool) -> Result<(), StartError> {
         let (began, mut pause) = (Instant::now(), RETRY_MIN);
         let give_up = |cause: &str| StartError::Damaged {
             directory: self.own.data.to_string(),
@@ -172,6 +176,11 @@ impl Recovery<'_> {
         while let Err(failure) = self.attempt().await {
             if let Err(error) = self.own.data.unblock(staging::discard).await {
                 tracing::warn!(%error, "cannot remove the files of a failed repair");
+            }
+            // The member that listed this one may have been left over from an earlier restore of the same backup. If it has been
+            // emptied since, it waits for this one to bootstrap.
+            if restores && began.elapsed() > CALLER_TIMEOUT && self.find_peers(&Fragments::default()).await.is_empty() {
+                return Ok(());
             }
             let is_alone = self.own.addresses.peek().is_empty() && !self.own.log.peek().is_complete();
             pause = pause.min(match &failure {

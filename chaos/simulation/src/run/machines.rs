@@ -138,6 +138,10 @@ impl Run {
         tracing::info!(node_id = node, ?ended, "exited");
         self.trace.text(now, "ended", &format_args!("node {node}: {ended:?}"));
         match &ended {
+            // An orderly stop may overtake the failure of a quarantined master.
+            Ended::Stopped if restarts_itself && self.may_fail(host) => {
+                self.counters.add("master/failed-after-fault", 1)
+            }
             Ended::Stopped => self.counters.add("master/stopped", 1),
             _ if self.may_fail(host) => self.counters.add("master/failed-after-fault", 1),
             Ended::Refused(reason) if reason.starts_with("joining the cluster") => {
