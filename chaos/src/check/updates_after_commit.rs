@@ -24,8 +24,13 @@ pub(super) const RULE: Rule = Rule {
 fn judge(facts: &Facts<'_>) -> Finding {
     let mut findings = Findings::default();
     let mut made: BTreeMap<&str, Micros> = BTreeMap::new();
+    // An agent sends its latest state along with an earlier update, so a master can know of an end that the framework never sees.
+    let mut ends: BTreeMap<TaskKey<'_>, Micros> = BTreeMap::new();
     for report in reports(facts) {
         made.entry(report.uuid).or_insert(report.call.called);
+        if class(report.state) == Some(Class::Final) {
+            ends.entry(report.task).or_insert(report.call.called);
+        }
     }
     let ended = ended_frameworks(facts);
     let writers = agents_that_write(facts);
@@ -69,7 +74,11 @@ fn judge(facts: &Facts<'_>) -> Finding {
         findings.look();
         let older = match class(read.state) {
             Some(state @ Class::Step(_)) => state < *reached,
-            None => *reached != Class::Final && !ended.contains(read.task.0),
+            None => {
+                *reached != Class::Final
+                    && !ended.contains(read.task.0)
+                    && ends.get(&read.task).is_none_or(|at| *at > read.call.latest())
+            }
             Some(Class::Final | Class::Gone) => false,
         };
         if older {
@@ -109,6 +118,14 @@ mod tests {
         let framework = "f".to_owned();
         let torn = story.begin("o", Operation::Teardown { framework });
         story.unknown(torn);
+        story.read_task("t", "");
+        held(&story.judge(&RULE), 3);
+    }
+
+    #[test]
+    fn a_task_that_has_ended_unseen_may_be_forgotten() {
+        let mut story = good();
+        story.report("a", "t", "TASK_FINISHED", "u2");
         story.read_task("t", "");
         held(&story.judge(&RULE), 3);
     }

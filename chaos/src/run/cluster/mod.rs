@@ -340,7 +340,10 @@ impl Cluster {
                 if let Some((status, words)) = master.take_ended().await {
                     let sentence = format!("{} exited unexpectedly with {status}: {words}", master.name());
                     tracing::warn!("{sentence}");
-                    lock(&self.deaths).push(sentence);
+                    // A master that cannot reach its cluster leaves the retry to its service manager. Its fault checks that it joins.
+                    if !(words.contains("joining the cluster at") && words.contains(", tried for ")) {
+                        lock(&self.deaths).push(sentence);
+                    }
                     if let Err(error) = self.start_master(master).await {
                         tracing::error!("{error:#}");
                     }
