@@ -149,7 +149,9 @@ impl Agent {
 
         let (inputs_sender, inputs) = mpsc::channel(INPUTS_MAX);
         let address = SocketAddr::from((config.ip, config.port));
-        let port = Port::new(&config, layout.clone(), inputs_sender.clone(), &seams);
+        let masters = config.masters.join(",").parse::<MasterList>();
+        let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
+        let port = Port::new(&config, &masters, layout.clone(), inputs_sender.clone(), &seams);
         let warnings = log_warnings(&config, &port, &seams);
         let (http, acls) = (port.access.known.clone(), port.access.acls.clone());
         let principals = port.access.principals.clone();
@@ -191,8 +193,6 @@ impl Agent {
         let (leader_sender, leaders) = mpsc::channel(SIGNALS_MAX);
         let (suspicion, suspicions) = mpsc::channel(SIGNALS_MAX);
         let links = Links::new(seams.clone(), own, exited_sender);
-        let masters = config.masters.join(",").parse::<MasterList>();
-        let masters = masters.map_err(|error| AgentError::Config(ConfigError(format!("--master: {error}"))))?;
         let authentication = Authentication::new(&config, pid.clone()).map(|it| it.claiming(&seams, &info.hostname));
         let credentials = CredentialsHandle {
             own: authentication

@@ -232,7 +232,14 @@ impl AgentConfig {
                 proto::duration::format(self.authentication_timeout_max)
             ));
         }
-        if self.http_credentials.is_none() && (self.authenticate_http_readonly || self.authenticate_http_readwrite) {
+        let accepts_grants = self
+            .credential
+            .as_ref()
+            .is_some_and(|it| it.has_secret_prefix(enrollment::Secrets::PREFIX));
+        if self.http_credentials.is_none()
+            && !accepts_grants
+            && (self.authenticate_http_readonly || self.authenticate_http_readwrite)
+        {
             return refuse(
                 "--authenticate_http_readonly and --authenticate_http_readwrite need --http_credentials".into(),
             );

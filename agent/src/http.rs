@@ -4,6 +4,7 @@
 
 mod access;
 mod files;
+mod grants;
 mod guard;
 mod help;
 mod monitoring;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use authorization::{Action, Rights};
 use bytes::Bytes;
+use client::MasterList;
 use client::{Encoding, NEXT_OFFSET_HEADER};
 use futures_util::future::BoxFuture;
 use libprocess::{BodyStream, Firewall, Headers, HttpRequest, HttpResponse, Message, Method, Routes, Service, Token};
@@ -104,7 +106,13 @@ pub(crate) struct Port {
 
 impl Port {
     /// A port that asks the actor behind `inputs`.
-    pub(crate) fn new(config: &AgentConfig, layout: Layout, inputs: mpsc::Sender<Input>, seams: &Seams) -> Self {
+    pub(crate) fn new(
+        config: &AgentConfig,
+        masters: &MasterList,
+        layout: Layout,
+        inputs: mpsc::Sender<Input>,
+        seams: &Seams,
+    ) -> Self {
         let own = |path: &str| format!("/{ACTOR_ID}{path}");
         let routes = Routes::new(ACTOR_ID)
             .route(&own("/api/v1/executor"), Endpoint::Executor)
@@ -133,7 +141,7 @@ impl Port {
             sessions: Sessions::new(&layout, config.supervisor.clone()),
             files: Files::new(layout),
             clock: seams.clock.clone(),
-            access: Access::new(config, seams),
+            access: Access::new(config, masters, seams),
         }
     }
 
@@ -142,7 +150,7 @@ impl Port {
     }
 
     /// The checks that every request has to pass, whether its body is buffered or streamed.
-    fn admit(&self, request: &HttpRequest) -> Result<(Endpoint, Caller), HttpResponse> {
+    async fn admit(&self, request: &HttpRequest) -> Result<(Endpoint, Caller), HttpResponse> {
         if let Some(rejection) = self.firewall.reject(&self.routes, &request.path) {
             return Err(rejection);
         }
@@ -157,11 +165,11 @@ impl Port {
         if request.method != expected && !(expected == "GET" && request.method == "HEAD") {
             return Err(HttpResponse::method_not_allowed(&[expected], request.method));
         }
-        Ok((endpoint, self.access.caller(endpoint.realm(), request)?))
+        Ok((endpoint, self.access.caller(endpoint.realm(), request).await?))
     }
 
     async fn route(&self, request: HttpRequest) -> HttpResponse {
-        let (endpoint, caller) = match self.admit(&request) {
+        let (endpoint, caller) = match self.admit(&request).await {
             Ok(admitted) => admitted,
             Err(rejection) => return rejection,
         };
@@ -422,7 +430,7 @@ impl Service for Port {
 
     fn handle_stream(&self, request: HttpRequest, body: BodyStream) -> BoxFuture<'_, HttpResponse> {
         Box::pin(async move {
-            let (_, caller) = match self.admit(&request) {
+            let (_, caller) = match self.admit(&request).await {
                 Ok(admitted) => admitted,
                 Err(rejection) => return rejection,
             };

@@ -16,6 +16,7 @@ mod flags;
 mod hangup;
 mod host_flags;
 mod huge_pages;
+mod identity;
 mod logging;
 mod output;
 mod patient_network;
@@ -57,6 +58,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Create a secured cluster on this machine, and print the commands with which others join it
+    Init(commands::setup::init::Args),
+    /// Add this machine to a cluster, or get the identity of an operator or a framework
+    Join(commands::setup::join::Args),
     /// Run one master replica
     Master(Box<commands::master::Args>),
     /// Run one agent
@@ -84,6 +89,10 @@ enum Command {
     Members(commands::members::Args),
     /// Show, pause or resume automatic handovers, voter swaps and repairs
     Autopilot(commands::autopilot::Args),
+    /// Create, list and revoke join tokens
+    Tokens(commands::tokens::Args),
+    /// List, revoke and renew the identities of machines and clients, and rotate their authority
+    Identities(commands::identities::Args),
     /// Create certificate authorities and issue TLS certificates
     Certs(commands::certs::Args),
     /// List, inspect, drain, deactivate and reactivate agents, or mark them gone
@@ -145,11 +154,13 @@ fn main() -> ExitCode {
     let is_status = arguments.first().is_some_and(|name| name == "status");
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let environment = variables.collect();
+    flags::config_file::refresh(&arguments, &environment);
     let Read {
         command: Cli { command },
         notes,
         warnings,
-    } = match flags::read(arguments, &variables.collect()) {
+    } = match flags::read(arguments, &environment) {
         Ok(read) => read,
         Err(unread) => return explain(&unread, if is_status { STATUS_UNKNOWN } else { BAD_USAGE }),
     };
@@ -175,6 +186,10 @@ fn main() -> ExitCode {
         Command::Events(args) => commands::events::main(args),
         Command::Members(args) => commands::members::main(args),
         Command::Autopilot(args) => commands::autopilot::main(args),
+        Command::Init(args) => commands::setup::init::main(args),
+        Command::Join(args) => commands::setup::join::main(args),
+        Command::Tokens(args) => commands::tokens::main(args),
+        Command::Identities(args) => commands::identities::main(args),
         Command::Certs(args) => commands::certs::main(args),
         Command::Agents(args) => commands::agents::main(args),
         Command::Storage(args) => commands::storage::main(args),

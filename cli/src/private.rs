@@ -1,10 +1,11 @@
 //! Files and directories that hold state or secrets: only their owner has access, whatever the umask.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use anyhow::Context;
 use nix::sys::stat::{Mode, umask};
 use tempfile::TempDir;
 
@@ -16,6 +17,60 @@ pub(crate) fn file() -> OpenOptions {
     let mut options = File::options();
     options.create(true).mode(FILE);
     options
+}
+
+/// Missing parents are created too.
+pub(crate) fn create_directory(path: &Path) -> anyhow::Result<()> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY)
+        .create(path)
+        .with_context(|| format!("cannot create {}", path.display()))
+}
+
+/// `None` if it does not exist.
+pub(crate) fn read(path: &Path) -> anyhow::Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => text
+            .map(Some)
+            .with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// It need not exist.
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", path.display())),
+    }
+}
+
+/// Replaces a file atomically and durably, unless it has this text. It keeps its mode and owner; a new one is private, and
+/// belongs to the owner of its directory.
+pub(crate) fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
+    if fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
+        return Ok(());
+    }
+    let write = || -> io::Result<()> {
+        let directory = std::path::absolute(path)?.with_file_name("");
+        let (mut file, former) = (
+            tempfile::NamedTempFile::new_in(&directory)?,
+            path.symlink_metadata().ok().filter(fs::Metadata::is_file),
+        );
+        file.write_all(text.as_bytes())?;
+        former
+            .iter()
+            .try_for_each(|it| file.as_file().set_permissions(it.permissions()))?;
+        if nix::unistd::geteuid().is_root() {
+            let owner = former.map_or_else(|| directory.metadata(), Ok)?;
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// A new directory in `parent`, which is removed when it is dropped.

@@ -22,6 +22,12 @@ pub(crate) fn require_whole_name(typed: &str, id: &str, name: &str, yes: bool) -
     Ok(())
 }
 
+/// `None` without a terminal or an answer.
+pub(crate) fn read_line(question: &str) -> Option<String> {
+    has_terminal().then(|| crate::output::complain(question))?;
+    std::io::stdin().lines().next()?.ok()
+}
+
 fn has_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }

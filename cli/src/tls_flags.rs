@@ -10,6 +10,7 @@ use tls::pki::Authority;
 use tls::{Identity, Settings, Side, TlsNetwork, Variables};
 
 use crate::flags::Declaration;
+use crate::identity::IdentityDir;
 
 /// Of these flags in the help.
 pub(crate) const HEADING: &str = "TLS";
@@ -33,9 +34,16 @@ pub(crate) fn network(seams: &Seams, settings: Option<Settings>) -> anyhow::Resu
 /// The one flag that is enough with the certificates of `mesoraft certs`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsDir {
-    /// Certificate directory from `mesoraft certs issue`; enables TLS and server verification
+    /// Certificate directory from `mesoraft join` or `mesoraft certs issue`; enables TLS and server verification
     #[arg(long, setting = "DIR", global = true, help_heading = HEADING)]
     tls_dir: Option<PathBuf>,
+}
+
+impl TlsDir {
+    /// It may not hold an identity yet.
+    pub(crate) fn identity(&self) -> Option<IdentityDir> {
+        self.tls_dir.as_ref().map(IdentityDir::new)
+    }
 }
 
 /// TLS of whoever speaks to the APIs.

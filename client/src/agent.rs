@@ -1,7 +1,9 @@
 //! The v1 API of an agent: what tasks wrote into their sandboxes, and commands that run beside them ([`sessions`]).
 
+mod grants;
 pub(crate) mod sessions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::Credential;
@@ -10,6 +12,8 @@ use proto::v1::agent::{Call, Response, call};
 use seams::Seams;
 use tokio::time::timeout;
 
+use self::grants::Grants;
+use crate::MasterList;
 use crate::encoding::Encoding;
 use crate::http::{Http, HttpError, error_text, read_body};
 use crate::operator::OperatorError;
@@ -41,6 +45,7 @@ pub struct AgentClient {
     address: String,
     encoding: Encoding,
     seams: Seams,
+    grants: Option<Arc<Grants>>,
 }
 
 impl AgentClient {
@@ -51,6 +56,7 @@ impl AgentClient {
             address: address.into(),
             encoding,
             seams: seams.clone(),
+            grants: None,
         }
     }
 
@@ -59,6 +65,30 @@ impl AgentClient {
     pub fn with_credential(mut self, credential: Option<&Credential>) -> Self {
         self.http = self.http.with_credential(credential);
         self
+    }
+
+    /// Authenticates with the credential of `masters`. An agent that has joined with a token gets a grant instead of the password.
+    #[must_use]
+    pub fn authorized_by(mut self, masters: &MasterList) -> Self {
+        // Only a cluster with TLS issues identities.
+        if masters.credential().is_none() || self.seams.network.unencrypted().is_none() {
+            return self.with_credential(masters.credential());
+        }
+        self.grants = Some(Arc::new(Grants::new(masters, &self.seams)));
+        self
+    }
+
+    async fn http(&self) -> Result<Http, OperatorError> {
+        match &self.grants {
+            Some(grants) => Box::pin(grants.authorize(&self.http, &self.address)).await,
+            None => Ok(self.http.clone()),
+        }
+    }
+
+    /// Reads an endpoint, such as `/metrics/snapshot`.
+    pub async fn get(&self, path: &str) -> Result<bytes::Bytes, OperatorError> {
+        self.answer(self.http().await?.get(&self.address, path), AGENT_TIMEOUT)
+            .await
     }
 
     /// Reads at most `length` bytes (the agent may give less) of a file from `offset`; returns the size of the whole
@@ -90,11 +120,9 @@ impl AgentClient {
             ..Call::default()
         };
         let (body, mut next) = (self.encoding.encode(&call), None);
+        let http = self.http().await?;
         let request = async {
-            let response = self
-                .http
-                .post(&self.address, AGENT_PATH, self.encoding, &[], body)
-                .await?;
+            let response = http.post(&self.address, AGENT_PATH, self.encoding, &[], body).await?;
             next = response
                 .headers
                 .get(NEXT_OFFSET_HEADER)
@@ -129,7 +157,7 @@ impl AgentClient {
 
     /// The executors and tasks on the agent, and where the agent keeps them.
     pub async fn state(&self) -> Result<bytes::Bytes, OperatorError> {
-        self.answer(self.http.get(&self.address, "/state"), AGENT_TIMEOUT).await
+        self.get("/state").await
     }
 
     async fn call(&self, call: Call) -> Result<Response, OperatorError> {
@@ -144,7 +172,8 @@ impl AgentClient {
     /// The body of the answer to a call.
     async fn exchange(&self, call: Call, limit: Duration) -> Result<bytes::Bytes, OperatorError> {
         let body = self.encoding.encode(&call);
-        let request = self.http.post(&self.address, AGENT_PATH, self.encoding, &[], body);
+        let http = self.http().await?;
+        let request = http.post(&self.address, AGENT_PATH, self.encoding, &[], body);
         self.answer(request, limit).await
     }
 

@@ -114,6 +114,12 @@ impl MasterList {
         self.credential.as_ref()
     }
 
+    /// Whether the credential comes from `mesoraft join`, and not from a credentials file.
+    pub fn has_issued_credential(&self) -> bool {
+        self.credential()
+            .is_some_and(|it| it.has_secret_prefix(enrollment::Secrets::PREFIX))
+    }
+
     /// Whether a master was named with `https://`. The caller then has to use a network that speaks TLS.
     pub fn asks_for_tls(&self) -> bool {
         self.asks_for_tls
@@ -169,7 +175,17 @@ impl MasterList {
 
     /// Updates `servers`, the addresses of another port of the masters: the present voters take the place of those that have left.
     pub fn relocate(&self, servers: &[String]) -> Vec<String> {
-        self.cluster.membership.peek().relocate(servers)
+        let membership = self.cluster.membership.peek();
+        match servers.first().and_then(|server| server.rsplit_once(':')) {
+            // `join` has listed the masters of that moment, which is no choice of the operator's.
+            Some((_, port)) if self.has_issued_credential() && membership.voters().count() > servers.len() => {
+                membership
+                    .voters()
+                    .map(|it| format!("{}:{port}", it.hostname()))
+                    .collect()
+            }
+            _ => membership.relocate(servers),
+        }
     }
 
     /// What has been learnt about the cluster, for [`Self::recall`] in another process. It holds no secret.

@@ -5,6 +5,7 @@
 //! repeated once they may have been received.
 
 mod agents;
+mod identities;
 mod maintenance;
 mod pages;
 mod settings;

@@ -23,6 +23,7 @@ pub mod relay;
 pub mod releases;
 pub mod replay;
 pub mod scripted_agent;
+pub mod site;
 pub mod subscriber;
 pub mod terminal;
 pub mod testbed;

@@ -10,6 +10,7 @@ mod containers;
 mod data_directory;
 mod health;
 mod hostile_peers;
+mod identities;
 mod impostors;
 mod limits;
 mod manual;

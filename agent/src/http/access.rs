@@ -8,10 +8,12 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use audit::AuditLog;
 use authorization::{Acls, PrincipalCheck, Rights};
+use client::MasterList;
 use credentials::BasicVerifier;
 use libprocess::{Headers, HttpRequest, HttpResponse, Token};
 use seams::Seams;
 
+use super::grants::Grants;
 use super::guard::Caller;
 use crate::book::Refusal;
 use crate::config::AgentConfig;
@@ -29,6 +31,7 @@ pub(crate) enum Realm {
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) known: Arc<ArcSwapOption<BasicVerifier>>,
+    grants: Option<Arc<Grants>>,
     readonly: bool,
     readwrite: bool,
     pub(crate) acls: Arc<ArcSwapOption<Acls>>,
@@ -38,7 +41,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// As configured.
-    pub(crate) fn new(config: &AgentConfig, seams: &Seams) -> Self {
+    pub(crate) fn new(config: &AgentConfig, masters: &MasterList, seams: &Seams) -> Self {
         let known = config.http_credentials.as_ref();
         let principals = Arc::new(PrincipalCheck::default());
         principals.set_principals(known.into_iter().flat_map(|known| known.names()));
@@ -50,6 +53,7 @@ impl Access {
             known: Arc::new(ArcSwapOption::from_pointee(
                 known.map(|known| BasicVerifier::new(known, &seams.random_uuid())),
             )),
+            grants: Grants::new(&masters.clone().with_credential(config.credential.clone()), seams),
             readonly: config.authenticate_http_readonly,
             readwrite: config.authenticate_http_readwrite,
             acls: Arc::new(config.acls.clone().into()),
@@ -58,7 +62,16 @@ impl Access {
     }
 
     /// Who sends a request to an endpoint of `realm`. Errors: the `401`, or the `403` for a foreign page; it has been recorded.
-    pub(super) fn caller(&self, realm: Option<Realm>, request: &HttpRequest) -> Result<Caller, HttpResponse> {
+    pub(super) async fn caller(&self, realm: Option<Realm>, request: &HttpRequest) -> Result<Caller, HttpResponse> {
+        // A page of another site cannot make a browser send a grant.
+        if let Some(grants) = self.grants.as_ref().filter(|_| realm.is_some())
+            && let Some((principal, rights)) = grants.caller(request).await?
+        {
+            return Ok(Caller {
+                rights,
+                audit: self.audit_log.begin(request, Some(&principal)),
+            });
+        }
         let principal = realm
             .map_or(Ok(None), |realm| self.principal(realm, &request.headers))
             .inspect_err(|refusal| self.audit_log.begin(request, None).settle(Some(refusal.status)))?;
@@ -132,7 +145,7 @@ mod tests {
             authenticate_http_readwrite: true,
             ..AgentConfig::new(vec!["h:5050".into()], "/w".into())
         };
-        let access = Access::new(&config, &Seams::real());
+        let access = Access::new(&config, &"master".parse().unwrap(), &Seams::real());
         let with = |credential: &Credential| {
             let value = basic_authorization(credential);
             Headers::from_pairs([("Authorization", value.expose_secret())])

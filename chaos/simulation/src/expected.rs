@@ -64,6 +64,7 @@ const NOT_COUNTED: &[&str] = &[
     // These need flags or resource providers that no run has.
     "master/commands_applied/update_settings",
     "master/commands_applied/prune_agents",
+    "master/commands_applied/update_enrollment",
     "master/commands_applied/update_providers",
     // It belongs to the emulation of a later release.
     "master/commands_applied/rehearse",

@@ -68,7 +68,8 @@ const EXPECTED: &[Expected] = &[
 /// Commands of clusters that take over the state of another one, and for frameworks that do not checkpoint: the simulator has both.
 const ONLY_SIMULATED: [&str; 2] = ["command/import_state", "command/lose_tasks"];
 /// These need flags, relays or resource providers that a run does not have.
-const NOT_CONFIGURED: [&str; 5] = [
+const NOT_CONFIGURED: [&str; 6] = [
+    "command/update_enrollment",
     "command/update_settings",
     "command/prune_agents",
     "command/update_providers",

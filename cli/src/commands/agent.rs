@@ -23,6 +23,7 @@ use crate::duration::MesosDuration;
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
+use crate::identity::{IdentityDir, renewal};
 use crate::logging::LogFlags;
 use crate::patient_network;
 use crate::shutdown::StopSignals;
@@ -219,6 +220,15 @@ struct HistoryFlags {
 /// On SIGUSR1 it unregisters and kills them, as an Apache Mesos agent does.
 pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyhow::Result<ExitCode> {
     super::run_member(&args.log.clone(), notes, || {
+        let identity = args
+            .tls
+            .folder()
+            .identity()
+            .map(|it| it.with_masters(args.master.addresses().to_vec()));
+        let is_gone = identity
+            .as_ref()
+            .filter(|it| it.has_identity())
+            .is_some_and(refresh_finds_it_gone);
         let seams = args.seams()?;
         let files = ReloadedFiles {
             own: args.credential.clone(),
@@ -228,8 +238,24 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         let mut config = args.into_config()?;
         config.warnings = warnings;
         config.validate()?;
-        Ok(with_last_lines(config.audit_log.clone(), serve(config, files, seams)))
+        config.cleans_up |= is_gone;
+        let serving = with_last_lines(config.audit_log.clone(), serve(config, files, seams, identity));
+        // A restart cannot help a gone agent.
+        Ok(async move {
+            serving
+                .await
+                .map(|code| if is_gone { crate::BAD_USAGE.into() } else { code })
+        })
     })
+}
+
+/// Renews expired certificates before they are loaded, and restores an identity that the masters have lost in a restore.
+/// Without a leader, the background renewal does that.
+fn refresh_finds_it_gone(identity: &IdentityDir) -> bool {
+    let refreshed = super::run_to_end(identity.refresh(None, renewal::BRIEF_TIMEOUT));
+    refreshed
+        .inspect_err(|error| tracing::warn!("cannot refresh the identity: {error:#}"))
+        .is_err_and(|error| renewal::is_gone(&error))
 }
 
 /// The files that SIGHUP reloads.
@@ -259,7 +285,12 @@ impl ReloadedFiles {
     }
 }
 
-async fn serve(config: AgentConfig, files: ReloadedFiles, seams: Seams) -> anyhow::Result<ExitCode> {
+async fn serve(
+    config: AgentConfig,
+    files: ReloadedFiles,
+    seams: Seams,
+    identity: Option<IdentityDir>,
+) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::catch()?;
     let hangups = Hangups::catch()?;
     let mut departures = signal(SignalKind::user_defined1()).context("cannot catch SIGUSR1")?;
@@ -268,6 +299,15 @@ async fn serve(config: AgentConfig, files: ReloadedFiles, seams: Seams) -> anyho
     let credentials = agent.credentials();
     hangups.handle(move || files.reload(&credentials));
     crate::systemd::notify_ready();
+    if let Some(identity) = identity {
+        // The masters no longer connect to a gone agent, so they cannot shut it down.
+        let (gone, leave) = (identity.keep_current(None)?, agent.leave());
+        tokio::spawn(async move {
+            if gone.await.is_ok() {
+                leave.await;
+            }
+        });
+    }
     let leave = agent.leave();
     tokio::spawn(async move {
         departures.recv().await;

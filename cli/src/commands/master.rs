@@ -35,6 +35,7 @@ use crate::duration::MesosDuration;
 use crate::flags::Declaration;
 use crate::hangup::Hangups;
 use crate::host_flags::{HostFlags, look_up_hostname};
+use crate::identity::issuer::read_keys;
 use crate::logging::LogFlags;
 use crate::shutdown::StopSignals;
 use crate::{output, patient_network, process, removal, size};
@@ -254,8 +255,9 @@ pub(crate) fn main(args: Args, notes: &[String], warnings: Vec<String>) -> anyho
         crate::private::keep_state_in(&args.work_dir.join(LOG_DIRECTORY));
         let encryption = args.encryption.clone();
         let access = args.access.clone();
+        let secrets_key = args.fleet.secrets_key.clone();
         let mut config = args.into_config()?;
-        let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config)?;
+        let (seams, certificates) = encryption.apply(patient_network::seams(), &mut config, secrets_key)?;
         config.warnings = warnings;
         config.certificates = Some(certificates);
         config.validate()?;
@@ -347,6 +349,17 @@ impl Args {
         let address = self.advertise_ip.unwrap_or(self.ip);
         let looked_up = || self.host.hostname_lookup.then(|| look_up_hostname(address))?;
         let mut config = MasterConfig::default();
+        config.secrets_keys = self
+            .fleet
+            .secrets_key
+            .as_deref()
+            .map(read_keys)
+            .transpose()?
+            .unwrap_or_default();
+        self.encryption.start_renewal(
+            &config.secrets_keys,
+            format!("{address}:{}", self.advertise_port.unwrap_or(self.port)),
+        )?;
         config.store = self.store.into_settings(&self.detection, &self.encryption)?;
         let role = if self.raft.spare { "--spare" } else { "--learner" };
         if (self.learner || self.raft.spare) && (self.join.is_empty() || !self.initial_cluster.is_empty()) {
@@ -381,7 +394,6 @@ impl Args {
         config.agent_reregister_timeout = self.fleet.agent_reregister_timeout.0;
         config.agent_removal_rate_limit = self.fleet.agent_removal_rate_limit;
         config.rate_limits = self.fleet.rate_limits.clone();
-        config.secrets_keys = read_secrets_keys(self.fleet.secrets_key.as_deref())?;
         config.recovery_agent_removal_limit = self.fleet.recovery_agent_removal_limit;
         config.allocation_interval = self.fleet.allocation_interval.0;
         config.offer_timeout = self.fleet.offer_timeout.map(|timeout| timeout.0);
@@ -452,14 +464,6 @@ fn parse_members(text: &str) -> anyhow::Result<BTreeMap<u64, String>> {
         }
     }
     Ok(members)
-}
-
-fn read_secrets_keys(file: Option<&std::path::Path>) -> anyhow::Result<master_server::SecretsKeys> {
-    let Some(file) = file else {
-        return Ok(Default::default());
-    };
-    master_server::SecretsKeys::read(file)
-        .map_err(|problem| anyhow::anyhow!("--secrets_key={}: {problem}", file.display()))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub(crate) mod drill;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod frameworks;
+pub(crate) mod identities;
 pub(crate) mod import;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod kubernetes;
@@ -24,10 +25,12 @@ pub(crate) mod members;
 pub(crate) mod quota;
 pub(crate) mod roles;
 pub(crate) mod run;
+pub(crate) mod setup;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod tasks;
+pub(crate) mod tokens;
 pub(crate) mod top;
 pub(crate) mod weights;
 pub(crate) mod zk;
@@ -47,7 +50,7 @@ fn run_command<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
 }
 
 /// Runs something on a runtime of its own.
-fn run_to_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+pub(crate) fn run_to_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = runtime()?;
     let result = runtime.block_on(work);
     // Answers still on their way to slow readers do not hold the process up.

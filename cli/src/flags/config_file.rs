@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Command;
 
+use crate::identity::IdentityDir;
+
 /// The commands that read it. What a service does must not depend on a home directory.
-const COMMANDS: [&str; 18] = [
+const COMMANDS: [&str; 20] = [
     "agents",
     "autopilot",
     "debug",
@@ -15,6 +17,7 @@ const COMMANDS: [&str; 18] = [
     "events",
     "explain",
     "frameworks",
+    "identities",
     "maintenance",
     "members",
     "quota",
@@ -23,10 +26,15 @@ const COMMANDS: [&str; 18] = [
     "snapshot",
     "status",
     "tasks",
+    "tokens",
     "top",
     "weights",
     "zk",
 ];
+/// Those that use the Raft port, which needs a current certificate.
+const RAFT_COMMANDS: [&str; 4] = ["autopilot", "drill", "identities", "members"];
+/// Written by `mesoraft init` and `mesoraft join` on a master's machine, for root.
+const OF_MACHINE: &str = "/etc/mesoraft/identity/operator/config.toml";
 /// Its keys, which are the names of flags.
 const ADDRESSES: [&str; 2] = ["master", "raft"];
 const PATHS: [&str; 8] = [
@@ -50,25 +58,60 @@ pub(super) fn applies_to(arguments: &[OsString]) -> bool {
     COMMANDS.contains(&word(0))
 }
 
+pub(crate) fn user_directory(variable: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    Some(
+        path("XDG_CONFIG_HOME")
+            .or_else(|| Some(path("HOME")?.join(".config")))?
+            .join("mesoraft"),
+    )
+}
+
+fn locate(environment: &BTreeMap<String, String>) -> Option<PathBuf> {
+    let named = environment.get("MESORAFT_CONFIG").filter(|value| !value.is_empty());
+    let own = user_directory(|name| environment.get(name).cloned()).map(|it| it.join("config.toml"));
+    // After `su`, HOME may be a directory that this user cannot even look into.
+    named
+        .map(PathBuf::from)
+        .or_else(|| own.into_iter().chain([OF_MACHINE.into()]).find(|file| file.exists()))
+}
+
+/// If the file belongs to an issued identity, updates both before the command reads them.
+pub(crate) fn refresh(arguments: &[OsString], environment: &BTreeMap<String, String>) {
+    let is_needed = applies_to(arguments) && !arguments.iter().any(|word| word == "--help" || word == "-h");
+    let directory = is_needed
+        .then(|| {
+            Some(IdentityDir::new(
+                std::path::absolute(locate(environment)?).ok()?.parent()?,
+            ))
+        })
+        .flatten();
+    let Some(directory) = directory.filter(IdentityDir::has_identity) else {
+        return;
+    };
+    let needs_certificate = RAFT_COMMANDS.iter().any(|command| arguments[0] == *command);
+    if let Err(error) = crate::commands::run_to_end(directory.refresh_for_command(needs_certificate)) {
+        crate::output::complain(&format!(
+            "warning: cannot refresh {}: {error:#}",
+            directory.path().display()
+        ));
+    }
+}
+
 /// Makes what the file says the defaults of `command`.
 ///
 /// Errors: the file cannot be used.
 pub(super) fn apply(command: Command, environment: &BTreeMap<String, String>) -> Result<Command, String> {
-    let variable = |name: &str| {
-        environment
-            .get(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    let (named, home) = (variable("MESORAFT_CONFIG"), variable("HOME"));
-    let folder = variable("XDG_CONFIG_HOME").or_else(|| Some(home.as_ref()?.join(".config")));
-    let Some(file) = named.clone().or_else(|| Some(folder?.join("mesoraft/config.toml"))) else {
+    let home = environment
+        .get("HOME")
+        .filter(|value| !value.is_empty())
+        .map(PathBuf::from);
+    let Some(file) = locate(environment) else {
         return Ok(command);
     };
     let settings = match user_file::read(&file, user_file::Kind::Config) {
         Ok(text) => parse(&text, file.parent().unwrap_or(Path::new("")), home.as_deref()),
-        // After `su`, HOME may be a directory that this user cannot even look into.
-        Err(_) if named.is_none() && !file.exists() => return Ok(command),
+
         Err(error) => Err(error.to_string()),
     };
     let settings = settings.map_err(|problem| format!("mesoraft: {}: {}", file.display(), problem.trim_end()))?;

@@ -3,7 +3,7 @@
 //! clap decides what a flag means. Before it, what is written as for Mesos becomes what clap knows: booleans and names
 //! ([`spelling`]), and the settings of an old installation ([`daemon`], by the [`table`] of all of Mesos's flags).
 
-mod config_file;
+pub(crate) mod config_file;
 mod daemon;
 mod declaration;
 mod formerly_ignored;

@@ -268,7 +268,11 @@ impl AgentClient {
                 ("Message-Content-Type", agent.encoding.media_type()),
                 ("Accept", agent.encoding.media_type()),
             ];
-            let response = agent.http.upload(&agent.address, AGENT_PATH, &headers, body).await;
+            let response = agent
+                .http()
+                .await?
+                .upload(&agent.address, AGENT_PATH, &headers, body)
+                .await;
             let response = response.map_err(|error| agent.lost(&error))?;
             match response.status {
                 200 => Ok(()),
@@ -331,9 +335,8 @@ impl AgentClient {
     async fn stream(&self, call: Call) -> Result<EventStream, OperatorError> {
         let body = self.encoding.encode(&call);
         let headers = [("Message-Accept", self.encoding.media_type())];
-        let exchange = self
-            .http
-            .post_for(&self.address, AGENT_PATH, self.encoding, RECORDIO, &headers, body);
+        let http = self.http().await?;
+        let exchange = http.post_for(&self.address, AGENT_PATH, self.encoding, RECORDIO, &headers, body);
         match timeout(LAUNCH_TIMEOUT, exchange).await {
             Ok(Ok(response)) if response.status == 200 => Ok(EventStream::new(response, self.encoding)),
             Ok(Ok(response)) => Err(self.refused(response.status, error_text(response).await)),

@@ -35,6 +35,7 @@ pub struct Config {
     /// The name or path of `mesoraft` on the agents.
     pub executor: String,
     /// The flags with which a framework on an agent reaches the masters. `{dir}` is the directory of `framework_files`.
+    /// If the manager's credential was issued, `{dir}/identity` holds the framework's own identity.
     pub framework_flags: Vec<String>,
     /// Contents by relative path. A change of these or of the flags restarts the frameworks.
     pub framework_files: BTreeMap<String, String>,

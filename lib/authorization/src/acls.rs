@@ -18,7 +18,7 @@ pub(crate) enum Entity {
 }
 
 impl Entity {
-    fn matches(&self, name: Option<&str>) -> bool {
+    pub(crate) fn matches(&self, name: Option<&str>) -> bool {
         match self {
             Entity::Any | Entity::None => true,
             Entity::Values(values) => name.is_some_and(|name| values.contains(name)),
@@ -99,6 +99,41 @@ impl Acls {
         self.rules_for(principal, action)
             .find(decides)
             .map_or(self.permissive, Rule::allows)
+    }
+
+    /// The rules of a principal that has built-in permissions. Those in `file` that name it come first. Rules for ANY and
+    /// `permissive` do not apply, so that they cannot widen a machine's permissions.
+    ///
+    /// `allowed` gives the objects of each action, with `None` for all.
+    pub fn with_defaults(
+        file: Option<&Acls>,
+        principal: &str,
+        allowed: impl Fn(Action) -> Option<Vec<String>>,
+    ) -> Acls {
+        let rules_of = |action: &Action| {
+            let matching = file
+                .into_iter()
+                .flat_map(|file| file.rules_for(Some(principal), *action));
+            let named = matching
+                .filter(|rule| matches!(rule.principals, Entity::Values(_)))
+                .map(|rule| rule.objects.clone());
+            let default = match allowed(*action) {
+                None => Some(Entity::Any),
+                Some(objects) => (!objects.is_empty()).then(|| Entity::Values(objects.into_iter().collect())),
+            };
+            named
+                .chain(default)
+                .map(|objects| Rule {
+                    principals: Entity::Any,
+                    objects,
+                })
+                .collect()
+        };
+        Acls {
+            permissive: false,
+            rules: Action::ALL.iter().map(rules_of).collect(),
+            warning: None,
+        }
     }
 
     /// Eight hexadecimal digits by which masters notice that their rules differ. Must stay the same between releases.

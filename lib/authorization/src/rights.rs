@@ -36,6 +36,22 @@ impl Rights {
         acls.is_none_or(|acls| acls.allows_all(self.principal.as_deref(), action))
     }
 
+    /// Whether the caller may do everything that a client can.
+    pub fn is_unrestricted(&self) -> bool {
+        Action::ALL
+            .iter()
+            .all(|action| *action == Action::RegisterAgents || self.allows_all(*action))
+    }
+
+    /// The rules that apply to the caller, for another process; `None` if it is unrestricted.
+    pub fn export(&self) -> Option<String> {
+        let mut acls = Acls::clone(self.acls.as_ref().filter(|_| !self.is_unrestricted())?);
+        for rules in &mut acls.rules {
+            rules.retain(|rule| rule.principals.matches(self.principal.as_deref()));
+        }
+        Some(acls.to_string())
+    }
+
     /// Whether the caller may do this to each of `objects`. An empty list counts as one object without a name.
     pub fn allows_each<'a>(&self, action: Action, objects: impl IntoIterator<Item = &'a str>) -> bool {
         let mut objects = objects.into_iter();

@@ -25,6 +25,16 @@ pub fn basic_authorization(credential: &Credential) -> SecretString {
     format!("Basic {}", STANDARD.encode(pair.expose_secret())).into()
 }
 
+/// The principal that a header names, unverified.
+pub fn basic_principal(authorization: &str) -> Option<String> {
+    Some(decode(authorization)?.expose_secret().split_once(':')?.0.to_owned())
+}
+
+fn decode(authorization: &str) -> Option<SecretString> {
+    let encoded = authorization.strip_prefix("Basic ")?;
+    Some(String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?.into())
+}
+
 /// Checks `Authorization` headers against known credentials.
 pub struct BasicVerifier {
     /// HMAC under a key of this process.
@@ -55,8 +65,7 @@ impl BasicVerifier {
 
     /// The principal that the header proves, or `None` if it is absent, malformed, or names a wrong pair.
     pub fn verify(&self, authorization: Option<&str>) -> Option<Arc<str>> {
-        let encoded = authorization?.strip_prefix("Basic ")?;
-        let pair = SecretString::from(String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?);
+        let pair = decode(authorization?)?;
         let (principal, secret) = pair.expose_secret().split_once(':')?;
         let known = self.principals.get_key_value(principal);
         let hashes = known.map_or(&self.nobody, |(_, hashes)| hashes);

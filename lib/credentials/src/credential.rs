@@ -32,6 +32,11 @@ impl Credential {
         file::read_one(path)
     }
 
+    /// Tells the kind of a secret without exposing it.
+    pub fn has_secret_prefix(&self, prefix: &str) -> bool {
+        self.secret.expose_secret().starts_with(prefix)
+    }
+
     /// `principal:secret`, as ZooKeeper's digest authentication takes it.
     pub fn user_and_password(&self) -> SecretString {
         format!("{}:{}", self.principal, self.secret.expose_secret()).into()
@@ -66,6 +71,14 @@ impl Credentials {
     /// The secrets that count for a principal; none if it is unknown.
     pub(crate) fn secrets(&self, principal: &str) -> &[SecretString] {
         self.secrets.get(principal).map_or(&[], Vec::as_slice)
+    }
+
+    /// One credential for each secret of this principal.
+    pub fn of(&self, principal: &str) -> Vec<Credential> {
+        self.secrets(principal)
+            .iter()
+            .map(|secret| Credential::new(principal, secret.clone()))
+            .collect()
     }
 
     /// Whether this principal has a secret.

@@ -19,7 +19,7 @@ mod file;
 mod keys;
 pub mod sessions;
 
-pub use basic::{BasicVerifier, basic_authorization};
+pub use basic::{BasicVerifier, basic_authorization, basic_principal};
 pub use credential::{Credential, Credentials};
 pub use file::CredentialsError;
 pub use keys::parse_keys;

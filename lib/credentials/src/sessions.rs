@@ -256,6 +256,13 @@ impl Sessions {
         true
     }
 
+    /// Drops the messages that wait for the session of `client`, which sends them again.
+    pub fn discard_held(&mut self, client: &Upid) {
+        if let Some(State::Open(session)) = self.clients.get_mut(&client_of(client)) {
+            self.held_bytes -= session.held.drain(..).map(|message| message.body.len()).sum::<usize>();
+        }
+    }
+
     /// What must hold between any two messages.
     ///
     /// Errors: a sentence about what does not.

@@ -228,7 +228,7 @@ async fn handshake(current: &Current, stream: impl Stream, peer: IpAddr) -> io::
     if settings.require_client_cert {
         names::check(settings, stream.ssl().peer_certificate(), &peer.to_string()).await?;
     }
-    let lease = current.peers.connected(Peer::Client(peer), stream.ssl());
+    let lease = current.peers.connected(Peer::Client(peer), stream.ssl())?;
     Ok(Box::new(Connection::leased(lease, stream)))
 }
 

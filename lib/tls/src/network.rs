@@ -1,5 +1,6 @@
 //! The network with TLS, and its outgoing connections.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -71,6 +72,12 @@ impl TlsNetwork {
     /// checked as that of a server at `host`.
     pub fn advertise(&self, host: &str) {
         self.current.advertise(host);
+    }
+
+    /// Closes and rejects the connections of peers whose certificates have one of these organizational units. Replaces the
+    /// previous set.
+    pub fn reject(&self, units: BTreeSet<String>) {
+        self.current.peers.reject(units);
     }
 
     /// The state of the certificates in use, at most a second old.
@@ -232,7 +239,7 @@ impl Connector {
             names::check(settings, stream.ssl().peer_certificate(), host).await?;
         }
         self.initiated.fetch_add(1, Ordering::Relaxed);
-        let lease = self.current.peers.connected(peer, stream.ssl());
+        let lease = self.current.peers.connected(peer, stream.ssl())?;
         Ok(Box::new(Connection::leased(lease, stream)))
     }
 }

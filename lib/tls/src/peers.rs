@@ -3,12 +3,14 @@
 //! A connection ends when its authority is removed, but not when its certificate expires: its peer has usually renewed that
 //! certificate since. For the same reason, an expiry is reported only until a later handshake shows a replacement.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
+use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::ssl::SslRef;
@@ -17,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::Context;
 use crate::inspection::{notice_seconds, now_seconds, unix_seconds};
+use crate::stream::refusal;
 
 /// How long an expiring certificate is reported after its last connection, and how many of those are kept.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -135,16 +138,46 @@ fn entries(table: &mut Table) -> impl Iterator<Item = (&Peer, &mut Entry)> {
 
 /// The peers of one network.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(Mutex<Table>);
+pub(crate) struct Peers {
+    table: Mutex<Table>,
+    rejected_units: ArcSwap<BTreeSet<String>>,
+}
 
 impl Peers {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a completed handshake.
-    pub(crate) fn connected(&self, peer: Peer, session: &SslRef) -> Option<Lease> {
-        Some(self.insert(peer, Entry::of(session)?))
+    /// Records a completed handshake. Errors: the certificate is revoked.
+    pub(crate) fn connected(&self, peer: Peer, session: &SslRef) -> io::Result<Option<Lease>> {
+        let Some(entry) = Entry::of(session) else {
+            return Ok(None);
+        };
+        // Checked after the insertion, so that a concurrent revocation cannot miss it.
+        let (certificate, lease) = (entry.chain[0].clone(), self.insert(peer, entry));
+        if self.is_revoked(&certificate) {
+            lease.cancel();
+            return Err(refusal(
+                "the peer's certificate is revoked, or its role has no access to this port",
+            ));
+        }
+        Ok(Some(lease))
+    }
+
+    fn is_revoked(&self, certificate: &X509) -> bool {
+        let mut units = certificate.subject_name().entries_by_nid(Nid::ORGANIZATIONALUNITNAME);
+        units.any(|unit| {
+            self.rejected_units
+                .load()
+                .contains(&*String::from_utf8_lossy(unit.data().as_slice()))
+        })
+    }
+
+    pub(crate) fn reject(&self, units: BTreeSet<String>) {
+        self.rejected_units.store(Arc::new(units));
+        entries(&mut self.table())
+            .filter(|(_, it)| self.is_revoked(&it.chain[0]))
+            .for_each(|(_, it)| it.lease.cancel());
     }
 
     /// Records a failed one if its certificate has expired. It has to be genuine, or a stranger could raise alerts.

@@ -48,7 +48,7 @@ impl<S> Connection<S> {
         {
             Some(Poll::Ready(())) => Err(io::Error::new(
                 ErrorKind::ConnectionAborted,
-                "TLS: the CA of the peer's certificate was removed",
+                "TLS: the peer's certificate was revoked, or its CA was removed",
             )),
             _ => Ok(()),
         }

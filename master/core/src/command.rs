@@ -393,6 +393,8 @@ payloads! {
     PruneAgents { before: Timestamp }
     /// An agent's complete list of resource providers.
     UpdateProviders { agent_id: AgentId, providers: Encoded<ResourceProviders> }
+    /// Has the leader's own time, because one wrong clock can move the registry's past the expiry of every token for good.
+    UpdateEnrollment { change: enrollment::Change, now: Timestamp }
     /// A relay subscribes for a scheduler, unless the claim loses against the framework's present one.
     SubscribeRelayed { subscribe: SubscribeFramework, session: RelaySession, claim: Claim }
     /// The command for one operation of a relayed ACCEPT. The step is recorded with it, so that no leader repeats it.

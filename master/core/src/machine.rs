@@ -122,6 +122,7 @@ commands! {
     (2, 2) UpdateProviders needs RESOURCE_PROVIDERS;
     (2, 3) SubscribeRelayed needs RELAY_SESSIONS;
     (2, 4) AcceptRelayed needs RELAY_SESSIONS;
+    (2, 5) UpdateEnrollment needs ENROLLMENT;
 }
 
 impl CommandKind {

@@ -24,6 +24,7 @@ mod difference;
 mod executor;
 mod framework;
 mod history;
+mod identities;
 mod invariants;
 mod leaderships;
 mod live_tasks;
@@ -140,6 +141,7 @@ pub struct Registry {
     /// By term, the latest ones.
     leaderships: OrdMap<u64, Arc<LeadershipRecord>>,
     zookeeper: zookeeper_tree::Tree,
+    enrollment: enrollment::Directory,
     /// Sum over the hashes of all records but the cluster's and the store's; see `record.rs`.
     records_hash: u128,
 }

@@ -36,6 +36,7 @@ pub const FEATURES: &[Feature] = &[
     EXACT_OPERATIONS,
     RELAY_SESSIONS,
     DURABLE_IDENTITY,
+    ENROLLMENT,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -126,6 +127,12 @@ pub const RELAY_SESSIONS: Feature = Feature {
 const DURABLE_IDENTITY: Feature = Feature {
     since: 15,
     name: "incarnations and histories",
+};
+
+/// The command `UpdateEnrollment`, its records, and their rules in `MarkAgentGone` and `SubscribeFramework`.
+pub const ENROLLMENT: Feature = Feature {
+    since: 16,
+    name: "identities and join tokens",
 };
 
 /// The version up to which this program can do everything.

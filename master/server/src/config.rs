@@ -210,6 +210,10 @@ pub struct MasterConfig {
     pub log_control: Option<LogControl>,
     /// With TLS: the state of its certificates becomes part of its health.
     pub certificates: Option<CertificateSource>,
+    /// With TLS: lets this master issue identities once the cluster has an authority.
+    pub issuer: Option<Arc<dyn enrollment::Issuer>>,
+    /// Its certificates come from `mesoraft init` or `join`, so it authenticates without a credentials file too.
+    pub has_identity: bool,
     /// The ZooKeeper store, on the detection port.
     pub store: Option<StoreSettings>,
     /// The relay, which hides changes of the leader from frameworks.
@@ -321,6 +325,8 @@ impl Default for MasterConfig {
             external_log_file: None,
             log_control: None,
             certificates: None,
+            issuer: None,
+            has_identity: false,
             store: None,
             relay: None,
             is_learner: false,

@@ -22,6 +22,7 @@ mod explain;
 mod exposure;
 pub mod health;
 mod http;
+mod identities;
 mod in_doubt;
 mod initial_state;
 mod leader;
@@ -58,8 +59,8 @@ pub use rate_limits::RateLimits;
 pub use relay::RelaySettings;
 pub use secrets::SecretsKeys;
 pub use snapshot_file::{
-    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_stopped, replay_stopped, save_stopped,
-    write_snapshot,
+    ReadStoppedError, SnapshotFileError, SnapshotHead, inspect_snapshot, read_snapshot, read_stopped, replay_stopped,
+    save_stopped, write_snapshot,
 };
 pub use version::{MESOS_VERSION, VERSION};
 pub use zookeeper_server::Settings as StoreSettings;

@@ -10,7 +10,7 @@ use authorization::Acls;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
-use replicated_log::{Counters, LogPosition, Repair, ReplicaConfig, ReplicatedLog, Status, Timers};
+use replicated_log::{Counters, Repair, ReplicaConfig, ReplicatedLog, Status, Timers};
 use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -27,6 +27,7 @@ use crate::detection::{Detection, Port};
 use crate::event_log::{EVENT_BYTES_MAX, EventLog};
 use crate::health::{Monitor, service};
 use crate::http::Edge;
+use crate::identities::upkeep;
 use crate::leader::LeaderView;
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
@@ -158,7 +159,8 @@ impl Master {
     async fn assemble(mut config: MasterConfig, seams: Seams) -> Result<Master, StartError> {
         config.review()?;
         let backups = config.backups.clone().map(|it| Backups::new(it, &seams)).transpose()?;
-        let authentication = Authentication::start(&config, &seams)?;
+        let published = Arc::new(ArcSwap::from_pointee(Published::default()));
+        let authentication = Authentication::start(&config, published.clone(), &seams)?;
         let (server, starting) = open_port(&config, &seams).await?;
         let pid = advertised(&config, server.local_addr());
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
@@ -166,10 +168,6 @@ impl Master {
         let store = detection_port.as_ref().and_then(Port::store);
         let relay = relay::Opened::new(&config, config.relay.clone(), &seams).await?;
 
-        let published = Arc::new(ArcSwap::from_pointee(Published {
-            registry: Registry::default(),
-            applied: LogPosition::default(),
-        }));
         #[expect(
             clippy::disallowed_methods,
             reason = "apply must not wait for the actor; only this leadership proposes, and proposals are limited"
@@ -390,6 +388,10 @@ fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
     let log_runtime = context.config.log_runtime.clone().unwrap_or_else(Handle::current);
     tasks.spawn_on(service::run(context.clone()), &log_runtime);
     tasks.spawn(crate::audited::autopilot(context.clone()));
+    if context.config.issuer.is_some() {
+        tasks.spawn(upkeep::enforce_revocations(context.clone()));
+        tasks.spawn(upkeep::maintain(context.clone()));
+    }
     if let Some(file) = context.config.whitelist.clone() {
         tasks.spawn(Whitelist::follow(context.clone(), file));
     }

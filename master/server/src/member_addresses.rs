@@ -53,6 +53,14 @@ impl MemberAddresses {
         }
     }
 
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.0.load().values().flatten().map(|it| it.name.clone()).collect()
+    }
+
+    pub(crate) fn has_ip(&self, ip: std::net::Ipv4Addr) -> bool {
+        self.0.load().values().flatten().any(|it| *it.address.ip() == ip)
+    }
+
     pub(crate) fn contains(&self, target: &str) -> bool {
         let voters = self.0.load();
         (voters.values().flatten()).any(|it| it.name == target || target.parse() == Ok(it.address))

@@ -154,6 +154,11 @@ pub fn inspect_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Contents)
     Ok((head, contents))
 }
 
+/// Reads a whole snapshot into memory.
+pub fn read_snapshot(input: &mut dyn Read) -> Result<(SnapshotHead, Registry), SnapshotFileError> {
+    Ok((read_head(input)?.origin, Registry::read_from(input)?))
+}
+
 /// Reads what stands before the registry.
 pub(crate) fn read_head(input: &mut dyn Read) -> Result<Head, SnapshotFileError> {
     let mut magic = Vec::new();

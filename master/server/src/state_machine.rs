@@ -104,7 +104,7 @@ pub(crate) struct ReplicatedRegistry {
 }
 
 /// What readers see: the registry and how far the log has been applied.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Published {
     pub(crate) registry: Registry,
     pub(crate) applied: LogPosition,

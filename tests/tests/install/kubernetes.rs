@@ -23,12 +23,16 @@ pub(crate) fn registry(folder: &Path) -> Result<Node> {
 pub(crate) fn check_and_delete(server: &Server) -> Result<()> {
     server.eventually(
         "mesoraft kubernetes list | grep 'prod  *ready .* 3/3 ready'
-         kubectl auth whoami | grep -w ops
+         kubectl auth whoami | grep -w admin
          curl -fm 10 http://$(kubectl get service web -o jsonpath='{.spec.clusterIP}')",
     )?;
     server.run(
         r#"test "$(kubectl get pods -o jsonpath='{..containerStatuses..restartCount}')" = '0 0 0'
-        mesoraft kubernetes kubeconfig prod --credential=pki/manager.credential 2>&1 | grep 'do not grant'
+        manager=/etc/mesoraft/identity/kubernetes-manager/credential
+        grep '^kubernetes/prod ' /run/mesoraft-kubernetes/*/identity/credential
+        for n in 1 2 3; do ssh 10.0.0.$n cat $manager; done | cut -d ' ' -f 2 > secrets
+        test -z "$(grep -rlIFf secrets /run/mesoraft-kubernetes /var/lib/mesoraft-agent/meta)"
+        mesoraft kubernetes kubeconfig prod --credential=$manager 2>&1 | grep 'do not grant'
         mesoraft kubernetes backup prod prod.backup
         test $(stat -c %a prod.backup) = 600
         mesoraft kubernetes delete prod 2>&1 | grep 'was not deleted'
@@ -36,8 +40,9 @@ pub(crate) fn check_and_delete(server: &Server) -> Result<()> {
     )?;
     server.eventually(
         r#"test -z "$(mesoraft roles | grep kubernetes)"
+        mesoraft identities list | grep 'kubernetes/prod .* revoked'
         for n in 1 2 3; do ssh 10.0.0.$n cat /var/log/mesoraft/audit.jsonl; done > audit
-        for verb in create kubeconfig backup delete; do grep "\"ops\".*/kubernetes/$verb.*prod" audit; done"#,
+        for verb in create kubeconfig backup delete; do grep "\"admin\".*/kubernetes/$verb.*prod" audit; done"#,
     )?;
     Ok(())
 }

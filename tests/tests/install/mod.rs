@@ -220,12 +220,30 @@ fn follow_manual(servers: &[Server], skips: fn(&str) -> bool) -> Result<String> 
         match place {
             _ if skips(commands) => {}
             "on every server" => servers.iter().try_for_each(|server| server.run(commands).map(drop))?,
-            "on the first server" => said += &first.run(commands)?,
+            "on the first server" => said += &(first.run(commands)? + "\n"),
+            "on the other servers" => {
+                let token = said
+                    .split_whitespace()
+                    .rfind(|word| word.starts_with("mesoraft1-master-"))
+                    .context("init has printed no token")?;
+                servers[1..]
+                    .iter()
+                    .try_for_each(|server| server.run(&commands.replace("TOKEN", token)).map(drop))?;
+            }
             LEAVING | WITHOUT_DPKG => {}
             _ => bail!("no test runs the commands '{place}'"),
         }
     }
     Ok(said)
+}
+
+/// The confined services have to write their own certificates.
+fn rotate_and_kill_the_leader(first: &Server) -> Result<()> {
+    first.run(r#"mesoraft identities rotate
+        leader=$(curl -so /dev/null -w '%{redirect_url}' --cacert /etc/mesoraft/identity/operator/ca.pem https://10.0.0.1:5050/redirect)
+        ssh $(grep -o '10\.0\.0\..' <<< $leader) systemctl kill --kill-whom=main -s KILL mesoraft-master
+        mesoraft run -- echo again | grep -x again"#)?;
+    first.eventually("mesoraft status").map(drop)
 }
 
 #[test]
@@ -235,6 +253,7 @@ fn soak_the_manual_leads_from_three_empty_servers_to_a_helm_chart() -> Result<()
     let _registry = kubernetes::registry(folder.path())?;
     let said = follow_manual(&servers, |_| false)?;
     ensure!(said.contains("Hello, visitor"), "{said}");
+    rotate_and_kill_the_leader(&servers[0])?;
     kubernetes::check_and_delete(&servers[0])
 }
 
@@ -244,11 +263,11 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
     let servers = boot(3, Cgroups::Delegated)?;
     let first = &servers[0];
     let said = follow_manual(&servers, |commands| commands.contains("kubernetes create"))?;
-    ensure!(said.contains("hello from server"), "{said}");
+    ensure!(said.lines().any(|line| line == "hello"), "{said}");
     first.eventually(
         "ruok() { echo ruok | timeout 20 openssl s_client -quiet -connect 10.0.0.1:2281 $@ 2>&1; }
          ruok | grep 'certificate required'
-         ruok -cert pki/ops/cert.pem -key pki/ops/key.pem | grep imok
+         ruok -cert /etc/mesoraft/identity/operator/cert.pem -key /etc/mesoraft/identity/operator/key.pem | grep imok
          mesoraft kubernetes list | grep '1:5060.*2:5060.*3:5060'
          mesoraft kubernetes create prod --members=5 2>&1 | grep 'too few agents'",
     )?;
@@ -262,12 +281,14 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
         "mesoraft quota set web --limit=cpus:1
          mesoraft snapshot save backup
          mesoraft zk ls
-         mesoraft quota remove web --credential=pki/agent.credential 2>&1 | grep 403
-         HOME=/srv mesoraft agents list --master=10.0.0.1:5050 --tls_dir=pki/ops 2>&1 | grep 401
-         if HOME=/srv mesoraft status --master=10.0.0.1:5050 --credential=pki/ops.credential; then exit 1; fi",
+         mesoraft tokens create monitor viewer --dir=viewer; touch empty.toml
+        mesoraft quota remove web --credential=viewer/credential 2>&1 | grep 403
+        export MESORAFT_CONFIG=empty.toml
+        mesoraft agents list --master=10.0.0.1:5050 --tls_dir=viewer 2>&1 | grep 401
+        if mesoraft status --master=10.0.0.1:5050 --credential=viewer/credential; then exit 1; fi",
     )?;
     first.eventually(
-        "for n in 1 2 3; do ssh 10.0.0.$n cat /var/log/mesoraft/audit.jsonl; done | grep -i quota | grep agents",
+        "for n in 1 2 3; do ssh 10.0.0.$n cat /var/log/mesoraft/audit.jsonl; done | grep -i quota | grep viewer",
     )?;
 
     // Every command gets through with the certificates and the ACLs of the page.
@@ -280,11 +301,12 @@ fn the_manual_leads_from_three_empty_servers_to_a_secured_cluster() -> Result<()
          mesoraft tasks kill web --wait
          mesoraft debug bundle all.tgz --agent=10.0.0.2:5051; tar xzf all.tgz
          test -s mesoraft-debug-*/this-host/journal.log
-         mesoraft debug bundle little.tgz --credential=pki/agent.credential | grep 'recent.log.*403'
-         cut -d ' ' -f 2 pki/credentials pki/secrets.key > secrets
+         mesoraft debug bundle little.tgz --credential=viewer/credential | grep 'recent.log.*403'
+         cut -d ' ' -f 2 /etc/mesoraft/{identity/*/credential,*.key} > secrets
          ! grep -rF -f secrets -e 'PRIVATE KEY' -e 'Not collected' mesoraft-debug-*",
     )?;
 
+    rotate_and_kill_the_leader(first)?;
     servers[2].run(step(LEAVING)?)?;
     servers[2].run(
         "test ! -e /usr/bin/mesoraft; test -d /var/lib/mesoraft/replicated_log

@@ -60,6 +60,16 @@ const BENCHES: &[Bench] = &[
         quick: &["--seconds=3"],
     },
     Bench {
+        name: "joins",
+        package: "bench",
+        program: "bench-joins",
+        what: "1,000 agents join a secured cluster at once; the delay of a revocation",
+        needs: &[],
+        prepare: || Ok(()),
+        without: None,
+        quick: &["--agents=20"],
+    },
+    Bench {
         name: "conditions",
         package: "bench",
         program: "bench-conditions",

@@ -15,10 +15,11 @@ use crate::{packages, shell};
 /// The workspace of the fuzzer.
 const FOLDER: &str = "tests/fuzz";
 /// Its programs.
-const TARGETS: [&str; 7] = [
+const TARGETS: [&str; 8] = [
     "libprocess_requests",
     "detection_sessions",
     "zookeeper_requests",
+    "enrollment_calls",
     "authentication_sessions",
     "agent_messages",
     "scheduler_calls",

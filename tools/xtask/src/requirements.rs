@@ -34,7 +34,7 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         revision::PREVIOUS_BIN,
         revision::previous_release,
-        &["upgrade::previous::", "cluster::agent_identity::"],
+        &["upgrade::previous::", "cluster::agent_identity::", "identities::"],
     ),
     // After the smaller build, which it replaces.
     (

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use client::{Encoding, MasterList, Operator};
+use client::{AgentClient, Encoding, MasterList, Operator};
 use futures_util::future::join_all;
 use pages::path;
 use pages::view::{AgentRow, AgentState, List, Masters};
@@ -119,7 +119,7 @@ async fn collect(masters: &MasterList, agents: Vec<String>) -> anyhow::Result<Bu
             AgentState::Unreachable | AgentState::Disconnected | AgentState::Recovered
         )
     });
-    let agents = away
+    let agents: BTreeSet<String> = away
         .filter_map(|agent| {
             agent
                 .address
@@ -128,11 +128,11 @@ async fn collect(masters: &MasterList, agents: Vec<String>) -> anyhow::Result<Bu
         .take(AGENTS_MAX)
         .chain(agents)
         .collect();
-    ask(operator, &mut bundle, "agents", &agents, &OF_PROCESS).await;
-    let settings = join_all(agents.iter().map(|address| agent_settings(operator, address))).await;
-    for (address, settings) in agents.iter().zip(settings) {
-        bundle.add(file_name("agents", address, "settings.json"), settings);
-    }
+    let files = join_all(agents.iter().map(|address| ask_agent(masters, address))).await;
+    files
+        .into_iter()
+        .flatten()
+        .for_each(|(name, content)| bundle.add(name, content));
 
     if Path::new("/run/systemd/system").exists() {
         bundle.add("this-host/journal.log".to_owned(), journal().await);
@@ -164,10 +164,20 @@ fn file_name(folder: &str, address: &str, file: &str) -> String {
     format!("{folder}/{host}/{file}")
 }
 
+async fn ask_agent(masters: &MasterList, address: &str) -> Vec<(String, anyhow::Result<Vec<u8>>)> {
+    let agent = AgentClient::new(address, Encoding::Json, &masters.seams()).authorized_by(masters);
+    let files = OF_PROCESS.map(async |(file, path)| (file, agent.get(path).await.map(Vec::from).map_err(Into::into)));
+    let (mut files, settings) = tokio::join!(join_all(files), agent_settings(&agent));
+    files.push(("settings.json", settings));
+    files
+        .into_iter()
+        .map(|(file, content)| (file_name("agents", address, file), content))
+        .collect()
+}
+
 /// What an agent's `/state` says of the agent itself; the rest of it holds the labels of tasks.
-async fn agent_settings(operator: &Operator, address: &str) -> anyhow::Result<Vec<u8>> {
-    let mut state: BTreeMap<String, serde_json::Value> =
-        serde_json::from_slice(&operator.get_from(address, "/state").await?)?;
+async fn agent_settings(agent: &AgentClient) -> anyhow::Result<Vec<u8>> {
+    let mut state: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&agent.state().await?)?;
     state.retain(|name, _| ["id", "pid", "hostname", "resources", "attributes", "flags"].contains(&name.as_str()));
     Ok(serde_json::to_vec(&state)?)
 }

@@ -128,6 +128,19 @@ struct Framework {
 }
 
 impl Framework {
+    /// The manager gets one for each cluster, and keeps its own credential to itself.
+    fn with_own_identity() -> Framework {
+        let flags = [
+            "--tls_dir={dir}/identity",
+            "--credential={dir}/identity/credential",
+            "--master={dir}/identity/masters",
+        ];
+        Framework {
+            flags: flags.map(str::to_owned).into(),
+            ..Framework::default()
+        }
+    }
+
     fn file(&mut self, flag: &str, content: String) {
         self.flags.push(format!("--{flag}={{dir}}/mesos-{flag}"));
         self.files.insert(format!("mesos-{flag}"), content);
@@ -212,7 +225,15 @@ impl ManagerFlags {
             .map(Credential::read)
             .transpose()
             .context("--credential")?;
-        let (framework, store) = (self.framework(tls.as_ref())?, self.store());
+        let is_issued = credential
+            .as_ref()
+            .is_some_and(|it| it.has_secret_prefix(enrollment::Secrets::PREFIX));
+        let framework = if is_issued {
+            Framework::with_own_identity()
+        } else {
+            self.framework(tls.as_ref())?
+        };
+        let store = self.store();
         let seams = tls_flags::secured(Seams::real(), tls)?;
         Ok(Config {
             store,
@@ -244,6 +265,12 @@ impl ManagerFlags {
 pub(super) fn main(flags: ManagerFlags, warnings: &[String]) -> Result<ExitCode> {
     run_member(&flags.log.clone(), &[], || {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        flags
+            .tls
+            .folder()
+            .identity()
+            .map(|it| it.keep_current(None))
+            .transpose()?;
         let tls = flags.tls.settings(flags.master.asks_for_tls())?;
         let verifies_clients = tls
             .as_ref()

@@ -1,7 +1,7 @@
 //! Remembers the cluster and its masters across restarts, so that `--master` may be outdated.
 
-use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use client::{LeaderFinder, MasterList};
@@ -31,20 +31,13 @@ pub(super) async fn follow(masters: MasterList) {
 async fn keep_saved(masters: MasterList, mut saved: String, path: PathBuf) {
     loop {
         let (text, target) = (masters.next_memory(&saved).await, path.clone());
-        let outcome = tokio::task::spawn_blocking(move || save(&target, &text).map(|()| text)).await;
-        match outcome.map_err(io::Error::from).flatten() {
+        let outcome = tokio::task::spawn_blocking(move || crate::private::replace(&target, &text).map(|()| text)).await;
+        match outcome.map_err(anyhow::Error::from).flatten() {
             Ok(text) => saved = text,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot save the addresses of the masters; retrying");
+                tracing::warn!("cannot save the addresses of the masters; retrying: {error:#}");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
-}
-
-fn save(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-    file.write_all(text.as_bytes())?;
-    file.as_file().sync_all()?;
-    Ok(file.persist(path).map(drop)?)
 }

@@ -196,6 +196,11 @@ pub(crate) fn main(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> 
     logging::start_service(&args.log)?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     process::die_with_local()?;
+    args.masters
+        .tls_dir()
+        .identity()
+        .map(|it| it.keep_current(None))
+        .transpose()?;
     let masters = args.masters.masters()?;
     let seams = masters.seams();
     let config = Config {

@@ -1,5 +1,6 @@
 //! TLS of the two ports of a master.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, ensure};
@@ -9,6 +10,7 @@ use seams::{Network, Seams};
 use tls::{Purpose, Settings, TlsNetwork};
 
 use crate::flags::Declaration;
+use crate::identity::issuer::Issuer;
 use crate::tls_flags::{self, HEADING, RaftTlsFlags, ServerTlsFlags};
 
 /// All flags of TLS that a master has.
@@ -31,6 +33,22 @@ pub(super) struct EncryptionFlags {
 }
 
 impl EncryptionFlags {
+    /// Call it before the certificates are loaded, which may have expired while the master was down.
+    pub(super) fn start_renewal(&self, keys: &master_server::SecretsKeys, own_address: String) -> anyhow::Result<()> {
+        let Some(directory) = self.api.folder().identity() else {
+            return Ok(());
+        };
+        if directory.has_identity()
+            && let Err(error) = directory.renew_alone(keys)
+        {
+            tracing::warn!("starting with the present certificates: {error:#}");
+        }
+        directory
+            .with_masters(vec![own_address])
+            .keep_current(Some(keys.clone()))
+            .map(drop)
+    }
+
     /// The TLS of the HTTP port, with mandatory client certificates.
     pub(super) fn mutual_tls(&self) -> anyhow::Result<Arc<dyn Network>> {
         // The system's authorities would admit anybody.
@@ -55,7 +73,9 @@ impl EncryptionFlags {
         self,
         mut seams: Seams,
         config: &mut MasterConfig,
+        secrets_key: Option<PathBuf>,
     ) -> anyhow::Result<(Seams, CertificateSource)> {
+        config.has_identity = self.api.folder().identity().is_some_and(|it| it.has_identity());
         let api = self.api.settings(false)?.map(|settings| Settings {
             handshake_threads: std::thread::available_parallelism().ok(),
             ..settings
@@ -82,6 +102,17 @@ impl EncryptionFlags {
         }
         if let Some((raft, (host, _))) = raft.as_ref().zip(config.raft_address().rsplit_once(':')) {
             raft.advertise(host.trim_matches(['[', ']']));
+        }
+        if let Some(directory) = self.api.folder().identity() {
+            let issuer = Issuer {
+                directory,
+                ports: api.iter().chain(&raft).cloned().collect(),
+                store: self.mutual.get().cloned(),
+                secrets_key,
+                credentials: config.credentials.clone(),
+            };
+            issuer.load_revocations()?;
+            config.issuer = Some(Arc::new(issuer));
         }
         let ports = [(Port::Api, api.clone()), (Port::Raft, raft.clone())];
         let source = move || {

@@ -13,9 +13,12 @@ use crate::sandbox::RemoteFile;
 /// Bytes read of a task's output in one go.
 const READ_BYTES: u64 = 64 * 1024;
 
-/// The bytes of each file that have been printed.
+/// How far the output of one task has been printed.
 #[derive(Default)]
-pub(super) struct Printed(BTreeMap<&'static str, u64>);
+pub(super) struct Printed {
+    offsets: BTreeMap<&'static str, u64>,
+    clients: Option<(AgentClient, Operator)>,
+}
 
 impl Printed {
     /// Prints what is new.
@@ -25,11 +28,15 @@ impl Printed {
         framework_id: &str,
         task: &TaskRecord,
     ) -> anyhow::Result<()> {
-        let agent = AgentClient::new(&task.agent_address, Encoding::Protobuf, &masters.seams())
-            .with_credential(masters.credential());
-        let operator = &Operator::new(masters, Encoding::Protobuf, masters.seams());
+        let (agent, operator) = &*self.clients.get_or_insert_with(|| {
+            let agent = AgentClient::new(&task.agent_address, Encoding::Protobuf, &masters.seams());
+            (
+                agent.authorized_by(masters),
+                Operator::new(masters, Encoding::Protobuf, masters.seams()),
+            )
+        });
         for name in ["stdout", "stderr"] {
-            let offset = self.0.entry(name).or_insert(0);
+            let offset = self.offsets.entry(name).or_insert(0);
             if masters.is_behind_gateway() {
                 let file = RemoteFile {
                     operator,
@@ -42,7 +49,7 @@ impl Printed {
                 })
                 .await?;
             } else {
-                copy(&agent, &task.sandbox(framework_id), name, offset).await?;
+                copy(agent, &task.sandbox(framework_id), name, offset).await?;
             }
         }
         Ok(())

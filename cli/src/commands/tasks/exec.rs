@@ -77,7 +77,7 @@ async fn session(masters: &MasterList, operator: &Operator, args: Args) -> anyho
         .with_context(|| format!("the agent of task {id} is not registered"))?;
     masters.seams().network.set_peer_name(&address, &view.task.agent.name);
     masters.require_direct(&address, "the task's agent").await?;
-    let agent = AgentClient::new(&address, Encoding::Protobuf, &masters.seams()).with_credential(masters.credential());
+    let agent = AgentClient::new(&address, Encoding::Protobuf, &masters.seams()).authorized_by(masters);
     let command = CommandInfo {
         shell: Some(false),
         value: args.command.first().cloned(),

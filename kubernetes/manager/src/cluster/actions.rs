@@ -1,6 +1,7 @@
 //! Performs the planner's actions. A failed one becomes a line of the status, and the next plan decides whether to retry it.
 
 use anyhow::{Context, Result};
+use enrollment::{Bundle, Call};
 use kubernetes_api::Wait;
 use proto::v1::Filters;
 
@@ -108,7 +109,14 @@ impl Performer<'_> {
             }
             Action::Configure(member, component) => {
                 let task = &self.observed.task(member, *component).context("the task has ended")?.id;
-                let settings = settings(&self.blueprint(member, *component), task, self.observed.etcd.as_ref())?;
+                let mut settings = settings(&self.blueprint(member, *component), task, self.observed.etcd.as_ref())?;
+                if *component == Component::Framework && shared.config.masters.has_issued_credential() {
+                    let call = Call::Delegate(self.record.spec.name.clone(), self.record.spec.roles.clone());
+                    let files = shared.operator.enrollment::<Bundle>(&call).await??.files();
+                    settings
+                        .files
+                        .extend(files.into_iter().map(|(name, text)| (format!("identity/{name}"), text)));
+                }
                 self.send(&member.agent, task, serde_json::to_vec(&settings)?).await
             }
             Action::Stop { agent, task } => {
@@ -123,6 +131,12 @@ impl Performer<'_> {
             Action::TearDownNodes => self.fleet.tear_down(&self.record.nodes_framework()).await,
             Action::Forget => {
                 self.fleet.tear_down(&self.record.control_plane_framework()).await?;
+                if shared.config.masters.has_issued_credential() {
+                    shared
+                        .operator
+                        .enrollment::<()>(&Call::Undelegate(self.record.spec.name.clone()))
+                        .await??;
+                }
                 self.driver.leadership.forget(&self.record.spec.name).await
             }
         }

@@ -180,6 +180,6 @@ impl Kubelet {
         let agent = agents.get(id)?;
         self.seams.network.set_peer_name(&agent.address, &agent.hostname);
         let agent = AgentClient::new(&agent.address, Encoding::Protobuf, &self.seams);
-        Some(agent.with_credential(self.masters.credential()))
+        Some(agent.authorized_by(&self.masters))
     }
 }

@@ -1,6 +1,7 @@
 //! What the certificates of [`super`] say.
 
 use std::net::IpAddr;
+use std::ops::Range;
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -8,19 +9,19 @@ use openssl::ec::{EcGroup, EcKey};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{HasPublic, PKey, Private};
 use openssl::rsa::Rsa;
 use openssl::x509::extension::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName, SubjectKeyIdentifier,
 };
-use openssl::x509::{X509, X509Builder, X509Name};
+use openssl::x509::{X509, X509Builder, X509Name, X509NameRef};
 use seams::{Clock, SystemClock};
 
 use super::{Authority, Holder};
 use crate::{Error, Identity, context};
 
 /// A certificate is valid from so long ago, for machines whose clocks are behind.
-const BACKDATED_SECONDS: i64 = 3600;
+pub(super) const BACKDATED_SECONDS: i64 = 3600;
 
 /// A certificate with its key.
 pub(super) struct Signed {
@@ -31,18 +32,8 @@ pub(super) struct Signed {
 impl Signed {
     /// A new authority, which may sign no further ones.
     pub(super) fn authority(authority: Authority, days: u32) -> Result<Self, ErrorStack> {
-        let port = match authority {
-            Authority::Api => "API",
-            Authority::Raft => "Raft",
-        };
-        // Told apart from its successor, beside which it is trusted for a while.
-        let name = common_name(&format!("mesoraft {port} authority {}", random(32)?.to_hex_str()?))?;
-        let (mut draft, key) = draft(authority, &name, days)?;
-        draft.set_issuer_name(&name)?;
-        draft.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
-        draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().build()?)?;
-        draft.sign(&key, MessageDigest::sha256())?;
-        let certificate = draft.build();
+        let key = new_key(authority)?;
+        let certificate = authority_certificate(&*authority_name(authority)?, &key, None, Some(0), validity(days))?;
         Ok(Signed { certificate, key })
     }
 
@@ -61,7 +52,22 @@ impl Signed {
 
     /// A certificate signed by this authority.
     pub(super) fn issue(&self, authority: Authority, holder: &Holder, days: u32) -> Result<Self, ErrorStack> {
-        let (mut draft, key) = draft(authority, &common_name(&holder.name)?, days)?;
+        let key = new_key(authority)?;
+        let certificate = self.sign(
+            authority,
+            draft(&*subject(&holder.name, &[])?, &key, validity(days))?,
+            holder,
+        )?;
+        Ok(Signed { certificate, key })
+    }
+
+    /// Completes the certificate of a holder.
+    pub(super) fn sign(
+        &self,
+        authority: Authority,
+        mut draft: X509Builder,
+        holder: &Holder,
+    ) -> Result<X509, ErrorStack> {
         draft.set_issuer_name(self.certificate.subject_name())?;
         let (mut usage, mut sides) = (KeyUsage::new(), ExtendedKeyUsage::new());
         if authority == Authority::Api {
@@ -86,34 +92,79 @@ impl Signed {
         draft.append_extension(usage.critical().digital_signature().build()?)?;
         draft.append_extension(sides.client_auth().build()?)?;
         draft.sign(&self.key, MessageDigest::sha256())?;
-        let certificate = draft.build();
-        Ok(Signed { certificate, key })
+        Ok(draft.build())
     }
 }
 
-/// A new key, and what all certificates have.
-fn draft(authority: Authority, name: &X509Name, days: u32) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
-    let key = match authority {
+/// Differs from that of its successor, beside which it is trusted for a while.
+pub(super) fn authority_name(authority: Authority) -> Result<X509Name, ErrorStack> {
+    let port = match authority {
+        Authority::Api => "API",
+        Authority::Raft => "Raft",
+    };
+    subject(&format!("mesoraft {port} authority {}", random(32)?.to_hex_str()?), &[])
+}
+
+/// Self-signed without an `issuer`.
+pub(super) fn authority_certificate(
+    name: &X509NameRef,
+    key: &PKey<Private>,
+    issuer: Option<&Signed>,
+    path_length: Option<u32>,
+    validity: Range<i64>,
+) -> Result<X509, ErrorStack> {
+    let (mut draft, mut constraints) = (draft(name, key, validity)?, BasicConstraints::new());
+    if let Some(length) = path_length {
+        constraints.pathlen(length);
+    }
+    draft.set_issuer_name(issuer.map_or(name, |it| it.certificate.subject_name()))?;
+    if let Some(issuer) = issuer {
+        let context = draft.x509v3_context(Some(&issuer.certificate), None);
+        draft.append_extension(AuthorityKeyIdentifier::new().keyid(false).build(&context)?)?;
+    }
+    draft.append_extension(constraints.critical().ca().build()?)?;
+    draft.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().build()?)?;
+    draft.sign(issuer.map_or(key, |it| &it.key), MessageDigest::sha256())?;
+    Ok(draft.build())
+}
+
+fn validity(days: u32) -> Range<i64> {
+    -BACKDATED_SECONDS..i64::from(days) * 86_400
+}
+
+pub(super) fn new_key(authority: Authority) -> Result<PKey<Private>, ErrorStack> {
+    Ok(match authority {
         // Apache Mesos with its default suites can use no other kind.
         Authority::Api => PKey::from_rsa(Rsa::generate(2048)?)?,
         Authority::Raft => PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?)?)?,
-    };
+    })
+}
+
+/// What all certificates have. `validity` is in seconds from now.
+pub(super) fn draft(
+    name: &X509NameRef,
+    key: &PKey<impl HasPublic>,
+    validity: Range<i64>,
+) -> Result<X509Builder, ErrorStack> {
     let now = (SystemClock.now_micros() / 1_000_000).cast_signed();
     let mut draft = X509::builder()?;
     // Version 3, counted from 0.
     draft.set_version(2)?;
     draft.set_serial_number(&*random(127)?.to_asn1_integer()?)?;
     draft.set_subject_name(name)?;
-    draft.set_pubkey(&key)?;
-    draft.set_not_before(&*Asn1Time::from_unix(now - BACKDATED_SECONDS)?)?;
-    draft.set_not_after(&*Asn1Time::days_from_now(days)?)?;
+    draft.set_pubkey(key)?;
+    draft.set_not_before(&*Asn1Time::from_unix(now + validity.start)?)?;
+    draft.set_not_after(&*Asn1Time::from_unix(now + validity.end)?)?;
     draft.append_extension(SubjectKeyIdentifier::new().build(&draft.x509v3_context(None, None))?)?;
-    Ok((draft, key))
+    Ok(draft)
 }
 
-fn common_name(text: &str) -> Result<X509Name, ErrorStack> {
+pub(super) fn subject(common_name: &str, units: &[&str]) -> Result<X509Name, ErrorStack> {
     let mut name = X509Name::builder()?;
-    name.append_entry_by_nid(Nid::COMMONNAME, text)?;
+    for unit in units {
+        name.append_entry_by_nid(Nid::ORGANIZATIONALUNITNAME, unit)?;
+    }
+    name.append_entry_by_nid(Nid::COMMONNAME, common_name)?;
     Ok(name.build())
 }
 

@@ -3,6 +3,7 @@
 //! There are two authorities. That of the Raft port signs for masters and operators only, so that no agent can become a member.
 
 mod certificate;
+pub mod online;
 
 use std::fs::Permissions;
 use std::io::Write;
@@ -107,13 +108,20 @@ pub fn issue(folder: &Path, holder: &Holder, days: u32) -> Result<PathBuf, Error
 }
 
 fn check(Holder { name, hosts, .. }: &Holder) -> Result<(), Error> {
-    let is_label =
-        |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     if !name.split('.').all(is_label) || name.len() > NAME_LENGTH_MAX {
         return Err(Error::Setting(format!(
             "'{name}' is not a name of at most {NAME_LENGTH_MAX} letters, digits, '-' and '_', with dots between them"
         )));
     }
+    check_hosts(hosts)
+}
+
+fn is_label(label: &str) -> bool {
+    !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+}
+
+/// Errors: one of them cannot be in a certificate.
+pub fn check_hosts(hosts: &[String]) -> Result<(), Error> {
     let is_host = |host: &str| match host.parse::<std::net::IpAddr>() {
         Ok(address) => !address.is_unspecified(),
         // Digits alone are a mistyped address.

@@ -146,6 +146,8 @@ pub enum Outcome {
     SettingsUpdated,
     /// PruneAgents.
     AgentsPruned,
+    /// UpdateEnrollment. Its proposer reads the result from the directory.
+    EnrollmentUpdated,
     /// Rehearse.
     #[cfg(debug_assertions)]
     Rehearsed,

@@ -48,6 +48,7 @@ pub(crate) enum Record {
     Providers(AgentId, Arc<[Provider]>),
     EndedOperations(AgentId, Arc<[UuidBytes]>),
     Scheduler(FrameworkId, Scheduler),
+    Enrollment(enrollment::Record),
     // New kinds go here; they are written once the cluster has their feature.
     #[cfg(debug_assertions)]
     Rehearsal(Arc<Rehearsal>),
@@ -163,6 +164,7 @@ impl Registry {
             .chain(self.machines.values().cloned().map(Record::Machine))
             .chain(self.restoration.iter().cloned().map(Record::Restoration))
             .chain(self.leaderships.values().cloned().map(Record::Leadership))
+            .chain(self.enrollment.records().map(Record::Enrollment))
             .chain(self.zookeeper.records().map(Record::ZooKeeper))
             .chain(self.rehearsal_record())
     }

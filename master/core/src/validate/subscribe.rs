@@ -29,8 +29,10 @@ pub fn subscribe(registry: &Registry, subscribe: &Subscribe, config: &Config) ->
         offer_constraints(constraints, &roles::listed_roles(info))?;
     }
     match id.and_then(|id| registry.framework(&id)) {
-        // Who registered before authentication was switched on takes his principal up now.
-        Some(known) if known.info.principal.is_some() && known.info.principal != info.principal => {
+        Some(known)
+            if known.info.principal != info.principal
+                && !registry.may_change_principal(&known.info, info.principal()) =>
+        {
             Err("Changing framework's principal is not allowed.".into())
         }
         _ => Ok(()),

@@ -97,7 +97,13 @@ impl Context {
     }
 
     pub(crate) fn rights(&self, principal: Option<&str>) -> authorization::Rights {
-        authorization::Rights::new(self.acls.load().as_ref(), principal)
+        let (file, authentication) = (self.acls.load(), &self.authentication);
+        let own = principal.and_then(|it| {
+            authentication
+                .identities
+                .acls(file.as_ref(), it, || authentication.is_in_file(it))
+        });
+        authorization::Rights::new(own.as_ref().or(file.as_ref()), principal)
     }
 }
 

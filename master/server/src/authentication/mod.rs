@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use authorization::PrincipalCheck;
 use credentials::cram_md5::Proof;
 use credentials::sessions::{Sessions, Standing};
-use credentials::{BasicVerifier, Credentials, CredentialsError};
+use credentials::{BasicVerifier, Credential, Credentials, CredentialsError, basic_principal};
 use libprocess::{HttpRequest, HttpResponse, Upid};
 use seams::Seams;
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ use tokio::time::Instant;
 pub(crate) use realm::Realm;
 
 use crate::config::MasterConfig;
+use crate::identities::Identities;
+use crate::state_machine::Published;
 
 /// How often the credentials file is looked at for a change.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,7 +39,7 @@ pub(crate) const LOCKOUT_GRACE: Duration = Duration::from_secs(24 * 3600);
 /// The credentials in the form each way of proving needs.
 #[derive(Debug)]
 pub(crate) struct Known {
-    pub(crate) credentials: Credentials,
+    credentials: Credentials,
     basic: BasicVerifier,
     /// When principals last lost a secret.
     removals: BTreeMap<String, Instant>,
@@ -66,6 +68,7 @@ impl Known {
 #[derive(Debug)]
 pub(crate) struct Authentication {
     known: ArcSwapOption<Known>,
+    pub(crate) identities: Identities,
     pub(crate) principals: PrincipalCheck,
     /// Hashes secrets; other in every process.
     key: [u8; 16],
@@ -78,17 +81,22 @@ impl Authentication {
     /// Reads the credentials file, if one is configured, and takes up its changes for as long as the master lives.
     ///
     /// Errors: the file cannot be read or holds something else.
-    pub(crate) fn start(config: &MasterConfig, seams: &Seams) -> Result<Arc<Self>, CredentialsError> {
-        let authentication = Arc::new(Authentication::new(config, seams)?);
+    pub(crate) fn start(
+        config: &MasterConfig,
+        published: Arc<ArcSwap<Published>>,
+        seams: &Seams,
+    ) -> Result<Arc<Self>, CredentialsError> {
+        let authentication = Arc::new(Authentication::new(config, published, seams)?);
         if let Some(file) = &config.credentials {
             tokio::spawn(follow(Arc::downgrade(&authentication), file.clone()));
         }
         Ok(authentication)
     }
 
-    fn new(config: &MasterConfig, seams: &Seams) -> Result<Self, CredentialsError> {
+    fn new(config: &MasterConfig, published: Arc<ArcSwap<Published>>, seams: &Seams) -> Result<Self, CredentialsError> {
         let authentication = Authentication {
             known: ArcSwapOption::empty(),
+            identities: Identities::new(published, config.secrets_keys.clone()),
             principals: PrincipalCheck::default(),
             key: seams.random_uuid(),
             http_frameworks: config.authenticate_http_frameworks,
@@ -100,6 +108,8 @@ impl Authentication {
         }
         if let Some(file) = &config.credentials {
             authentication.load(file)?;
+        } else if config.has_identity {
+            authentication.replace(Credentials::default());
         }
         Ok(authentication)
     }
@@ -107,6 +117,11 @@ impl Authentication {
     pub(crate) fn load(&self, file: &Path) -> Result<(), CredentialsError> {
         let credentials = Credentials::read(file)?;
         tracing::info!(file = %file.display(), principals = credentials.principals(), "credentials loaded");
+        self.replace(credentials);
+        Ok(())
+    }
+
+    fn replace(&self, credentials: Credentials) {
         let basic = BasicVerifier::new(&credentials, &self.key);
         self.principals.set_principals(credentials.names());
         let removals = self
@@ -118,7 +133,6 @@ impl Authentication {
             basic,
             removals,
         })));
-        Ok(())
     }
 
     /// The credentials, if there are any.
@@ -128,10 +142,44 @@ impl Authentication {
 
     /// Whether the secret behind an agent's or a driver's session is still listed.
     pub(crate) fn accepts(&self, proof: &Proof) -> bool {
+        proof.holds(&self.credentials_of(proof.principal()).collect())
+    }
+
+    /// From the file and from the log.
+    pub(crate) fn credentials_of(&self, principal: &str) -> impl Iterator<Item = Credential> + use<> {
+        let listed = self.known.load().as_ref().map(|known| known.credentials.of(principal));
+        listed
+            .into_iter()
+            .flatten()
+            .chain(self.identities.credentials(principal))
+    }
+
+    /// Those of the principal that a CRAM-MD5 response names.
+    pub(crate) fn candidates(&self, response: &[u8]) -> Credentials {
+        let response = String::from_utf8_lossy(response);
+        self.credentials_of(response.rsplit_once(' ').unwrap_or_default().0)
+            .collect()
+    }
+
+    pub(crate) fn is_in_file(&self, principal: &str) -> bool {
         self.known
             .load()
             .as_ref()
-            .is_some_and(|known| proof.holds(&known.credentials))
+            .is_some_and(|known| known.credentials.contains(principal))
+    }
+
+    /// Whether the principal has a secret.
+    pub(crate) fn knows(&self, principal: &str) -> bool {
+        self.is_in_file(principal) || self.identities.is_live(principal) == Some(true)
+    }
+
+    /// Whether the request has a credential of a principal that is not in the file, and could thus be in a part of the log that is not applied here.
+    pub(crate) fn names_stranger(&self, request: &HttpRequest) -> bool {
+        request
+            .headers
+            .get("authorization")
+            .and_then(basic_principal)
+            .is_some_and(|it| !self.is_in_file(&it))
     }
 
     /// What `pid` has proved, as far as it still counts.
@@ -152,8 +200,12 @@ impl Authentication {
         }
     }
 
-    fn verify(&self, authorization: Option<&str>) -> Option<Arc<str>> {
-        self.known.load().as_ref()?.basic.verify(authorization)
+    /// The principal that an `Authorization` header proves.
+    pub(crate) fn verify(&self, authorization: Option<&str>) -> Option<Arc<str>> {
+        self.known.load().as_ref()?.basic.verify(authorization).or_else(|| {
+            let issued = self.identities.credentials(&basic_principal(authorization?)?);
+            BasicVerifier::new(&issued.into_iter().collect(), &self.key).verify(authorization)
+        })
     }
 
     /// Who sends this request to an endpoint of `realm`. `None` where nobody has to say who he is; what he says there is
@@ -242,7 +294,7 @@ mod tests {
             credentials: Some(file.path().to_owned()),
             ..config
         };
-        Authentication::new(&config, &Seams::real()).unwrap()
+        Authentication::new(&config, Arc::default(), &Seams::real()).unwrap()
     }
 
     #[test]
@@ -291,7 +343,7 @@ mod tests {
             authenticate_http_readwrite: true,
             ..MasterConfig::default()
         };
-        let authentication = Authentication::start(&config, &Seams::real()).unwrap();
+        let authentication = Authentication::start(&config, Arc::default(), &Seams::real()).unwrap();
         let right = request(&[FW1]);
         let is_known = || authentication.principal_of(Some(Realm::Readwrite), &right).is_ok();
         assert!(!is_known());

@@ -64,6 +64,7 @@ impl MasterConfig {
             .authentication_flags()
             .find_map(|(flag, is_set)| is_set.then_some(flag))
             && self.credentials.is_none()
+            && !self.has_identity
         {
             return fail(
                 flag,

@@ -47,6 +47,7 @@ pub(super) fn describe(route: Route) -> &'static str {
         Route::ZkNodes => "Nodes of the ZooKeeper store. Query: path, depth, data=false, after.",
         Route::ZkImport => "POST writes a batch of nodes to the ZooKeeper store.",
         Route::KubernetesAuthorize => "POST authorizes and audits a request to a Kubernetes manager.",
+        Route::Enrollment => "POST issues, renews and revokes identities, join tokens and grants.",
         Route::Page => "The web UI.",
         Route::PageAction => "GET previews a change from the web UI, POST applies it.",
     }

@@ -12,6 +12,7 @@ mod gateway;
 mod gauges;
 mod guard;
 mod help;
+mod identities;
 mod kubernetes;
 mod legacy;
 mod limits;

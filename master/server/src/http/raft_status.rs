@@ -266,6 +266,7 @@ pub(super) async fn status(
     warnings.extend(context.whitelist.warning());
     warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));
     warnings.extend(context.authentication.principals.warnings());
+    warnings.extend(context.authentication.identities.warning());
     warnings.extend(context.service.excluded.load().warnings.iter().cloned());
     warnings.extend(context.config.warnings.iter().cloned());
     warnings.extend(impaired_agents::settings_warning(context));

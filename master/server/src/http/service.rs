@@ -17,8 +17,8 @@ use super::proxy::{self, Forwarder};
 use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
-    files, gateway, help, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota, raft_status,
-    redirect, scheduler, system, weights, zookeeper,
+    files, gateway, help, identities, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota,
+    raft_status, redirect, scheduler, system, weights, zookeeper,
 };
 use crate::actor::{self, Context, Input};
 use crate::authentication::Realm;
@@ -70,6 +70,7 @@ pub(super) enum Route {
     ZkNodes,
     ZkImport,
     KubernetesAuthorize,
+    Enrollment,
     /// The web UI.
     Page,
     /// Its changes, and their previews.
@@ -82,7 +83,9 @@ impl Route {
         match self {
             // Load balancers, and clients that look for the leader.
             Route::Health | Route::Help | Route::Version | Route::Redirect => None,
-            Route::Scheduler => Some(Realm::Scheduler),
+            // Each call has its own proof.
+Route::Enrollment => None,
+Route::Scheduler => Some(Realm::Scheduler),
             Route::Operator
             // It holds what tasks were given, secrets included.
             | Route::Snapshot
@@ -127,6 +130,7 @@ pub(crate) struct Edge {
     /// Hands requests to the leader, where they are not redirected.
     forwarder: Forwarder,
     snapshots: Snapshots,
+    enrollment: identities::Limits,
     web: Arc<Web>,
 }
 
@@ -139,6 +143,7 @@ impl Edge {
             routes: routes(),
             forwarder,
             snapshots: Snapshots::default(),
+            enrollment: identities::Limits::default(),
         }
     }
 
@@ -147,7 +152,22 @@ impl Edge {
         match authentication.principal_of(route.realm(), request)? {
             // A Kubernetes cluster runs its administrator's tasks, as a framework would.
             None if route == Route::KubernetesAuthorize => authentication.principal_of(Some(Realm::Scheduler), request),
+            None if route == Route::Enrollment => Ok(authentication.verify(request.headers.get("Authorization"))),
             principal => Ok(principal),
+        }
+    }
+
+    /// A master that lags or replays its log may not know an identity yet, and clients do not retry after a `401`.
+    async fn authenticate_when_current(
+        &self,
+        route: Route,
+        request: &HttpRequest,
+    ) -> Result<Option<Arc<str>>, HttpResponse> {
+        match self.context.log.read_barrier().await {
+            Ok(_) => self.authenticate(route, request),
+            Err(_) => Err(unavailable(
+                "this master does not know the credential, and no quorum responds",
+            )),
         }
     }
 
@@ -168,7 +188,13 @@ impl Edge {
         };
         // Before anything else, on followers too: who does not prove his principal reaches nothing.
         let config = &self.context.config;
-        let caller = match self.authenticate(route, &request) {
+        let principal = match self.authenticate(route, &request) {
+            Err(_) if config.has_identity && self.context.authentication.names_stranger(&request) => {
+                Box::pin(self.authenticate_when_current(route, &request)).await
+            }
+            principal => principal,
+        };
+        let caller = match principal {
             Ok(principal) => Caller::new(&self.context, &request, principal),
             Err(refusal) => {
                 config.audit_log.begin(&request, None).settle(Some(refusal.status));
@@ -192,7 +218,13 @@ impl Edge {
         if route != Route::Scheduler {
             self.context.authentication.watch(route.realm(), &request);
         }
-        let response = if !guard::allows_route(&caller.rights, route) {
+        // ACLs cannot hide everything, such as the list of agents.
+        let is_barred = route != Route::Enrollment
+            && caller
+                .principal
+                .as_ref()
+                .is_some_and(|it| self.context.authentication.identities.is_agent(it));
+        let response = if is_barred || !guard::allows_route(&caller.rights, route) {
             forbidden()
         } else if let Some(target) = gateway::target(&self.context, &request) {
             Box::pin(gateway::forward(&self.context, &self.web.client, target, &request)).await
@@ -241,6 +273,7 @@ impl Edge {
             }
             Route::Registry => return Box::pin(legacy::registry(&self.context, &request)).await,
             Route::RecentLog => return logging::recent(&self.context),
+            Route::Enrollment if request.method == "GET" => return identities::presence(&self.context),
             Route::System => return system::stats(&request),
             Route::OfferConstraintsDebug => {
                 return Box::pin(legacy::offer_constraints_debug(&self.context, caller, &request)).await;
@@ -348,6 +381,7 @@ impl Edge {
         }
         match route {
             Route::Operator => operator::call(&self.context, request, caller).await,
+            Route::Enrollment => identities::call(&self.context, &self.enrollment, caller, &request).await,
             Route::Maintenance(endpoint) => maintenance::endpoint(&self.context, caller, endpoint, request).await,
             Route::Teardown => legacy::teardown(&self.context, caller, request).await,
             Route::Quota => {
@@ -384,6 +418,7 @@ fn routes() -> Routes<Route> {
         .route("/zookeeper/nodes", Route::ZkNodes)
         .route("/zookeeper/import", Route::ZkImport)
         .route(kubernetes_api::AUTHORIZE_PATH, Route::KubernetesAuthorize)
+        .route(enrollment::Call::PATH, Route::Enrollment)
         .route("/logging/recent", Route::RecentLog)
         .route("/logging/toggle", Route::Logging)
         .route("/allocator/offer_constraints_debug", Route::OfferConstraintsDebug)

@@ -19,6 +19,13 @@ use super::state::senders::Origin;
 use super::timers::Timer;
 use crate::actor::Context;
 
+const AGENT_UPDATES: [&str; 4] = [
+    "mesos.internal.StatusUpdateMessage",
+    "mesos.internal.UpdateOperationStatusMessage",
+    "mesos.internal.ExitedExecutorMessage",
+    "mesos.internal.UpdateSlaveMessage",
+];
+
 /// The actor that authenticates for a client, and where its messages come from.
 #[derive(Clone, Copy)]
 struct Authenticatee<'a> {
@@ -139,6 +146,14 @@ impl Leadership {
 
     /// Keeps a registration until the open session of its sender ends. Returns whether it did.
     pub(super) fn hold(&mut self, message: &Message, origin: Origin) -> bool {
+        // An agent that authenticates again can still send updates. Its report must not be applied after one that has overtaken it.
+        if let Some(from) = message
+            .from
+            .as_ref()
+            .filter(|_| self.sessions.has_open() && AGENT_UPDATES.contains(&message.name.as_str()))
+        {
+            self.sessions.discard_held(&origin.qualify(from));
+        }
         self.sessions.has_open()
             && sessions::registers(message)
             && self.sessions.hold(&Message {
@@ -186,8 +201,9 @@ impl Leadership {
     }
 
     fn check_answer(&mut self, number: u64, peer: Authenticatee<'_>, data: &[u8]) {
-        let (known, none) = (self.context.authentication.known(), credentials::Credentials::default());
-        let known = known.as_ref().map_or(&none, |known| &known.credentials);
+        let known = &self.context.authentication.candidates(data);
+        // A restore may have lost the identity of an agent, which its next refresh brings back.
+        let may_have_joined = data.starts_with(b"agent@") && self.registry.enrollment().authority().is_ok();
         let qualified = self.sessions.client(number);
         let step = self
             .sessions
@@ -200,7 +216,9 @@ impl Leadership {
                 self.senders.bind(client, origin, number, proof.clone(), |address| {
                     links.is_linked(address)
                 });
-            } else if step.as_ref().is_some_and(|it| it.answer == Answer::Failed) && self.note_lockout(&client) {
+            } else if step.as_ref().is_some_and(|it| it.answer == Answer::Failed)
+                && (self.note_lockout(&client) || may_have_joined)
+            {
                 // On a failure the agent would exit, with the tasks that do not checkpoint. On an error it retries.
                 record_failure(&self.context, peer.pid);
                 let error =

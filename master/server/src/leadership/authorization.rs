@@ -31,7 +31,11 @@ impl Leadership {
     /// The framework, unless there is nothing to check and nothing to record. What an unknown one asks fails validation.
     fn watched(&self, framework_id: &FrameworkId) -> Option<&FrameworkInfo> {
         let config = &self.context.config;
-        if config.root_submissions && config.audit_log.path().is_none() && self.context.acls.load().is_none() {
+        if config.root_submissions
+            && config.audit_log.path().is_none()
+            && self.context.acls.load().is_none()
+            && self.registry.enrollment().authority().is_err()
+        {
             return None;
         }
         Some(&self.registry.framework(framework_id)?.info)
@@ -213,7 +217,15 @@ impl Leadership {
         }
         let proof = self.agent_principal(from);
         let principal = proof.as_ref().ok().and_then(Option::as_deref);
-        let allowed = proof.is_ok() && self.rights(principal).allows_agent(&info.resources);
+        let has_joined =
+            crate::identities::check_agent(&self.registry, principal, from, info.id.as_ref().map(Into::into));
+        // The permission for static reservations would let a machine reserve the resources of others too.
+        let resources = if has_joined == Ok(true) {
+            &[]
+        } else {
+            &info.resources[..]
+        };
+        let allowed = proof.is_ok() && has_joined.is_ok() && self.rights(principal).allows_agent(resources);
         // Every agent comes back after every failover, which is no change.
         if !(allowed && is_known) {
             self.context.config.audit_log.record(|| Entry {
@@ -233,6 +245,11 @@ impl Leadership {
         if let Err(problem) = &proof {
             tracing::warn!(%from, problem, "dropping the registration of an agent; was it started with --credential?");
             self.note_unregistered(from, Cause::Rejected("it is not authenticated"));
+            return false;
+        }
+        if let Err(problem) = has_joined {
+            tracing::warn!(%from, problem, "dropping the registration of an agent");
+            self.note_unregistered(from, Cause::Rejected(problem));
             return false;
         }
         self.note_unregistered(from, Cause::Rejected("the ACLs do not allow it"));

@@ -142,7 +142,7 @@ pub(crate) struct Leadership {
     /// Where the messages of those who have proved it come from.
     senders: Senders,
     /// The credentials that those were last checked against.
-    checked_credentials: Option<Arc<crate::authentication::Known>>,
+    checked_credentials: Option<(Arc<crate::authentication::Known>, u128)>,
     /// Hosts whose messages were rejected.
     rejections: RecurringBy<IpAddr>,
     /// How they know this leadership.

@@ -23,10 +23,11 @@ impl Leadership {
         let Some(known) = self.context.authentication.known() else {
             return;
         };
+        let revocations = self.registry.enrollment().revocations();
         if self
             .checked_credentials
-            .replace(known.clone())
-            .is_none_or(|checked| !Arc::ptr_eq(&checked, &known))
+            .replace((known.clone(), revocations))
+            .is_none_or(|checked| !Arc::ptr_eq(&checked.0, &known) || checked.1 != revocations)
         {
             self.challenge_outdated(now);
         }
@@ -42,7 +43,7 @@ impl Leadership {
         // A relay's file may still list the principal.
         let is_unknown = |id: &&FrameworkId| {
             self.required_principal(id)
-                .is_some_and(|it| !known.credentials.contains(it))
+                .is_some_and(|it| !self.context.authentication.knows(it))
         };
         for id in Vec::from_iter(
             self.frameworks
@@ -62,7 +63,12 @@ impl Leadership {
                 && !self.context.authentication.accepts(&binding.proof)
         };
         for pid in self.senders.matching(is_outdated) {
-            if self.agents.at(&pid).is_some() {
+            // An issued secret is never rotated.
+            let is_issued = self
+                .senders
+                .get(&pid)
+                .is_some_and(|it| self.context.authentication.identities.is_agent(it.proof.principal()));
+            if self.agents.at(&pid).is_some() && !is_issued {
                 self.senders
                     .set_validity(&pid, Validity::Until(now + REAUTHENTICATION_TIMEOUT));
                 self.messenger().nudge(&pid);
@@ -128,7 +134,7 @@ impl Leadership {
         let flags = [config.authenticate_frameworks, config.authenticate_http_frameworks];
         let is_locked_out = |principal: &str| {
             (flags.contains(&true) && known.has_lost_secret_lately(principal))
-                || (!flags.contains(&false) && !known.credentials.contains(principal))
+                || (!flags.contains(&false) && !self.context.authentication.knows(principal))
         };
         for framework in self.registry.frameworks() {
             if framework.info.principal.as_deref().is_some_and(is_locked_out) {

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 
-use credentials::Credentials;
 use credentials::sessions::{Answer, Sessions, Standing};
 use libprocess::{Links, Message, PeerClosed, Upid};
 use proto::internal::{AuthenticateMessage, AuthenticationStartMessage, AuthenticationStepMessage};
@@ -77,8 +76,7 @@ impl Authentications {
             }
             "mesos.internal.AuthenticationStepMessage" => {
                 let step: AuthenticationStepMessage = decode(message).ok()?;
-                let (known, none) = (context.authentication.known(), Credentials::default());
-                let known = known.as_ref().map_or(&none, |known| &known.credentials);
+                let known = &context.authentication.candidates(&step.data);
                 self.sessions.answer(number, from, &step.data, known)
             }
             _ => None,

@@ -139,12 +139,7 @@ fn unauthenticated(context: &Context, open: &Open) -> Option<String> {
         Some(_) => context.config.authenticate_frameworks,
         None => context.config.authenticate_http_frameworks,
     };
-    let known = context.authentication.known();
-    let is_known = |principal: &&str| {
-        known
-            .as_ref()
-            .is_some_and(|known| known.credentials.contains(principal))
-    };
+    let is_known = |principal: &&str| context.authentication.knows(principal);
     let at = open.driver.as_ref().unwrap_or(&open.peer);
     (is_required && open.principal.as_deref().filter(is_known).is_none()).then(|| {
         format!("Framework at {at} is not authenticated: its relay needs the leader's --credentials and --authenticate flags")

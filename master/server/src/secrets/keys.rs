@@ -19,6 +19,8 @@ use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "mesoraft-encrypted:";
 pub(super) const NONCE_BYTES: usize = 24;
+/// In place of a framework's id, which cannot contain a slash.
+const AUTHORITY: &str = "/authority";
 
 /// False if an encoded message certainly holds no encrypted value.
 pub(crate) fn may_be_encrypted(message: &[u8]) -> bool {
@@ -71,6 +73,32 @@ impl SecretsKeys {
         self.0.iter()
     }
 
+    /// Encrypts a value for the holders of the first key. No framework can have it decrypted.
+    pub fn seal(&self, value: &impl serde::Serialize, seams: &seams::Seams) -> Result<String, String> {
+        let (key, mut nonce) = (self.0.first().ok_or("--secrets_key is not set")?, [0; NONCE_BYTES]);
+        seams.entropy.fill(&mut nonce);
+        Ok(key.encrypt(
+            AUTHORITY,
+            nonce,
+            &serde_json::to_vec(value).map_err(|error| error.to_string())?,
+        ))
+    }
+
+    /// The inverse of [`SecretsKeys::seal`], with any of the keys.
+    pub fn unseal<T: serde::de::DeserializeOwned>(&self, sealed: &str) -> Result<T, String> {
+        let plain = self
+            .decrypt(AUTHORITY, sealed.as_bytes())?
+            .ok_or("it is not encrypted")?;
+        // The parser's message could quote a secret.
+        serde_json::from_slice(&plain).map_err(|_| "its content is of another type".to_owned())
+    }
+
+    /// Only the key that has encrypted `sealed`.
+    pub(crate) fn key_of(&self, sealed: &str) -> Option<SecretsKeys> {
+        let (id, _) = sealed.strip_prefix(PREFIX)?.split_once(':')?;
+        self.iter().find(|key| key.id == id).map(Key::alone)
+    }
+
     /// The plain value; `None` if it is not encrypted. Errors: why it cannot be decrypted.
     pub(super) fn decrypt(&self, framework: &str, value: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = value
@@ -106,6 +134,10 @@ impl Key {
             cipher: XChaCha20Poly1305::new(bytes.into()),
             id: format!("{:.8x}", Sha256::digest(bytes)),
         }
+    }
+
+    pub(super) fn alone(&self) -> SecretsKeys {
+        SecretsKeys(vec![self.clone()])
     }
 
     pub(super) fn setting(&self) -> String {

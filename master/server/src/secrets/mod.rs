@@ -50,6 +50,13 @@ fn common_key<'a>(keys: &'a SecretsKeys, survey: &Survey) -> Option<&'a Key> {
     })
 }
 
+/// Only the first key that every member is known to have.
+pub(crate) fn shared_key(context: &Context) -> Option<SecretsKeys> {
+    let survey = context.log.survey().peek().clone();
+    survey.supported_by_all()?;
+    common_key(&context.config.secrets_keys, &survey).map(Key::alone)
+}
+
 fn encrypt_command(key: &Key, seams: &Seams, command: &mut CommandKind) {
     match command {
         CommandKind::LaunchTasks(launch) => {

@@ -11,6 +11,7 @@
 //! | [`detection_sessions`] | two numbers, then what a client sends to the detection port | the same answers, however the bytes are cut; none that aborts agents |
 //! | [`zookeeper_requests`] | frames of a client of the ZooKeeper store | a consistent tree that survives a snapshot |
 //! | [`authentication_sessions`] | messages of peers that prove who they are | only the right answer proves anything |
+//! | [`enrollment_calls`] | a call of `/enrollment`, a join token or a grant | what is accepted survives encoding; no grant is valid |
 //! | [`stored_bytes`] | a snapshot, or a command of the log | a registry or an error |
 //!
 //! Messages and calls go through everything that is pure: strict decoding, validation, the leader's decision, and the command
@@ -23,6 +24,7 @@ mod scheduler;
 mod world;
 mod zookeeper;
 
+use enrollment::{Call, JoinToken, Secrets};
 use master_core::machine::Command;
 use master_core::{Position, Registry};
 
@@ -35,7 +37,8 @@ pub use zookeeper::zookeeper_requests;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 8] = [
+    ("enrollment_calls", enrollment_calls),
     ("libprocess_requests", libprocess_requests),
     ("detection_sessions", detection_sessions),
     ("zookeeper_requests", zookeeper_requests),
@@ -69,6 +72,21 @@ pub fn detection_sessions(bytes: &[u8]) {
     let whole = detection::fuzzing::session([bytes], frames_per_leader);
     let cut = detection::fuzzing::session(bytes.chunks(piece), frames_per_leader);
     assert_eq!(whole, cut, "cut into pieces of {piece} bytes");
+}
+
+/// What a caller without a credential can make a master or `mesoraft join` decode.
+pub fn enrollment_calls(bytes: &[u8]) {
+    if let Ok(call) = Call::decode(bytes) {
+        assert!(serde_json::from_value::<Call>(serde_json::json!(call)).is_ok_and(|again| again == call));
+    }
+    let text = String::from_utf8_lossy(bytes);
+    if let Ok(token) = JoinToken::parse(&text) {
+        assert!(JoinToken::parse(&token.to_text()) == Ok(token));
+    }
+    assert_eq!(
+        Secrets::default().verify_grant(&text, "agent", |it| vec![it.to_owned()]),
+        None
+    );
 }
 
 /// What [`stored_bytes`] begins with: a snapshot and a command, by their names in `corpus/`.

@@ -70,7 +70,7 @@ async fn agent_flags(masters: &MasterList, agent: &Agent) -> Host {
     let flags = async {
         let pid = agent.pid.as_deref().and_then(|pid| pid.split_once('@'));
         let (_, address) = pid.context("its address is not known")?;
-        let client = AgentClient::new(address, Encoding::Json, &masters.seams()).with_credential(masters.credential());
+        let client = AgentClient::new(address, Encoding::Json, &masters.seams()).authorized_by(masters);
         Ok(client.flags().await?.into_iter().collect())
     };
     Host::new(&agent_name(agent), flags.await)

@@ -53,6 +53,7 @@ impl Registry {
         }
         self.end_unreachable_tasks(agent_id, verdict, changes);
         self.drop_operations(agent_id, MESSAGE, changes);
+        self.end_identity_of(agent_id, changes.now);
         if self.take_agent(agent_id).is_some() {
             // Told before it is forgotten.
             changes.effect(Effect::ShutdownAgent {

@@ -121,6 +121,10 @@ impl Registry {
                 self.put_settings(Arc::new(command.settings.clone()));
                 Ok(Outcome::SettingsUpdated)
             }
+            CommandKind::UpdateEnrollment(command) => {
+                self.update_enrollment(&command.change, command.now);
+                Ok(Outcome::EnrollmentUpdated)
+            }
             CommandKind::PruneAgents(command) => Ok(self.prune_agents(command.before)),
             CommandKind::UpdateProviders(it) => self.update_providers(&it.agent_id, &it.providers, changes),
             CommandKind::SubscribeRelayed(it) => {

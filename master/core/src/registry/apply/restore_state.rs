@@ -86,6 +86,7 @@ impl Registry {
             Record::Machine(machine) => self.put_machine(Machine::clone(&machine)),
             Record::ZooKeeper(record) => self.zookeeper.put_record(record),
             Record::Settings(settings) => self.put_settings(settings),
+            Record::Enrollment(record) => self.put_enrollment(record),
             // Left out of what is taken over.
             Record::Operation(_)
             | Record::Providers(..)

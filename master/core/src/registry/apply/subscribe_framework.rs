@@ -99,8 +99,7 @@ impl Registry {
     }
 
     /// What is recorded of a framework that says `info` of itself. `user` and `checkpoint` never change, as in Mesos; a
-    /// changed principal is refused. One that had none may subscribe with one: the registry outlives the day on which
-    /// authentication is switched on.
+    /// changed principal is rejected, except as [`Registry::may_change_principal`] says.
     fn merged(
         &self,
         framework_id: &FrameworkId,
@@ -119,7 +118,7 @@ impl Registry {
             };
             return Ok((framework, true));
         };
-        let takes_up_principal = subscribes && known.info.principal.is_none();
+        let takes_up_principal = subscribes && self.may_change_principal(&known.info, info.principal());
         if info.principal != known.info.principal && !takes_up_principal {
             return Err(Rejection::PrincipalChanged);
         }

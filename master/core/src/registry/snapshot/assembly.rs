@@ -209,6 +209,11 @@ impl Assembly {
                     return Err(format!("duplicate scheduler of framework {framework_id}"));
                 }
             }
+            Record::Enrollment(record) => {
+                if registry.enrollment.insert(record).is_some() {
+                    return Err("duplicate identity, token or authority".to_owned());
+                }
+            }
             Record::Quota(quota) => {
                 let role = quota.role.clone();
                 if quota.is_empty() || registry.quotas.insert(role.clone(), quota).is_some() {

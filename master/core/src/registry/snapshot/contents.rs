@@ -94,6 +94,7 @@ impl Contents {
             | Record::Providers(..)
             | Record::EndedOperations(..)
             | Record::Scheduler(..)
+            | Record::Enrollment(_)
             | Record::Deactivation(_)
             | Record::Restoration(_)
             | Record::ZooKeeper(_)

@@ -1,5 +1,6 @@
 //! Requests to an agent on behalf of one reader, so that the agent's own authentication and ACLs apply.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,8 @@ use proto::v1::agent::Call;
 
 use super::Web;
 use super::query::Query;
+use crate::actor::Context;
+use crate::identities::{self, Failure};
 
 const PROTOBUF: &str = "application/x-protobuf";
 const NEXT_OFFSET_HEADER: &str = "Mesoraft-Next-Offset";
@@ -17,6 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Not `Debug`: it holds a credential.
 pub(super) struct AgentClient {
+    context: Arc<Context>,
     client: HttpClient,
     address: String,
     /// The reader's header.
@@ -32,6 +36,7 @@ pub(super) struct AgentClient {
 impl AgentClient {
     pub(super) fn new(web: &Web, query: &Query, address: String) -> Self {
         AgentClient {
+            context: web.context.clone(),
             client: web.client.clone(),
             address,
             authorization: query.authorization.clone(),
@@ -61,9 +66,32 @@ impl AgentClient {
         Ok((status, body))
     }
 
+    /// A new grant for each request, because a reader may follow a file for days.
+    fn proof(&self, header: &str) -> Result<String, HttpResponse> {
+        let authentication = &self.context.authentication;
+        let is_issued = || {
+            authentication
+                .verify(Some(header))
+                .is_some_and(|it| !authentication.is_in_file(&it))
+        };
+        match identities::grant(&self.context, header, &self.address) {
+            Ok(Some(grant)) => Ok(format!("Bearer {grant}")),
+            Ok(None) if is_issued() => Err(HttpResponse::text(
+                403,
+                "This agent has not joined with a token, so it accepts only its --http_credentials.",
+            )),
+            Ok(None) => Ok(header.to_owned()),
+            Err(Failure::Unauthenticated) => Err(self.unauthorized()),
+            Err(failure) => Err(HttpResponse::text(
+                502,
+                format!("The leader cannot read from the agent: {failure}."),
+            )),
+        }
+    }
+
     async fn send(&mut self, mut request: Request, bytes_max: usize) -> Result<(u16, Bytes), HttpResponse> {
         if let Some(authorization) = self.authorization.as_ref().filter(|_| self.is_challenged) {
-            request = request.header("Authorization", authorization);
+            request = request.header("Authorization", self.proof(authorization)?);
         }
         let exchange = async {
             let response = self.client.request(&self.address, request).await?;

@@ -23,6 +23,10 @@ pub(super) fn register(principal: Option<&str>) -> RegisterFrameworkMessage {
 pub(super) async fn authenticate(driver: &mut Peer, principal: &str) {
     let pid = driver.pid.to_string();
     driver.send(&AuthenticateMessage { pid });
+    complete_authentication(driver, principal).await;
+}
+
+async fn complete_authentication(driver: &mut Peer, principal: &str) {
     let mechanisms = driver
         .next_message("mesos.internal.AuthenticationMechanismsMessage")
         .await;
@@ -89,5 +93,44 @@ async fn a_driver_without_the_right_to_its_role_is_ended() {
     );
     driver.send(&register(Some("marathon")));
     driver.next::<FrameworkRegisteredMessage>().await;
+    master.shutdown(false).await;
+}
+
+#[tokio::test]
+async fn a_registration_that_an_update_has_overtaken_during_authentication_is_dropped() {
+    use proto::internal::{RegisterSlaveMessage, SlaveRegisteredMessage, UpdateOperationStatusMessage};
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "agents secret\n").unwrap();
+    let master = master_with(MasterConfig {
+        credentials: Some(file.path().to_owned()),
+        authenticate_agents: true,
+        ..MasterConfig::default()
+    })
+    .await;
+    let registration = |hostname: &str| {
+        let mut message = RegisterSlaveMessage {
+            version: Some(crate::MESOS_VERSION.to_owned()),
+            ..Default::default()
+        };
+        message.slave.hostname = hostname.to_owned();
+        message
+    };
+    for (name, is_overtaken, expected) in [("slave(1)", false, "held"), ("slave(2)", true, "repeated")] {
+        let mut agent = Peer::start(name, &master).await;
+        agent.send(&AuthenticateMessage {
+            pid: agent.pid.to_string(),
+        });
+        agent.send(&registration("held"));
+        if is_overtaken {
+            agent.send(&UpdateOperationStatusMessage::default());
+        }
+        complete_authentication(&mut agent, "agents").await;
+        if is_overtaken {
+            agent.send(&registration("repeated"));
+        }
+        let id = agent.next::<SlaveRegisteredMessage>().await.slave_id;
+        assert_eq!(master.registry().agent(&(&id).into()).unwrap().hostname(), expected);
+    }
     master.shutdown(false).await;
 }

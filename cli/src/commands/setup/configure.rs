@@ -1,0 +1,164 @@
+//! The settings and files of each service.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use enrollment::{Admission, Bundle, Role};
+
+use super::machine::create_public;
+use super::service::{Service, systemctl};
+use crate::output::say;
+use crate::private;
+
+/// A grant brings its caller's rules, and the masters have authorized each launch. So these apply only to `--http_credentials`.
+const AGENT_ACLS: &str = r#"{
+  "permissive": false,
+  "run_tasks": [{"principals": {"type": "ANY"}, "users": {"type": "ANY"}}],
+  "get_endpoints": [{"principals": {"type": "ANY"}, "paths": {"values": ["/metrics/snapshot"]}}]
+}
+"#;
+
+impl Service<'_> {
+    /// Installs the identity, and saves the settings.
+    pub(super) fn configure(&mut self, address: Ipv4Addr, bundle: &Bundle, admission: &Admission) -> Result<()> {
+        let is_compatible =
+            |own: Bundle| own.secret == bundle.secret && own.masters.iter().any(|it| bundle.masters.contains(it));
+        // A master reads its secret for each use.
+        if self.role != Role::Master && !self.identity.bundle()?.is_some_and(is_compatible) {
+            self.request_restart()?;
+        }
+        self.identity.install(bundle)?;
+        let is_first_time = self.settings.get("tls_dir") != self.identity.path().to_str();
+        self.settings.set("tls_dir", self.identity.path().display());
+        self.settings.set_default("work_dir", self.work_dir().display());
+        self.settings.set_default("ip", address);
+        if self.settings.parsed("ip")? != Some(address) {
+            self.settings.set_default("advertise_ip", address);
+        }
+        if self.role != Role::Master && is_first_time {
+            self.settings
+                .set("master", format!("file://{}", self.identity.file("masters").display()));
+            self.settings
+                .set("credential", self.identity.file("credential").display());
+        }
+        match self.role {
+            Role::Master => self.configure_master(bundle, admission)?,
+            Role::Agent => self.configure_agent(is_first_time)?,
+            _ => {
+                self.create_directory(&self.work_dir())?;
+                self.provide("secrets_key", "manager.key", &admission.manager_key)?;
+                self.settings.set_default("zk_tls", true);
+            }
+        }
+        self.save()
+    }
+
+    /// Writes the file of a flag, unless the settings name one that exists.
+    pub(super) fn provide(&mut self, flag: &str, name: &str, text: &str) -> Result<()> {
+        let path = self.machine.etc(name);
+        let is_configured = self.settings.get(flag).is_some();
+        self.settings.set_default(flag, path.display());
+        if self.settings.get(flag) == path.to_str() {
+            match private::read(&path)? {
+                Some(_) if is_configured => return self.own(&path),
+                // It may be the only key of some backups.
+                Some(other) if other != text => private::replace(
+                    &PathBuf::from(format!("{}.{}", path.display(), crate::identity::now())),
+                    &other,
+                )?,
+                _ => {}
+            }
+            private::replace(&path, text)?;
+            self.own(&path)?;
+        }
+        Ok(())
+    }
+
+    fn configure_master(&mut self, bundle: &Bundle, admission: &Admission) -> Result<()> {
+        let logs = self.machine.path("var/log/mesoraft");
+        self.create_directory(&self.work_dir())?;
+        self.create_directory(&logs)?;
+        self.settings
+            .set_default("audit_log", logs.join("audit.jsonl").display());
+        let node_id = bundle.identity.node_id.unwrap_or(1);
+        if !self.has_cluster() || self.settings.parsed("node_id")?.unwrap_or(1) != node_id {
+            self.settings.set("node_id", node_id);
+            admission
+                .flags
+                .iter()
+                .for_each(|(flag, value)| self.settings.set(flag, value));
+            if !bundle.voters.is_empty() {
+                self.join_through(bundle);
+            }
+            for (flag, name) in [
+                ("secrets_key", "secrets.key"),
+                ("acls", "master.acls.json"),
+                ("credentials", "credentials"),
+            ] {
+                admission
+                    .files
+                    .get(flag)
+                    .map(|text| self.provide(flag, name, text))
+                    .transpose()?;
+            }
+        }
+        if self.machine.kubernetes {
+            let store = [
+                ("zk_port", "2181"),
+                ("zk_store", "true"),
+                ("zk_tls_port", "2281"),
+                ("zk_tls_only", "true"),
+                ("zk_require_client_cert", "true"),
+            ];
+            store
+                .iter()
+                .for_each(|(flag, value)| self.settings.set_default(flag, value));
+        }
+        Ok(())
+    }
+
+    /// With these settings, a master that has lost its data is repaired, and never bootstraps a second cluster.
+    pub(super) fn join_through(&mut self, bundle: &Bundle) {
+        self.settings.unset("initial_cluster");
+        self.settings.unset("initial_state");
+        self.settings
+            .set("join", Vec::from_iter(bundle.voters.values().cloned()).join(","));
+    }
+
+    fn configure_agent(&mut self, is_first_time: bool) -> Result<()> {
+        create_public(&self.machine.path("var/log"))?;
+        self.settings.set_default(
+            "audit_log",
+            self.machine.path("var/log/mesoraft-agent-audit.jsonl").display(),
+        );
+        if is_first_time {
+            // One that is prepared for a new agent is meant for monitoring.
+            for flag in ["http_credentials", "acls"] {
+                if let Some(file) = self.settings.get(flag).filter(|_| self.has_data()) {
+                    say(&format!(
+                        "the agent no longer uses --{flag}={file}; the masters now authorize its callers"
+                    ));
+                    self.settings.unset(flag);
+                }
+            }
+            self.provide("acls", "agent.acls.json", AGENT_ACLS)?;
+            self.settings.set("authenticate_http_readonly", true);
+            self.settings.set("authenticate_http_readwrite", true);
+            // Running executors may not send their tokens.
+            if !self.has_data() {
+                self.settings.set_default("authenticate_http_executors", true);
+            }
+        }
+        if self.machine.kubernetes {
+            self.settings.set_default("isolation", "cgroups/cpu,cgroups/mem");
+            let modules = self.machine.path("etc/modules-load.d");
+            create_public(&modules)?;
+            private::replace(&modules.join("mesoraft-kubernetes.conf"), "overlay\nbr_netfilter\n")?;
+            if self.machine.has_systemd() {
+                systemctl(&["restart", "systemd-modules-load"])?;
+            }
+        }
+        Ok(())
+    }
+}

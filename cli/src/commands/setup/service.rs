@@ -1,0 +1,270 @@
+//! One service of the machine. systemd runs it, or else it runs in the background with a pid file.
+
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use enrollment::Role;
+use nix::sys::signal::Signal;
+use nix::unistd::User;
+use tokio::time::{Instant, sleep};
+
+use super::machine::{Machine, create_public};
+use super::settings::Settings;
+use crate::commands::master::LOG_DIRECTORY;
+use crate::identity::IdentityDir;
+use crate::output::say;
+use crate::{private, process};
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) struct Service<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) role: Role,
+    pub(super) identity: IdentityDir,
+    pub(super) settings: Settings,
+}
+
+impl<'a> Service<'a> {
+    pub(super) fn read(machine: &'a Machine, role: Role) -> Result<Service<'a>> {
+        let settings = Settings::parse(&private::read(&machine.etc(role.name()))?.unwrap_or_default());
+        Ok(Service {
+            machine,
+            identity: machine.identity(&role),
+            role,
+            settings,
+        })
+    }
+
+    pub(super) fn unit(&self) -> String {
+        format!("mesoraft-{}", self.role.name())
+    }
+
+    /// The name of its user, if it has one, and of its directory in /var/lib.
+    fn account(&self) -> String {
+        if self.role == Role::Master {
+            "mesoraft".to_owned()
+        } else {
+            self.unit()
+        }
+    }
+
+    fn user(&self) -> Result<Option<User>> {
+        Ok(if self.machine.is_system() && self.role != Role::Agent {
+            User::from_name(&self.account())?
+        } else {
+            None
+        })
+    }
+
+    pub(super) fn work_dir(&self) -> PathBuf {
+        self.settings
+            .get("work_dir")
+            .map_or_else(|| self.machine.path("var/lib").join(self.account()), PathBuf::from)
+    }
+
+    /// What ties a master or an agent to its cluster.
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.work_dir().join(if self.role == Role::Master {
+            LOG_DIRECTORY
+        } else {
+            "meta"
+        })
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.data_dir()
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// Whether a master's settings name a cluster.
+    pub(super) fn has_cluster(&self) -> bool {
+        self.settings
+            .get("initial_cluster")
+            .or(self.settings.get("join"))
+            .is_some()
+    }
+
+    pub(super) fn port(&self) -> Result<u16> {
+        Ok(self.settings.parsed("port")?.unwrap_or(match self.role {
+            Role::Master => 5050,
+            Role::Agent => 5051,
+            _ => 5060,
+        }))
+    }
+
+    pub(super) fn advertised_port(&self) -> Result<u16> {
+        self.settings.parsed("advertise_port")?.map_or_else(|| self.port(), Ok)
+    }
+
+    pub(super) fn raft_port(&self) -> Result<u16> {
+        Ok(self.settings.parsed("raft_port")?.unwrap_or(5150))
+    }
+
+    /// Makes its user the owner.
+    pub(super) fn own(&self, path: &Path) -> Result<()> {
+        let Some(user) = self.user()? else { return Ok(()) };
+        std::os::unix::fs::lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
+            .with_context(|| format!("cannot chown {}", path.display()))
+    }
+
+    pub(super) fn create_directory(&self, path: &Path) -> Result<()> {
+        create_public(&path.with_file_name(""))?;
+        private::create_directory(path)?;
+        self.own(path)
+    }
+
+    fn restart_marker(&self) -> PathBuf {
+        self.identity.file("restart-pending")
+    }
+
+    /// Call it before the change, so that a repeated command still restarts the service.
+    pub(super) fn request_restart(&self) -> Result<()> {
+        private::replace(&self.restart_marker(), "")
+    }
+
+    pub(super) fn save(&self) -> Result<()> {
+        if self.machine.service(self.role.clone())?.settings != self.settings {
+            self.request_restart()?;
+        }
+        self.save_for_next_start()
+    }
+
+    pub(super) fn save_for_next_start(&self) -> Result<()> {
+        private::replace(&self.machine.etc(self.role.name()), &self.settings.to_text())
+    }
+
+    fn pid_file(&self) -> PathBuf {
+        self.machine.path(&format!("run/{}.pid", self.unit()))
+    }
+
+    fn log_file(&self) -> PathBuf {
+        self.machine.path(&format!("var/log/{}.log", self.unit()))
+    }
+
+    /// Without systemd. The pid may be that of an earlier boot.
+    fn pid(&self) -> Option<i32> {
+        let pid = std::fs::read_to_string(self.pid_file()).ok()?.trim().parse().ok()?;
+        let (environment, own) = (
+            std::fs::read(format!("/proc/{pid}/environ")).ok()?,
+            format!("MESOS_WORK_DIR={}", self.work_dir().display()),
+        );
+        // It is empty while a process starts or exits.
+        let is_own = environment.is_empty() || environment.split(|byte| *byte == 0).any(|it| it == own.as_bytes());
+        (is_own && process::stat(pid)?.is_alive()).then_some(pid)
+    }
+
+    pub(super) fn is_running(&self) -> Result<bool> {
+        if !self.machine.has_systemd() {
+            return Ok(self.pid().is_some());
+        }
+        Ok(!matches!(
+            systemctl(&["show", "--value", "--property=ActiveState", &self.unit()])?.trim(),
+            "inactive" | "failed"
+        ))
+    }
+
+    pub(super) async fn stop(&self) -> Result<()> {
+        if self.machine.has_systemd() {
+            return systemctl(&["stop", &self.unit()]).map(drop);
+        }
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        self.pid().map(|pid| process::send(pid, Signal::SIGTERM)).transpose()?;
+        while let Some(pid) = self.pid() {
+            ensure!(
+                Instant::now() < deadline,
+                "{} (pid {pid}) has not stopped within {STOP_TIMEOUT:?}",
+                self.unit()
+            );
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Starts it, or restarts it if its settings or its identity have changed.
+    pub(super) async fn start(&self) -> Result<()> {
+        if self.restart_marker().exists() {
+            self.stop().await?;
+            private::remove(&self.restart_marker())?;
+        }
+        if self.machine.has_systemd() {
+            systemctl(&["enable", "--now", &self.unit()]).with_context(|| self.failure("has not started"))?;
+        } else if self.pid().is_none() {
+            self.spawn().with_context(|| format!("cannot start {}", self.unit()))?;
+            say(&format!(
+                "started {} in the background, without restarts; it logs to {}",
+                self.unit(),
+                self.log_file().display()
+            ));
+        }
+        Ok(())
+    }
+
+    fn spawn(&self) -> Result<()> {
+        [self.log_file(), self.pid_file()]
+            .iter()
+            .try_for_each(|file| create_public(&file.with_file_name("")))?;
+        let (log, mut command) = (
+            private::file().append(true).open(self.log_file())?,
+            Command::new(std::env::current_exe()?),
+        );
+        // Variables that are meant for client commands would become its settings.
+        let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MESOS_"));
+        let variables = self.settings.variables();
+        command
+            .args(self.role.name().split('-'))
+            .args(variables.get("OPTIONS").iter().flat_map(|it| it.split_whitespace()));
+        command
+            .env_clear()
+            .envs(inherited)
+            .envs(variables)
+            .current_dir("/")
+            .process_group(0);
+        if let Some(user) = self.user()? {
+            command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
+        }
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()?;
+        Ok(std::fs::write(self.pid_file(), format!("{}\n", child.id()))?)
+    }
+
+    fn failure(&self, what: &str) -> String {
+        match self.machine.has_systemd() {
+            true => format!("{0} {what}; see `journalctl -u {0}`", self.unit()),
+            false => format!("{} {what}; see {}", self.unit(), self.log_file().display()),
+        }
+    }
+
+    /// Retries until `attempt` succeeds, the masters deny it, or the service has stopped.
+    pub(super) async fn wait<T>(&self, deadline: Instant, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+        loop {
+            match attempt().await {
+                Err(_) if !self.is_running()? => bail!(self.failure("has stopped")),
+                Err(error) if Instant::now() > deadline => return Err(error.context(self.failure("is not ready"))),
+                Err(error) if !error.is::<enrollment::Denial>() => sleep(POLL_INTERVAL).await,
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+pub(super) fn systemctl(arguments: &[&str]) -> Result<String> {
+    let output = Command::new("systemctl")
+        .args(arguments)
+        .output()
+        .context("cannot run systemctl")?;
+    ensure!(
+        output.status.success(),
+        "systemctl {}: {}",
+        arguments.join(" "),
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -1,0 +1,213 @@
+//! `mesoraft tokens`: the tokens for `mesoraft join`.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use client::Operator;
+use enrollment::{Call, Join, JoinToken, Role, SECOND, Token};
+
+use crate::credential::MasterFlags;
+use crate::duration::MesosDuration;
+use crate::identity::joining::Session;
+use crate::identity::{IdentityDir, now};
+use crate::output::{Form, columns, from_now, say, say_json};
+
+const HOUR: u64 = 3600 * SECOND;
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    masters: MasterFlags,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Print a new token
+    Create(Create),
+    /// List the tokens, without their secrets
+    List {
+        /// Output format
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", default_value = "table")]
+        output: Form,
+    },
+    /// Revoke a token; the identities that it has yielded stay
+    Revoke {
+        /// Its id in the list, or the token itself
+        id: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
+enum Kind {
+    /// A machine that runs tasks
+    Agent,
+    /// A machine with a master, which gives full control of the cluster
+    Master,
+    /// A person or program that may do everything
+    Operator,
+    /// A scheduler that may use --roles and --users
+    Framework,
+    /// A program that reads the masters' metrics
+    Monitor,
+}
+
+#[derive(Debug, clap::Args)]
+struct Create {
+    /// What the token yields
+    role: Kind,
+    /// Principal of an operator, framework or monitor
+    #[arg(required_if_eq_any = [("role", "operator"), ("role", "framework"), ("role", "monitor")])]
+    name: Option<String>,
+    /// Time until it expires [default: 24hrs, or 2hrs for a master]
+    #[arg(long = "ttl", value_name = "DURATION")]
+    ttl: Option<MesosDuration>,
+    /// How often it can be used [default: once, or without limit for agents and masters]
+    #[arg(long = "uses", value_name = "N")]
+    uses: Option<u32>,
+    /// The only addresses with which machines may join, also through NAT; for a framework, those of its v0 driver
+    #[arg(long = "addresses", value_name = "IPS", value_delimiter = ',')]
+    addresses: Vec<Ipv4Addr>,
+    /// Mesos roles of a framework, which include their descendants [default: *]
+    #[arg(long = "roles", value_name = "ROLES", value_delimiter = ',')]
+    roles: Option<Vec<String>>,
+    /// Users as which a framework runs tasks [default: nobody]
+    #[arg(long = "users", value_name = "USERS", value_delimiter = ',')]
+    users: Option<Vec<String>>,
+    /// Use the token at once, and write the identity into this directory
+    #[arg(long = "dir", value_name = "DIR", requires = "name")]
+    dir: Option<PathBuf>,
+}
+
+pub(crate) fn main(args: Args) -> Result<ExitCode> {
+    super::run_command(async {
+        let masters = args.masters.operator().await?;
+        match args.action {
+            Action::Create(flags) => flags.run(&masters).await?,
+            Action::List { output } => list(masters.enrollment(&Call::Tokens).await??, output)?,
+            Action::Revoke { id } => {
+                let id = format!(
+                    "{:.12}",
+                    JoinToken::parse(&id).map_or(id, |token| Token::digest_of(&token.secret))
+                );
+                masters.enrollment::<()>(&Call::RevokeToken(id.clone())).await??;
+                say(&format!("revoked the token {id}"));
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+impl Create {
+    async fn run(self, masters: &Operator) -> Result<()> {
+        ensure!(
+            self.role == Kind::Framework || (self.roles.is_none() && self.users.is_none()),
+            "--roles and --users are for frameworks"
+        );
+        let list = |given: Option<Vec<String>>, default: &str| {
+            let mut names = given.map_or_else(
+                || vec![default.to_owned()],
+                |it| it.iter().map(|name| name.trim().to_owned()).collect(),
+            );
+            names.sort();
+            names
+        };
+        let mut token = with_defaults(match self.role {
+            Kind::Agent => Role::Agent,
+            Kind::Master => Role::Master,
+            Kind::Operator => Role::Operator,
+            Kind::Monitor => Role::Monitor,
+            Kind::Framework => Role::Framework {
+                roles: list(self.roles, "*"),
+                users: list(self.users, "nobody"),
+            },
+        });
+        (token.principal, token.addresses) = (self.name.unwrap_or_default(), self.addresses);
+        token.uses_left = self.uses.or(token.uses_left);
+        token.lifetime = self
+            .ttl
+            .map_or(Ok(token.lifetime), |ttl| ttl.0.as_micros().try_into())?;
+        let token = create(masters, token).await?;
+        match self.dir {
+            Some(dir) => {
+                Session::open(token, JOIN_TIMEOUT)
+                    .await?
+                    .enroll_into(&IdentityDir::new(dir), Join::default())
+                    .await?
+            }
+            None => say(&token.to_text()),
+        }
+        Ok(())
+    }
+}
+
+fn with_defaults(role: Role) -> Token {
+    let mut token = Token::default();
+    token.lifetime = if role == Role::Master { 2 * HOUR } else { 24 * HOUR };
+    (token.uses_left, token.role) = ((!role.is_service()).then_some(1), role);
+    token
+}
+
+/// The masters get only a hash of its secret.
+async fn create(masters: &Operator, mut token: Token) -> Result<JoinToken> {
+    let secret = rand::random();
+    token.digest = Token::digest_of(&secret);
+    Ok(JoinToken::new(
+        token.role.clone(),
+        &masters.enrollment(&Call::CreateToken(token)).await??,
+        secret,
+    ))
+}
+
+pub(super) async fn print_join_commands(masters: &Operator, has_kubernetes: bool) -> Result<()> {
+    let flag = if has_kubernetes { " --kubernetes" } else { "" };
+    for (role, place) in [
+        (Role::Master, "each master's machine"),
+        (Role::Agent, "each machine that only runs tasks"),
+    ] {
+        let token = with_defaults(role);
+        say("");
+        say(&format!(
+            "To join {place}, run there within {} hours:",
+            token.lifetime / HOUR
+        ));
+        say(&format!(
+            "  mesoraft join{flag} {}",
+            create(masters, token).await?.to_text()
+        ));
+    }
+    say("");
+    Ok(())
+}
+
+fn list(mut tokens: Vec<Token>, output: Form) -> Result<()> {
+    tokens.sort_by_key(|it| it.created_at);
+    if output == Form::Json {
+        return say_json(&tokens);
+    }
+    let row = |token: &Token| {
+        let state = match token.uses_left {
+            _ if token.is_revoked => "revoked".to_owned(),
+            Some(0) => "used up".to_owned(),
+            _ if token.expires_at() <= now() => "expired".to_owned(),
+            Some(left) => format!("{} left", pages::text::count(left.into(), "use")),
+            None => "valid".to_owned(),
+        };
+        [
+            token.id().to_owned(),
+            token.role.name().to_owned(),
+            token.principal.clone(),
+            from_now(token.expires_at()),
+            state,
+        ]
+    };
+    columns(["id", "role", "principal", "expiry", "state"], tokens.iter().map(row))
+        .iter()
+        .for_each(|line| say(line));
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! A directory with one issued identity. It serves as `--tls_dir`, and holds the files for `--credential` and `--master`.
+
+pub(crate) mod issuer;
+pub(crate) mod joining;
+pub(crate) mod renewal;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::{Encoding, MasterList, Operator};
+use credentials::Credential;
+use enrollment::{Bundle, Pems, Role};
+use seams::Seams;
+use tls::pki::{Authority as Port, online};
+
+use crate::{private, tls_flags};
+
+pub(crate) fn now() -> u64 {
+    Seams::real().clock.now_micros()
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct IdentityDir {
+    path: PathBuf,
+    /// From the flags, in case all that the directory lists have been replaced.
+    more_masters: Vec<String>,
+}
+
+impl IdentityDir {
+    pub(crate) fn new(path: impl Into<PathBuf>) -> IdentityDir {
+        IdentityDir {
+            path: path.into(),
+            more_masters: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with_masters(self, more_masters: Vec<String>) -> IdentityDir {
+        IdentityDir { more_masters, ..self }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    pub(crate) fn has_identity(&self) -> bool {
+        self.file(Bundle::FILE).exists()
+    }
+
+    pub(crate) fn bundle(&self) -> Result<Option<Bundle>> {
+        let path = self.file(Bundle::FILE);
+        // The parser's message could quote the secret.
+        let parse = |text: String| {
+            serde_json::from_str(&text).ok().with_context(|| {
+                format!(
+                    "{} is damaged; delete it, and run `mesoraft join` again",
+                    path.display()
+                )
+            })
+        };
+        private::read(&path)?.map(parse).transpose()
+    }
+
+    fn require_bundle(&self) -> Result<Bundle> {
+        self.bundle()?
+            .with_context(|| format!("{} holds no identity from `mesoraft join`", self.path.display()))
+    }
+
+    /// Certificate signing requests. Missing keys are generated and stored first, so that a repeated join is recognized.
+    pub(crate) fn requests(&self, role: &Role) -> Result<Pems> {
+        let request = |port: Port| -> Result<String> {
+            let path = port.identity(&self.path).key_file;
+            let key = private::read(&path)?.map_or_else(|| online::new_key(port), Ok)?;
+            private::replace(&path, &key)?;
+            online::request(&key).with_context(|| path.display().to_string())
+        };
+        Ok(Pems::new(
+            request(Port::Api)?,
+            role.has_raft_access()
+                .then(|| request(Port::Raft))
+                .transpose()?
+                .unwrap_or_default(),
+        ))
+    }
+
+    /// The other files stay, as evidence of the cluster that the machine belongs to.
+    pub(crate) fn discard_keys(&self) -> Result<()> {
+        [Port::Raft, Port::Api]
+            .iter()
+            .try_for_each(|port| private::remove(&port.identity(&self.path).key_file))
+    }
+
+    /// Keeps a service's renewal and a command from writing at once.
+    fn lock(&self) -> Result<File> {
+        let locked = File::open(&self.path).and_then(|directory| directory.lock().map(|()| directory));
+        locked.with_context(|| format!("cannot lock {}", self.path.display()))
+    }
+
+    /// Writes the files that differ. Errors: also, the certificates would not work.
+    pub(crate) fn install(&self, bundle: &Bundle) -> Result<()> {
+        let _lock = self.lock()?;
+        self.write(bundle)
+    }
+
+    /// Like [`Self::install`], unless `mesoraft join` has replaced the identity meanwhile.
+    fn update(&self, bundle: &Bundle) -> Result<()> {
+        let _lock = self.lock()?;
+        match self.require_bundle()?.secret == bundle.secret {
+            true => self.write(bundle),
+            false => Ok(()),
+        }
+    }
+
+    fn write(&self, bundle: &Bundle) -> Result<()> {
+        verify(bundle)
+            .context("the certificates are not valid here; compare this machine's clock with the masters'")?;
+        bundle
+            .files()
+            .iter()
+            .try_for_each(|(name, text)| private::replace(&self.file(name), text))
+    }
+
+    /// A client of the holder's cluster.
+    pub(crate) fn operator(&self, limit: Duration) -> Result<Operator> {
+        let (bundle, own) = (self.require_bundle()?, Port::Api.identity(&self.path));
+        let settings = tls::Settings::api(
+            fs::exists(&own.cert_file)?.then_some(own),
+            Some(Port::Api.ca_file(&self.path)),
+        );
+        let credential = Credential::new(bundle.identity.principal, bundle.secret.into());
+        let masters = [&bundle.masters[..], &self.more_masters]
+            .concat()
+            .join(",")
+            .parse::<MasterList>()?
+            .with_credential(Some(credential));
+        Ok(Operator::new(
+            &masters,
+            Encoding::Json,
+            tls_flags::secured(Seams::real(), Some(settings))?,
+        )
+        .with_limit(limit))
+    }
+}
+
+/// Both ports have the same dates.
+fn verify(bundle: &Bundle) -> Result<(), tls::Error> {
+    bundle
+        .certificates
+        .iter()
+        .try_for_each(|it| online::verify(&it.chains.api, &bundle.trusted.api))
+}

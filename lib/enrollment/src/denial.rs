@@ -1,0 +1,52 @@
+//! Why a call has changed nothing.
+
+use serde::{Deserialize, Serialize};
+
+/// The body of a rejection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe them")]
+pub enum Denial {
+    #[error("this cluster does not issue identities; enable that with `mesoraft identities adopt`")]
+    NoAuthority,
+    #[error("the token is unknown: it is wrong, or expired more than a week ago")]
+    UnknownToken,
+    #[error("the token has expired; get another with `mesoraft tokens create`")]
+    ExpiredToken,
+    #[error("the token is used up; get another with `mesoraft tokens create`")]
+    UsedToken,
+    #[error("the token was revoked")]
+    RevokedToken,
+    #[error("the masters do not know this identity; run `mesoraft join` with a new token")]
+    UnknownIdentity,
+    #[error("this identity was revoked; to return, run `mesoraft join` with a token that was created afterwards")]
+    Revoked,
+    #[error("this agent was marked gone; to return, run `mesoraft join` with a token that was created afterwards")]
+    Gone,
+    /// With the name of its role.
+    #[error("the {0} identity has ended, and needs a new key")]
+    NeedsNewKey(String),
+    /// With the principal.
+    #[error("the address belongs to {0} until that is unreachable, gone or revoked")]
+    AddressInUse(String),
+    #[error("too many requests to join; retry in a second")]
+    RateLimited,
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Denial {
+    /// Its HTTP status.
+    pub fn status(&self) -> u16 {
+        match self {
+            Denial::Invalid(_) => 400,
+            Denial::NoAuthority => 404,
+            Denial::NeedsNewKey(_) | Denial::AddressInUse(_) => 409,
+            Denial::RateLimited => 429,
+            _ => 403,
+        }
+    }
+}

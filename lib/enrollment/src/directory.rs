@@ -1,0 +1,161 @@
+//! The records with their indexes.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::{Authority, Cause, Denial, Identity, Record, Role, Token};
+
+/// The replicated state. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    authority: Option<Arc<Authority>>,
+    /// By id. Those that have ended stay until their certificates have expired.
+    identities: OrdMap<String, Arc<Identity>>,
+    /// By digest.
+    tokens: OrdMap<String, Arc<Token>>,
+    by_principal: OrdSet<(String, String)>,
+    by_address: OrdSet<(Ipv4Addr, String)>,
+    revocations: u128,
+}
+
+impl Directory {
+    /// Errors: the cluster has none.
+    pub fn authority(&self) -> Result<&Arc<Authority>, Denial> {
+        self.authority.as_ref().ok_or(Denial::NoAuthority)
+    }
+
+    /// Live or not.
+    pub fn identity(&self, id: &str) -> Option<&Arc<Identity>> {
+        self.identities.get(id)
+    }
+
+    /// Live or not.
+    pub fn identities(&self) -> impl ExactSizeIterator<Item = &Arc<Identity>> {
+        self.identities.values()
+    }
+
+    /// Live or not.
+    pub fn of_principal<'a>(&'a self, principal: &'a str) -> impl Iterator<Item = &'a Arc<Identity>> {
+        let entries = self.by_principal.range((principal.to_owned(), String::new())..);
+        entries
+            .take_while(move |(name, _)| name == principal)
+            .filter_map(|(_, id)| self.identity(id))
+    }
+
+    /// Live or not.
+    pub fn at(&self, address: Ipv4Addr) -> impl Iterator<Item = &Arc<Identity>> {
+        let entries = self.by_address.range((address, String::new())..);
+        entries
+            .take_while(move |(other, _)| *other == address)
+            .filter_map(|(_, id)| self.identity(id))
+    }
+
+    /// The live agent at this address, or else one that has ended.
+    pub fn agent_at(&self, address: Ipv4Addr) -> Option<&Arc<Identity>> {
+        let agents = self.at(address).filter(|it| it.role == Role::Agent);
+        agents.max_by_key(|it| (it.is_live(), it.enrolled_at))
+    }
+
+    /// Whether `principal` is that of the managed Kubernetes cluster whose framework has this name.
+    pub fn owns_framework(&self, principal: &str, name: &str) -> bool {
+        principal.replacen('/', "-", 1) == name
+            && self
+                .of_principal(principal)
+                .any(|it| it.is_live() && matches!(it.role, Role::Nodes { .. }))
+    }
+
+    /// Changes whenever the set of ended identities does.
+    pub fn revocations(&self) -> u128 {
+        self.revocations
+    }
+
+    /// Higher than that of any master that has ever joined.
+    pub fn next_node_id(&self) -> u64 {
+        self.identities()
+            .filter_map(|it| it.node_id)
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1)
+    }
+
+    /// Usable or not.
+    pub fn tokens(&self) -> impl ExactSizeIterator<Item = &Arc<Token>> {
+        self.tokens.values()
+    }
+
+    pub(crate) fn token(&self, digest: &str) -> Option<&Arc<Token>> {
+        self.tokens.get(digest)
+    }
+
+    /// Errors: why it cannot be used.
+    pub fn usable_token(&self, digest: &str, now: u64) -> Result<&Arc<Token>, Denial> {
+        match self.token(digest).ok_or(Denial::UnknownToken)? {
+            token if token.is_revoked => Err(Denial::RevokedToken),
+            token if token.uses_left == Some(0) => Err(Denial::UsedToken),
+            token if token.expires_at() <= now => Err(Denial::ExpiredToken),
+            token => Ok(token),
+        }
+    }
+
+    /// Errors: why it is not live.
+    pub fn live_identity(&self, id: &str) -> Result<&Arc<Identity>, Denial> {
+        let identity = self.identity(id).ok_or(Denial::UnknownIdentity)?;
+        match identity.ended {
+            None => Ok(identity),
+            Some((_, Cause::Gone)) => Err(Denial::Gone),
+            Some(_) => Err(Denial::Revoked),
+        }
+    }
+
+    /// Everything, for a snapshot.
+    pub fn records(&self) -> impl Iterator<Item = Record> {
+        let authority = self.authority.iter().cloned().map(Record::Authority);
+        authority
+            .chain(self.identities().cloned().map(Record::Identity))
+            .chain(self.tokens().cloned().map(Record::Token))
+    }
+
+    /// Returns the record that it replaces.
+    pub fn insert(&mut self, record: Record) -> Option<Record> {
+        let former = self.remove(&record);
+        match record {
+            Record::Authority(authority) => self.authority = Some(authority),
+            Record::Token(token) => drop(self.tokens.insert(token.digest.clone(), token)),
+            Record::Identity(identity) => {
+                self.by_principal
+                    .insert((identity.principal.clone(), identity.id.clone()));
+                self.by_address
+                    .extend(identity.address.map(|address| (address, identity.id.clone())));
+                self.revocations ^= revocation_bits(&identity);
+                self.identities.insert(identity.id.clone(), identity);
+            }
+        }
+        former
+    }
+
+    /// Removes and returns the record with the same key.
+    pub fn remove(&mut self, record: &Record) -> Option<Record> {
+        match record {
+            Record::Authority(_) => self.authority.take().map(Record::Authority),
+            Record::Token(token) => self.tokens.remove(&token.digest).map(Record::Token),
+            Record::Identity(identity) => {
+                let former = self.identities.remove(&identity.id)?;
+                self.by_principal.remove(&(former.principal.clone(), former.id.clone()));
+                if let Some(address) = former.address {
+                    self.by_address.remove(&(address, former.id.clone()));
+                }
+                self.revocations ^= revocation_bits(&former);
+                Some(Record::Identity(former))
+            }
+        }
+    }
+}
+
+fn revocation_bits(identity: &Identity) -> u128 {
+    identity
+        .ended
+        .and_then(|_| u128::from_str_radix(&identity.id, 16).ok())
+        .unwrap_or(0)
+}

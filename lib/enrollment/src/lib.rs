@@ -1,0 +1,26 @@
+//! The identities of machines and clients: the replicated directory, join tokens, grants, and the calls of `/enrollment`.
+//!
+//! Must never do I/O, read a clock or draw random numbers. Times are microseconds since the Unix epoch.
+//! `docs/internals/enrollment.md` has the design.
+
+mod change;
+mod denial;
+mod directory;
+mod join_token;
+mod protocol;
+mod records;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+pub use change::Change;
+pub use denial::Denial;
+pub use directory::Directory;
+pub use join_token::JoinToken;
+pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Review, Trust};
+pub use records::{Authority, Cause, Identity, Record, Role, Token};
+pub use secrets::Secrets;
+
+/// One second, in the unit of all times here.
+pub const SECOND: u64 = 1_000_000;
+const DAY: u64 = 86_400 * SECOND;

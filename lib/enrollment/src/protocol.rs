@@ -1,0 +1,319 @@
+//! `POST /enrollment`, in JSON. The messages cross releases, so a new field needs a default. Those with secrets are not `Debug`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Authority, Denial, Identity, Role, Secrets, Token};
+
+const CALL_BYTES_MAX: usize = 64 << 10;
+/// The longest common name in X.509.
+const PRINCIPAL_BYTES_MAX: usize = 64;
+const LIST_MAX: usize = 64;
+
+/// One PEM text for each port. `raft` is empty for a holder without access to that port.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Pems {
+    /// For the HTTP and ZooKeeper ports.
+    pub api: String,
+    /// For the Raft port.
+    pub raft: String,
+}
+
+impl Pems {
+    /// See the fields.
+    pub fn new(api: String, raft: String) -> Pems {
+        Pems { api, raft }
+    }
+
+    /// Joins the texts of each port.
+    pub fn concat<'a>(parts: impl IntoIterator<Item = &'a Pems>) -> Pems {
+        parts.into_iter().fold(Pems::default(), |all, it| {
+            Pems::new(all.api + &it.api, all.raft + &it.raft)
+        })
+    }
+}
+
+/// A request, with its caller and its response. All can be repeated.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Call {
+    /// Anybody: [`Trust`].
+    Trust,
+    /// A holder of `--secrets_key`, with a list of [`Change`](crate::Change) that is encrypted with it: [`Trust`].
+    Bootstrap(String),
+    /// A holder of a token: [`Admission`].
+    Join(Join),
+    /// A holder of an identity: [`Bundle`].
+    Refresh {
+        /// With the generation that it has installed.
+        identity: Identity,
+        /// Its password.
+        secret: String,
+        /// Certificate signing requests, if it needs new certificates.
+        requests: Option<Pems>,
+    },
+    /// An agent, with its port: whether it has registered.
+    IsAdmitted(u16),
+    /// A client, with an agent's `host:port`: a grant, or `null` if that agent has not joined.
+    Grant(String),
+    /// An agent, with a grant: a [`Review`], or `null` if it is invalid.
+    Review(String),
+    /// A manager, with a Kubernetes cluster's name and roles: the [`Bundle`] of its framework.
+    Delegate(String, Vec<String>),
+    /// A manager, with a deleted cluster's name: `null`.
+    Undelegate(String),
+    /// An operator: all [`Identity`] records.
+    Identities,
+    /// An operator: all [`Token`] records.
+    Tokens,
+    /// An operator: [`Trust`].
+    CreateToken(Token),
+    /// An operator, with its id: `null`.
+    RevokeToken(String),
+    /// An operator, with ids of identities: their principals that also have a secret in `--credentials`.
+    Revoke(Vec<String>),
+    /// An operator: [`Overview`].
+    Overview,
+    /// An operator, with the generation to replace: [`Overview`].
+    Rotate(u32),
+    /// An operator, with the generation whose rotation is to end without waiting: [`Overview`].
+    FinishRotation(u32),
+}
+
+impl Call {
+    /// On the masters' HTTP port.
+    pub const PATH: &str = "/enrollment";
+
+    /// Decodes and validates the body of a request from anybody.
+    pub fn decode(body: &[u8]) -> Result<Call, Denial> {
+        if body.len() > CALL_BYTES_MAX {
+            return Err(Denial::Invalid(format!(
+                "the request has {} bytes; the limit is {CALL_BYTES_MAX}",
+                body.len()
+            )));
+        }
+        let call: Call = serde_json::from_slice(body)
+            .map_err(|error| Denial::Invalid(format!("invalid request: {:.200}", error.to_string())))?;
+        call.problem()
+            .map_or(Ok(call), |problem| Err(Denial::Invalid(problem.to_owned())))
+    }
+
+    fn problem(&self) -> Option<&'static str> {
+        let is_name = |name: &str| {
+            (1..=PRINCIPAL_BYTES_MAX).contains(&name.len())
+                && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.@".contains(it))
+        };
+        let is_reserved = |it: &Token| {
+            ["agent@", "master@", Role::Manager.name()]
+                .iter()
+                .any(|prefix| it.principal.starts_with(prefix))
+                || (it.principal == "admin" && it.role != Role::Operator)
+        };
+        match self {
+            Call::Join(join) => {
+                let roles = BTreeSet::from_iter(join.requests.iter().map(|(role, _)| role.name()));
+                let is_valid = !roles.is_empty() && roles.len() == join.requests.len() && join.hosts.len() <= LIST_MAX;
+                (!is_valid).then_some("a join needs one request for each role, and at most 64 hosts")
+            }
+            Call::CreateToken(token) => match &token.role {
+                _ if token.lifetime == 0 || token.uses_left == Some(0) => {
+                    Some("a token needs a lifetime and at least one use")
+                }
+                _ if token.digest.len() != 64 || token.addresses.len() > LIST_MAX => {
+                    Some("a token has a SHA-256 digest, and at most 64 addresses")
+                }
+                Role::Manager | Role::Nodes { .. } => Some("this role has no tokens"),
+                Role::Agent | Role::Master => {
+                    (!token.principal.is_empty()).then_some("machines are named after their addresses")
+                }
+                _ if !is_name(&token.principal) => Some("a name has 1 to 64 letters, digits, '-', '_', '.' and '@'"),
+                _ => is_reserved(token).then_some("this name is reserved"),
+            },
+            Call::Delegate(name, _) => (!is_name(name)).then_some("invalid cluster name"),
+            _ => None,
+        }
+    }
+}
+
+/// The public facts of a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Trust {
+    /// See [`Authority::cluster_uid`].
+    pub cluster_uid: String,
+    /// The present and former roots of the HTTP port, newest first.
+    pub roots: Vec<String>,
+    /// As `host:port`.
+    pub masters: Vec<String>,
+    /// The leader's clock.
+    pub now: u64,
+}
+
+/// The request of one machine or client.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Join {
+    /// The token's.
+    pub secret: [u8; 16],
+    /// Of a machine.
+    pub address: Option<Ipv4Addr>,
+    /// Further names and addresses of a master.
+    pub hosts: Vec<String>,
+    /// Of a master that is a member already.
+    pub node_id: Option<u64>,
+    /// Certificate signing requests.
+    pub requests: Vec<(Role, Pems)>,
+}
+
+/// The response to a [`Join`].
+#[derive(Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Admission {
+    /// One for each request.
+    pub bundles: Vec<Bundle>,
+    /// For a master: the leader's flags that it needs too.
+    pub flags: BTreeMap<String, String>,
+    /// For a master: the contents of the leader's files, by flag.
+    pub files: BTreeMap<String, String>,
+    /// For a master: see [`Secrets::manager_key`].
+    pub manager_key: String,
+}
+
+/// What one issuance yields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Certificates {
+    /// With the bridges.
+    pub chains: Pems,
+    /// When half of their lifetime is over.
+    pub renew_at: u64,
+}
+
+/// Everything that a holder stores besides its private keys.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Bundle {
+    /// With the authority's present generation.
+    pub identity: Identity,
+    /// Its password.
+    pub secret: String,
+    /// See [`Authority::cluster_uid`].
+    pub cluster_uid: String,
+    /// See [`Authority::version`].
+    pub version: u64,
+    /// See [`Authority::trusted`].
+    pub trusted: Pems,
+    /// In a response, only if they were requested.
+    pub certificates: Option<Certificates>,
+    /// For a master, which has to renew its certificates without a quorum too.
+    pub authority: Option<Arc<Authority>>,
+    /// As `host:port`.
+    pub masters: Vec<String>,
+    /// The voters' Raft addresses, by node id.
+    pub voters: BTreeMap<u64, String>,
+    /// Between refreshes.
+    pub interval: u64,
+}
+
+impl Bundle {
+    /// The file that holds it.
+    pub const FILE: &str = "identity.json";
+
+    /// Without certificates and addresses.
+    pub fn new(authority: &Arc<Authority>, secrets: &Secrets, identity: &Identity) -> Bundle {
+        Bundle {
+            identity: Identity {
+                generation: authority.generation,
+                ..identity.clone()
+            },
+            secret: secrets.secret_of(identity),
+            cluster_uid: authority.cluster_uid.clone(),
+            version: authority.version,
+            trusted: authority.trusted(),
+            authority: (identity.role == Role::Master).then(|| authority.clone()),
+            ..Bundle::default()
+        }
+    }
+
+    /// The holder's files by name, in the order of writing. All follow from the first.
+    pub fn files(&self) -> Vec<(&'static str, String)> {
+        let (role, masters) = (&self.identity.role, self.masters.join(","));
+        let mut files = vec![
+            (Self::FILE, format!("{:#}\n", serde_json::json!(self))),
+            ("credential", format!("{} {}\n", self.identity.principal, self.secret)),
+            ("masters", format!("{masters}\n")),
+            ("ca.pem", self.trusted.api.clone()),
+        ];
+        let Some(Certificates { chains, .. }) = &self.certificates else {
+            return files;
+        };
+        files.push(("cert.pem", chains.api.clone()));
+        if role.has_raft_access() {
+            files.extend([
+                ("raft-ca.pem", self.trusted.raft.clone()),
+                ("raft-cert.pem", chains.raft.clone()),
+            ]);
+        }
+        if !role.is_service() {
+            let raft = Vec::from_iter(self.voters.values().cloned()).join(",");
+            let config = format!(
+                "# Generated; changes are overwritten.\nmaster = {masters:?}\nraft = {raft:?}\ntls_dir = \".\"\ncredential = \"credential\"\n"
+            );
+            files.push(("config.toml", config));
+        }
+        files
+    }
+}
+
+/// What a grant stands for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Review {
+    /// The caller.
+    pub principal: String,
+    /// Its rules, as in `--acls`; `None` allows everything.
+    pub acls: Option<String>,
+    /// It starts no further requests, but its streams continue.
+    pub has_expired: bool,
+}
+
+/// The state of the authority.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// See [`Authority::generation`].
+    pub generation: u32,
+    /// See [`Authority::is_rotating`].
+    pub is_rotating: bool,
+    /// The holders that a rotation waits for.
+    pub pending: Vec<String>,
+}
+
+/// What a master needs from its program, which has OpenSSL and the files. All methods may block.
+pub trait Issuer: Send + Sync {
+    /// Verifies a certificate signing request, and returns the [`Identity::id`] of its key.
+    fn key_id(&self, request: &str) -> Result<String, String>;
+
+    /// Uses only the public keys of `requests`.
+    fn issue(
+        &self,
+        authority: &Authority,
+        secrets: &Secrets,
+        identity: &Identity,
+        requests: &Pems,
+    ) -> Result<Certificates, String>;
+
+    /// Generates new roots and keys.
+    fn rotate(&self, authority: &mut Authority, secrets: &mut Secrets) -> Result<(), String>;
+
+    /// Makes all ports reject the certificates of exactly these identities, also after a restart.
+    fn reject(&self, ids: BTreeSet<String>) -> Result<(), String>;
+
+    /// See [`Admission::files`].
+    fn shared_files(&self) -> Result<BTreeMap<String, String>, String>;
+}

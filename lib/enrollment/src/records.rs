@@ -1,0 +1,228 @@
+//! What the log stores. Fields cannot change, and variants are append-only.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::{DAY, Pems};
+
+/// Frameworks often copy their certificates into key stores, by hand.
+const FRAMEWORK_LIFETIME: u64 = 730 * DAY;
+/// OpenSSL is told to accept four intermediate certificates.
+const BRIDGES_MAX: usize = 3;
+
+/// One record of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "named after their contents")]
+pub enum Record {
+    Authority(Arc<Authority>),
+    Identity(Arc<Identity>),
+    Token(Arc<Token>),
+}
+
+/// Decides the certificates and the permissions of an identity.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Role {
+    /// Registers at its own address.
+    #[default]
+    Agent,
+    /// Is a member of the log, and holds the authority.
+    Master,
+    /// Manages Kubernetes clusters.
+    Manager,
+    /// May do everything.
+    Operator,
+    /// Reads metrics.
+    Monitor,
+    /// Runs tasks.
+    Framework {
+        /// Mesos roles.
+        roles: Vec<String>,
+        /// Unix users.
+        users: Vec<String>,
+    },
+    /// The framework of one managed Kubernetes cluster.
+    Nodes {
+        /// Mesos roles.
+        roles: Vec<String>,
+    },
+}
+
+impl Role {
+    /// As in commands, listings and directory names.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Role::Agent => "agent",
+            Role::Master => "master",
+            Role::Manager => "kubernetes-manager",
+            Role::Operator => "operator",
+            Role::Monitor => "monitor",
+            Role::Framework { .. } => "framework",
+            Role::Nodes { .. } => "kubernetes",
+        }
+    }
+
+    /// Whether it is a service that `join` installs.
+    pub fn is_service(&self) -> bool {
+        matches!(self, Role::Agent | Role::Master | Role::Manager)
+    }
+
+    /// Whether it gets a certificate for the Raft port.
+    pub fn has_raft_access(&self) -> bool {
+        matches!(self, Role::Master | Role::Operator)
+    }
+}
+
+/// Why an identity has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Cause {
+    /// By a command. Earlier tokens do not work at its address.
+    Revoked,
+    /// Its agent was marked gone.
+    Gone,
+    /// Another machine has joined at its address.
+    Replaced,
+}
+
+/// One holder of a secret. The identities of a principal have the same role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Identity {
+    /// A hash of its public key, in hexadecimal; random if it has no key.
+    pub id: String,
+    /// Its name in ACLs and in the audit log.
+    pub principal: String,
+    /// What it may do.
+    pub role: Role,
+    /// The master's or agent's machine that holds it.
+    pub address: Option<Ipv4Addr>,
+    /// The names and addresses in its certificate.
+    pub hosts: Vec<String>,
+    /// Of a master.
+    pub node_id: Option<u64>,
+    /// 0 until it is in the log.
+    pub enrolled_at: u64,
+    /// The last [`Authority::generation`] whose certificates it has installed.
+    pub generation: u32,
+    /// When and why.
+    pub ended: Option<(u64, Cause)>,
+}
+
+impl Identity {
+    /// An identity of the machine at `address`. The masters choose its principal, which is never a valid host name for an agent.
+    pub fn of_machine(id: String, role: Role, address: Ipv4Addr) -> Identity {
+        Identity {
+            id,
+            principal: match role {
+                Role::Operator => "admin".to_owned(),
+                // Managers take over each other's frameworks and reservations.
+                Role::Manager => role.name().to_owned(),
+                _ => format!("{}@{address}", role.name()),
+            },
+            hosts: Vec::from_iter(role.is_service().then(|| address.to_string())),
+            address: Some(address),
+            role,
+            ..Identity::default()
+        }
+    }
+
+    /// Whether its secret and certificates are valid.
+    pub fn is_live(&self) -> bool {
+        self.ended.is_none()
+    }
+}
+
+/// A join token, without its secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Token {
+    /// See [`Token::digest_of`].
+    pub digest: String,
+    /// What it yields.
+    pub role: Role,
+    /// Empty for masters and agents.
+    pub principal: String,
+    /// The only addresses that machines may claim, from anywhere; or those in a framework's certificate.
+    pub addresses: Vec<Ipv4Addr>,
+    /// By the leader's clock.
+    pub created_at: u64,
+    /// From `created_at`.
+    pub lifetime: u64,
+    /// `None`: unlimited.
+    pub uses_left: Option<u32>,
+    /// By a command.
+    pub is_revoked: bool,
+}
+
+impl Token {
+    /// SHA-256, in hexadecimal.
+    pub fn digest_of(secret: &[u8; 16]) -> String {
+        format!("{:x}", Sha256::digest(secret))
+    }
+
+    /// Its name in listings and in the audit log.
+    pub fn id(&self) -> &str {
+        self.digest.get(..12).unwrap_or_default()
+    }
+
+    /// When it stops working.
+    pub fn expires_at(&self) -> u64 {
+        self.created_at.saturating_add(self.lifetime)
+    }
+}
+
+/// The certificate authorities of both ports.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Authority {
+    /// Random. It outlives rotations and restores.
+    pub cluster_uid: String,
+    /// Rises with every change.
+    pub version: u64,
+    /// The number of rotations that have begun.
+    pub generation: u32,
+    /// Whether the previous root is still trusted.
+    pub is_rotating: bool,
+    /// Of the certificates that it issues.
+    pub lifetime: u64,
+    /// DNS names of all masters.
+    pub names: Vec<String>,
+    /// Newest first.
+    pub roots: Vec<Pems>,
+    /// Each root but the last, signed by its predecessor.
+    pub bridges: Vec<Pems>,
+    /// Its [`Secrets`](crate::Secrets), encrypted with the masters' `--secrets_key`.
+    pub sealed: String,
+}
+
+impl Authority {
+    /// The contents of the CA files.
+    pub fn trusted(&self) -> Pems {
+        Pems::concat(self.roots.iter().take(1 + usize::from(self.is_rotating)))
+    }
+
+    /// Of the certificates of this role.
+    pub fn lifetime_of(&self, role: &Role) -> u64 {
+        match role {
+            Role::Framework { .. } | Role::Monitor => self.lifetime.max(FRAMEWORK_LIFETIME),
+            _ => self.lifetime,
+        }
+    }
+
+    /// Makes `root` the issuer.
+    pub fn begin_rotation(&mut self, root: Pems, bridge: Pems) {
+        self.roots.insert(0, root);
+        self.roots.truncate(BRIDGES_MAX + 1);
+        self.bridges.insert(0, bridge);
+        self.bridges.truncate(BRIDGES_MAX);
+        self.generation += 1;
+        self.is_rotating = true;
+    }
+}

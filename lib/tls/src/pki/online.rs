@@ -1,0 +1,208 @@
+//! An authority that signs requests, so that a private key stays with its holder. Everything is PEM text.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use openssl::error::ErrorStack;
+use openssl::hash::MessageDigest;
+use openssl::pkey::{Id, PKey, Private, Public};
+use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::verify::X509VerifyFlags;
+use openssl::x509::{X509, X509Req};
+
+use super::certificate::{self, BACKDATED_SECONDS, Signed, authority_certificate, authority_name, draft, subject};
+use super::{Authority, Holder, check_hosts};
+use crate::{Error, inspection};
+
+/// In seconds from now. Certificates are used at once, so they allow for a leader whose clock is ahead.
+const AUTHORITY_VALIDITY: Range<i64> = -3 * 86_400..3650 * 86_400;
+
+/// The authority of one port, with its key.
+pub struct Signer {
+    port: Authority,
+    signed: Signed,
+}
+
+impl Signer {
+    /// A new root, which may sign its successor.
+    pub fn generate(port: Authority) -> Result<Signer, Error> {
+        let key = certificate::new_key(port)?;
+        let certificate = authority_certificate(&*authority_name(port)?, &key, None, None, AUTHORITY_VALIDITY)?;
+        Ok(Signer {
+            port,
+            signed: Signed { certificate, key },
+        })
+    }
+
+    /// Reads what [`init`](super::init) has written.
+    pub fn read(port: Authority, folder: &std::path::Path) -> Result<Signer, Error> {
+        Ok(Signer {
+            port,
+            signed: Signed::read(&port.own(folder))?,
+        })
+    }
+
+    /// The inverse of [`Signer::to_pem`].
+    pub fn from_pem(port: Authority, certificate: &str, key: &str) -> Result<Signer, Error> {
+        let (certificate, key) = (X509::from_pem(certificate.as_bytes())?, private_key(key)?);
+        Ok(Signer {
+            port,
+            signed: Signed { certificate, key },
+        })
+    }
+
+    /// Its certificate and its key.
+    pub fn to_pem(&self) -> Result<(String, String), Error> {
+        Ok((
+            text(self.signed.certificate.to_pem())?,
+            text(self.signed.key.private_key_to_pem_pkcs8())?,
+        ))
+    }
+
+    /// A new root, and a certificate of this one for the new key ("new with old" in RFC 4210, 4.4).
+    pub fn successor(&self) -> Result<(Signer, String), Error> {
+        let (port, own, key) = (self.port, &self.signed.certificate, certificate::new_key(self.port)?);
+        let name = match own.pathlen() {
+            // A certificate for the same name does not count towards that limit (RFC 5280, 4.2.1.9).
+            Some(_) => own.subject_name().to_owned()?,
+            None => authority_name(port)?,
+        };
+        let bridge = authority_certificate(&name, &key, Some(&self.signed), None, AUTHORITY_VALIDITY)?;
+        let certificate = authority_certificate(&name, &key, None, None, AUTHORITY_VALIDITY)?;
+        Ok((
+            Signer {
+                port,
+                signed: Signed { certificate, key },
+            },
+            text(bridge.to_pem())?,
+        ))
+    }
+
+    /// A certificate for the key in `request`, whose names and extensions are ignored.
+    /// [`TlsNetwork::reject`](crate::TlsNetwork::reject) matches the organizational `units`.
+    pub fn issue(&self, request: &str, holder: &Holder, units: &[&str], lifetime: Duration) -> Result<String, Error> {
+        check_hosts(&holder.hosts)?;
+        let seconds = lifetime
+            .as_secs()
+            .min(AUTHORITY_VALIDITY.end.unsigned_abs())
+            .cast_signed();
+        let start = (-seconds / 30).clamp(AUTHORITY_VALIDITY.start, -BACKDATED_SECONDS);
+        let draft = draft(
+            &*subject(&holder.name, units)?,
+            &requested_key(request)?,
+            start..seconds,
+        )?;
+        text(self.signed.sign(self.port, draft, holder)?.to_pem())
+    }
+}
+
+/// A private key of the type that the port needs.
+pub fn new_key(port: Authority) -> Result<String, Error> {
+    text(certificate::new_key(port)?.private_key_to_pem_pkcs8())
+}
+
+/// A certificate signing request (PKCS #10), which proves the possession of `key`.
+pub fn request(key: &str) -> Result<String, Error> {
+    let (key, mut request) = (private_key(key)?, X509Req::builder()?);
+    request.set_pubkey(&key)?;
+    request.sign(&key, MessageDigest::sha256())?;
+    text(request.build().to_pem())
+}
+
+/// Verifies a request, and returns the first half of its key's SHA-256 in hexadecimal.
+pub fn key_id(request: &str) -> Result<String, Error> {
+    let digest = openssl::sha::sha256(&requested_key(request)?.public_key_to_der()?);
+    Ok(digest[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Errors: why a peer that trusts `roots` would reject `chain` now.
+pub fn verify(chain: &str, roots: &str) -> Result<(), Error> {
+    let (chain, mut store) = (X509::stack_from_pem(chain.as_bytes())?, X509StoreBuilder::new()?);
+    if chain.is_empty() {
+        return Err(Error::Setting("no certificate".to_owned()));
+    }
+    store.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
+    X509::stack_from_pem(roots.as_bytes())?
+        .into_iter()
+        .try_for_each(|root| store.add_cert(root))?;
+    let (_, problem) = inspection::verify(&store.build(), &chain)?;
+    problem.map_or(Ok(()), |problem| Err(Error::Setting(problem.to_string())))
+}
+
+fn requested_key(request: &str) -> Result<PKey<Public>, Error> {
+    let invalid = || {
+        Error::Setting(
+            "expected a signed certificate request, with an RSA key of 2048 to 4096 bits or an EC key".to_owned(),
+        )
+    };
+    // OpenSSL would ask for a passphrase on the terminal if the text had an encryption header.
+    if request.contains(':') {
+        return Err(invalid());
+    }
+    let request = X509Req::from_pem(request.as_bytes()).map_err(|_| invalid())?;
+    let key = request.public_key().map_err(|_| invalid())?;
+    let is_valid = matches!((key.id(), key.bits()), (Id::RSA, 2048..=4096) | (Id::EC, 256..=384))
+        && matches!(request.verify(&key), Ok(true));
+    // A rejection leaves errors in this thread's queue.
+    drop(ErrorStack::get());
+    is_valid.then_some(key).ok_or_else(invalid)
+}
+
+fn private_key(pem: &str) -> Result<PKey<Private>, Error> {
+    PKey::private_key_from_pem_passphrase(pem.as_bytes(), b"")
+        .map_err(|_| Error::Setting("not a private key in PEM without a passphrase".to_owned()))
+}
+
+fn text(pem: Result<Vec<u8>, ErrorStack>) -> Result<String, Error> {
+    Ok(String::from_utf8_lossy(&pem?).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PORT: Authority = Authority::Raft;
+
+    fn issue(signer: &Signer) -> String {
+        let holder = Holder {
+            name: "a".to_owned(),
+            hosts: Vec::new(),
+            has_raft_access: true,
+        };
+        signer
+            .issue(
+                &request(&new_key(PORT).unwrap()).unwrap(),
+                &holder,
+                &[],
+                Duration::from_secs(600),
+            )
+            .unwrap()
+    }
+
+    #[test]
+    fn a_bridge_leads_from_the_old_root_to_the_new_one_and_not_back() {
+        let of_certs_init = Signer {
+            port: PORT,
+            signed: Signed::authority(PORT, 1).unwrap(),
+        };
+        for old in [Signer::generate(PORT).unwrap(), of_certs_init] {
+            let (new, bridge) = old.successor().unwrap();
+            let [old_root, new_root] = [&old, &new].map(|it| it.to_pem().unwrap().0);
+            let both = format!("{new_root}{old_root}");
+            for roots in [&old_root, &new_root, &both] {
+                verify(&(issue(&new) + &bridge), roots).unwrap();
+            }
+            verify(&issue(&old), &both).unwrap();
+            assert!(verify(&(issue(&old) + &bridge), &new_root).is_err());
+        }
+    }
+
+    #[test]
+    fn a_request_needs_the_signature_of_its_own_key() {
+        let [own, other] = [(); 2].map(|()| certificate::new_key(PORT).unwrap());
+        let mut forged = X509Req::builder().unwrap();
+        forged.set_pubkey(&other).unwrap();
+        forged.sign(&own, MessageDigest::sha256()).unwrap();
+        assert!(key_id(&text(forged.build().to_pem()).unwrap()).is_err());
+    }
+}

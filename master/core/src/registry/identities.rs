@@ -1,0 +1,61 @@
+//! The directory of identities, and where it meets agents and frameworks.
+
+use enrollment::{Cause, Change, Directory, Role};
+use proto::v1::FrameworkInfo;
+
+use super::Registry;
+use super::pid::ip_in;
+use super::record::Record;
+use crate::{AgentId, Timestamp};
+
+impl Registry {
+    /// Empty unless the cluster issues identities.
+    pub fn enrollment(&self) -> &Directory {
+        &self.enrollment
+    }
+
+    /// A change that is denied has no effect.
+    pub(super) fn update_enrollment(&mut self, change: &Change, now: Timestamp) {
+        for record in self.enrollment.plan(change, now.0).unwrap_or_default() {
+            if *change == Change::Prune {
+                self.enrollment.remove(&record);
+                self.hash_out(&Record::Enrollment(record));
+            } else {
+                self.put_enrollment(record);
+            }
+        }
+    }
+
+    pub(super) fn put_enrollment(&mut self, record: enrollment::Record) {
+        self.hash_in(&Record::Enrollment(record.clone()));
+        if let Some(former) = self.enrollment.insert(record) {
+            self.hash_out(&Record::Enrollment(former));
+        }
+    }
+
+    /// Keeps the host of a gone agent out, unless its address has passed to another machine or agent.
+    pub(super) fn end_identity_of(&mut self, agent_id: &AgentId, now: Timestamp) {
+        let Some(pid) = self.last_record(agent_id).map(|it| &it.pid) else {
+            return;
+        };
+        let identity = ip_in(pid)
+            .parse()
+            .ok()
+            .and_then(|address| self.enrollment.agent_at(address));
+        if let Some(identity) = identity
+            && self.agents_at(pid).all(|it| it.id == *agent_id)
+            && self
+                .unreachable_agent(agent_id)
+                .is_none_or(|it| identity.enrolled_at <= it.since.0)
+        {
+            self.update_enrollment(&Change::End(vec![identity.id.clone()], Cause::Gone), now);
+        }
+    }
+
+    /// Whether a known framework may subscribe under another principal: it had none, because authentication was off, or it is a
+    /// managed Kubernetes cluster's and had the manager's.
+    pub(crate) fn may_change_principal(&self, known: &FrameworkInfo, principal: &str) -> bool {
+        known.principal.is_none()
+            || (known.principal() == Role::Manager.name() && self.enrollment.owns_framework(principal, &known.name))
+    }
+}

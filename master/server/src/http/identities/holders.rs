@@ -1,0 +1,128 @@
+//! The calls of machines and clients that have an identity.
+
+use credentials::{ExposeSecret, basic_authorization};
+use enrollment::{Bundle, Cause, Change, Denial, Identity, Pems, Review, Role};
+use serde_json::json;
+
+use super::{Handler, forbidden};
+use crate::identities::{self, Failure, commit};
+
+impl Handler<'_> {
+    pub(super) async fn refresh(
+        &self,
+        claimed: Identity,
+        secret: &str,
+        requests: Option<Pems>,
+    ) -> Result<Bundle, Failure> {
+        self.caller
+            .audit
+            .describe("REFRESH_IDENTITY", || json!({"principal": claimed.principal}));
+        let (authority, secrets) = self.context.authentication.identities.authority()?;
+        let known = self.directory().identity(&claimed.id).cloned();
+        if !secrets.is_secret_of(known.as_deref().unwrap_or(&claimed), secret) {
+            return Err(Denial::UnknownIdentity.into());
+        }
+        if known.is_none()
+            && let Some(agent) = self.lost_in_restore(&claimed, authority.lifetime)
+        {
+            self.caller
+                .audit
+                .describe_change("REJOIN", || json!({"principal": agent.principal}));
+            commit(self.context, Change::Put(agent)).await?;
+        }
+        let directory = commit(self.context, Change::Confirm(claimed.id.clone(), claimed.generation)).await?;
+        self.bundle(directory.live_identity(&claimed.id)?, requests).await
+    }
+
+    /// An agent that joined after the backup was taken. Its secret proves its principal, and thereby its role and address.
+    fn lost_in_restore(&self, claimed: &Identity, lifetime: u64) -> Option<Identity> {
+        let restore = self.context.published.load().registry.restoration()?.clone();
+        let mut agent = Identity::of_machine(claimed.id.clone(), Role::Agent, claimed.address?);
+        agent.enrolled_at = claimed.enrolled_at;
+        let is_lost = (restore.taken_at.0..restore.restored_at.0).contains(&claimed.enrolled_at);
+        // Later on, it could have been revoked and pruned.
+        (is_lost && agent.principal == claimed.principal && self.now() < restore.restored_at.0 + lifetime)
+            .then_some(agent)
+    }
+
+    pub(super) fn is_admitted(&self, port: u16) -> Result<bool, Failure> {
+        let pid = self
+            .caller_as(&Role::Agent)?
+            .address
+            .map(|it| format!("slave(1)@{it}:{port}").into());
+        Ok(pid.is_some_and(|pid| self.context.published.load().registry.agents_at(&pid).next().is_some()))
+    }
+
+    pub(super) fn grant(&self, address: &str) -> Result<Option<String>, Failure> {
+        if self.caller_as(&Role::Agent).is_ok() {
+            return Err(forbidden("an agent gets no grants"));
+        }
+        identities::grant(
+            self.context,
+            self.request.headers.get("Authorization").unwrap_or_default(),
+            address,
+        )
+    }
+
+    pub(super) fn review(&self, grant: &str) -> Result<Option<Review>, Failure> {
+        let (agent, authentication) = (self.caller_as(&Role::Agent)?, &self.context.authentication);
+        let headers_of = |principal: &str| {
+            authentication
+                .credentials_of(principal)
+                .map(|it| basic_authorization(&it).expose_secret().to_owned())
+                .collect()
+        };
+        let (_, secrets) = authentication.identities.authority()?;
+        Ok(secrets
+            .verify_grant(grant, &agent.id, headers_of)
+            .map(|(principal, expires_at)| {
+                let mut review = Review::default();
+                review.acls = self.context.rights(Some(&principal)).export();
+                (review.principal, review.has_expired) = (principal, expires_at <= self.now());
+                review
+            }))
+    }
+
+    /// The identity of a Kubernetes cluster's framework, stored or new.
+    fn delegate_of(&self, cluster: &str) -> Result<Identity, Failure> {
+        self.caller_as(&Role::Manager)?;
+        let mut new = Identity::default();
+        new.id = format!("{:032x}", u128::from_be_bytes(self.context.seams.random_uuid()));
+        (new.principal, new.enrolled_at) = (format!("kubernetes/{cluster}"), self.now());
+        let stored = self
+            .directory()
+            .of_principal(&new.principal)
+            .find(|it| it.is_live())
+            .map(|it| Identity::clone(it));
+        Ok(stored.unwrap_or(new))
+    }
+
+    pub(super) async fn delegate(&self, cluster: &str, roles: Vec<String>) -> Result<Bundle, Failure> {
+        self.caller
+            .audit
+            .describe_change("DELEGATE", || json!({"cluster": cluster, "roles": roles}));
+        let mut identity = self.delegate_of(cluster)?;
+        if !self
+            .caller
+            .rights
+            .allows_framework(&Vec::from_iter(roles.iter().map(String::as_str)))
+        {
+            return Err(forbidden("the masters' ACLs do not grant the manager these roles"));
+        }
+        identity.role = Role::Nodes { roles };
+        let directory = commit(self.context, Change::Put(identity.clone())).await?;
+        self.bundle(directory.live_identity(&identity.id)?, None).await
+    }
+
+    pub(super) async fn undelegate(&self, cluster: &str) -> Result<(), Failure> {
+        self.caller
+            .audit
+            .describe_change("UNDELEGATE", || json!({"cluster": cluster}));
+        let ids = self
+            .directory()
+            .of_principal(&self.delegate_of(cluster)?.principal)
+            .map(|it| it.id.clone())
+            .collect();
+        commit(self.context, Change::End(ids, Cause::Revoked)).await.map(drop)
+    }
+}

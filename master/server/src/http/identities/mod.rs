@@ -1,0 +1,165 @@
+//! `/enrollment`: decodes a call, and passes it to the module for its kind of caller.
+
+mod holders;
+mod joining;
+mod limits;
+mod operators;
+
+use std::sync::Arc;
+
+use enrollment::{Bundle, Call, Denial, Directory, Identity, Pems, Role, SECOND, Trust};
+use libprocess::{HttpRequest, HttpResponse};
+use seams::Peek;
+use serde_json::{Value, json};
+
+pub(super) use self::limits::Limits;
+use super::answer::{Parameters, json_text};
+use super::caller::Caller;
+use super::service::confirm_lead;
+use crate::actor::Context;
+use crate::authentication::Realm;
+use crate::identities::{Failure, with_issuer};
+use crate::leadership::reply::Answer;
+
+/// Of all holders together. Each refresh costs the masters a handshake.
+const REFRESHES_PER_SECOND: u64 = 20;
+const REFRESH_INTERVAL_MIN: u64 = 5 * SECOND;
+
+struct Handler<'a> {
+    context: &'a Context,
+    limits: &'a Limits,
+    caller: &'a Caller,
+    request: &'a HttpRequest,
+}
+
+/// Tells a client without a leader whether it may send its password to agents.
+pub(super) fn presence(context: &Context) -> HttpResponse {
+    HttpResponse::status(
+        if context.config.has_identity || context.authentication.identities.has_authority() {
+            200
+        } else {
+            404
+        },
+    )
+}
+
+pub(super) async fn call(context: &Context, limits: &Limits, caller: &Caller, request: &HttpRequest) -> Answer {
+    if request.method != "POST" {
+        return HttpResponse::method_not_allowed(&["GET", "POST"], request.method).into();
+    }
+    let outcome = match Call::decode(&request.body) {
+        Err(denial) => Err(denial.into()),
+        Ok(Call::Join(_) | Call::Bootstrap(_)) if !limits.admit(request.peer.ip()) => Err(Denial::RateLimited.into()),
+        Ok(call) => match confirm_lead(context).await {
+            Ok(()) => {
+                Handler {
+                    context,
+                    limits,
+                    caller,
+                    request,
+                }
+                .handle(call)
+                .await
+            }
+            Err(answer) => return answer,
+        },
+    };
+    Answer::from(match outcome {
+        Ok(body) => json_text(&Parameters::new(), body.to_string()),
+        Err(Failure::Denied(denial)) => HttpResponse::text(denial.status(), json!(denial).to_string()),
+        Err(Failure::Unauthenticated) => Realm::Readwrite.unauthorized(),
+        Err(Failure::Unavailable(reason)) => HttpResponse::text(503, reason),
+        Err(Failure::Misconfigured(reason)) => HttpResponse::text(500, reason),
+    })
+}
+
+fn forbidden(reason: impl Into<String>) -> Failure {
+    Denial::Forbidden(reason.into()).into()
+}
+
+impl Handler<'_> {
+    async fn handle(&self, call: Call) -> Result<Value, Failure> {
+        if !matches!(call, Call::Bootstrap(_)) {
+            self.directory().authority()?;
+        }
+        Ok(match call {
+            Call::Trust => json!(self.trust()?),
+            Call::Bootstrap(sealed) => json!(self.bootstrap(&sealed).await?),
+            Call::Join(join) => json!(self.join(join).await?),
+            Call::Refresh {
+                identity,
+                secret,
+                requests,
+            } => json!(self.refresh(identity, &secret, requests).await?),
+            Call::IsAdmitted(port) => json!(self.is_admitted(port)?),
+            Call::Grant(address) => json!(self.grant(&address)?),
+            Call::Review(grant) => json!(self.review(&grant)?),
+            Call::Delegate(cluster, roles) => json!(self.delegate(&cluster, roles).await?),
+            Call::Undelegate(cluster) => json!(self.undelegate(&cluster).await?),
+            call => self.operate(call).await?,
+        })
+    }
+
+    fn directory(&self) -> Directory {
+        self.context.authentication.identities.directory()
+    }
+
+    fn now(&self) -> u64 {
+        self.context.seams.clock.now_micros()
+    }
+
+    fn principal(&self) -> Result<&str, Failure> {
+        self.caller.principal.as_deref().ok_or(Failure::Unauthenticated)
+    }
+
+    /// Errors: the caller has another role.
+    fn caller_as(&self, role: &Role) -> Result<Arc<Identity>, Failure> {
+        let identity = self
+            .directory()
+            .of_principal(self.principal()?)
+            .find(|it| it.is_live() && it.role == *role)
+            .cloned();
+        identity.ok_or_else(|| forbidden(format!("this call needs the role {}", role.name())))
+    }
+
+    fn is_member(&self, identity: &Identity) -> bool {
+        identity
+            .node_id
+            .is_some_and(|id| self.context.log.status().peek().address_of(id).is_some())
+    }
+
+    fn trust(&self) -> Result<Trust, Failure> {
+        let (context, authority, mut trust) = (self.context, self.directory().authority()?.clone(), Trust::default());
+        let names = authority
+            .names
+            .iter()
+            .chain([&context.hostname])
+            .map(|name| format!("{name}:{}", context.pid.address.port()));
+        trust.masters = names.chain(context.service.members.names()).collect();
+        trust.masters.sort();
+        trust.masters.dedup();
+        trust.cluster_uid.clone_from(&authority.cluster_uid);
+        trust.roots = authority.roots.iter().map(|root| root.api.clone()).collect();
+        trust.now = self.now();
+        Ok(trust)
+    }
+
+    async fn bundle(&self, identity: &Arc<Identity>, requests: Option<Pems>) -> Result<Bundle, Failure> {
+        let (authority, secrets) = self.context.authentication.identities.authority()?;
+        let mut bundle = Bundle::new(&authority, &secrets, identity);
+        let interval = self.directory().identities().len() as u64 * SECOND / REFRESHES_PER_SECOND;
+        bundle.interval = interval.max(REFRESH_INTERVAL_MIN).min(authority.lifetime / 8);
+        bundle.masters = self.trust()?.masters;
+        bundle.voters = self.context.log.status().peek().voters.clone();
+        if let Some(requests) = requests {
+            let (identity, _turn) = (identity.clone(), self.limits.signing.lock().await);
+            bundle.certificates = Some(
+                with_issuer(self.context, move |it| {
+                    it.issue(&authority, &secrets, &identity, &requests)
+                })
+                .await?,
+            );
+        }
+        Ok(bundle)
+    }
+}

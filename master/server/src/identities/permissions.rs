@@ -1,0 +1,91 @@
+//! The built-in permissions of each role. `docs/security/identities.md` lists them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use authorization::{Acls, Action};
+use enrollment::{Identity, Role};
+use master_core::Registry;
+
+const CACHED_MAX: usize = 1024;
+
+struct Entry {
+    role: Role,
+    file: Option<Arc<Acls>>,
+    rules: Arc<Acls>,
+}
+
+/// By principal, because every call of a scheduler needs them.
+#[derive(Default)]
+pub(super) struct Cache(Mutex<BTreeMap<String, Entry>>);
+
+impl Cache {
+    pub(super) fn get(&self, registry: &Registry, file: Option<&Arc<Acls>>, identity: &Identity) -> Arc<Acls> {
+        let Identity { principal, role, .. } = identity;
+        let build = || {
+            Arc::new(Acls::with_defaults(file.map(Arc::as_ref), principal, |action| {
+                allowed(registry, identity, action)
+            }))
+        };
+        // Agents are many, and a manager's rules depend on the registry.
+        if role.is_service() {
+            return build();
+        }
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current = |it: &&Entry| it.role == *role && it.file.as_ref().map(Arc::as_ptr) == file.map(Arc::as_ptr);
+        if let Some(entry) = entries.get(principal).filter(is_current) {
+            return entry.rules.clone();
+        }
+        if entries.len() >= CACHED_MAX {
+            entries.clear();
+        }
+        let rules = build();
+        entries.insert(
+            principal.clone(),
+            Entry {
+                role: role.clone(),
+                file: file.cloned(),
+                rules: rules.clone(),
+            },
+        );
+        rules
+    }
+}
+
+/// The objects; `None` for all.
+fn allowed(registry: &Registry, identity: &Identity, action: Action) -> Option<Vec<String>> {
+    use Action::*;
+    let only = |object: &str| Some(vec![object.to_owned()]);
+    match (&identity.role, action) {
+        (Role::Operator, _) | (Role::Agent, RegisterAgents) => None,
+        (Role::Monitor, GetEndpoints) => only("/metrics/snapshot"),
+        (
+            Role::Framework { roles, .. },
+            RegisterFrameworks | ViewRoles | GetQuotas | ReserveResources | CreateVolumes | ResizeVolumes
+            | CreateBlockDisks | CreateMountDisks | DestroyBlockDisks | DestroyMountDisks | DestroyRawDisks,
+        ) => Some(
+            roles
+                .iter()
+                .flat_map(|role| [role.clone(), format!("{role}/%")])
+                .collect(),
+        ),
+        (Role::Framework { users, .. }, RunTasks | ViewFrameworks | ViewTasks | ViewExecutors | AccessSandboxes) => {
+            Some(users.clone())
+        }
+        (Role::Manager, TeardownFrameworks) => {
+            let frameworks = registry.frameworks().map(|it| &it.info);
+            let managed = frameworks
+                .filter(|it| it.principal().starts_with("kubernetes/"))
+                .map(|it| it.principal().to_owned());
+            Some(managed.chain([identity.principal.clone()]).collect())
+        }
+        (Role::Framework { .. } | Role::Manager, TeardownFrameworks | UnreserveResources | DestroyVolumes) => {
+            only(&identity.principal)
+        }
+        (Role::Manager, RegisterFrameworks | ReserveResources | CreateVolumes | ResizeVolumes) => None,
+        (Role::Manager | Role::Nodes { .. }, ViewRoles) => None,
+        (Role::Manager | Role::Nodes { .. }, RunTasks | ViewFrameworks | ViewTasks) => only("root"),
+        (Role::Nodes { roles }, RegisterFrameworks | GetQuotas) => Some(roles.clone()),
+        _ => Some(Vec::new()),
+    }
+}

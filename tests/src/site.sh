@@ -1,0 +1,57 @@
+# The vocabulary of a site's scripts. Machine N is the directory N, at the address $NET.N.
+
+# on N init|join ...
+on() { local n=$1; shift; mesoraft "$@" --root=$n --ip=$NET.$n --timeout=2mins; }
+token() { mesoraft tokens create "$@"; }
+# identity N ROLE
+identity() { echo $1/etc/mesoraft/identity/$2; }
+# as DIRECTORY COMMAND...
+as() { local directory=$1; shift; MESORAFT_CONFIG=$directory/config.toml mesoraft "$@"; }
+# pid|stop|start N SERVICE
+pid() { cat $1/run/mesoraft-$2.pid; }
+is_gone() { ! grep -qs '^State:.[^Z]' /proc/$1/task/*/status; }
+stop() { kill -9 $(pid $1 $2); eventually is_gone $(pid $1 $2); }
+start() {
+  (set -a; . $1/etc/mesoraft/$2; exec mesoraft $2) >>$1/var/log/mesoraft-$2.log 2>&1 &
+  echo $! >$1/run/mesoraft-$2.pid
+}
+
+# A command or a pipeline in quotes.
+eventually() {
+  local - deadline=$((SECONDS + 120))
+  set +x
+  until eval "$*" >.attempt 2>&1; do
+    ((SECONDS < deadline)) || { cat .attempt >&2; return 1; }
+    sleep 0.3
+  done
+}
+# fails_with PATTERN COMMAND...
+fails_with() {
+  local pattern=$1 output
+  shift
+  if output=$("$@" 2>&1); then return 1; fi
+  grep -E -- "$pattern" <<<"$output"
+}
+# absent PATTERN FILE...
+absent() { local status=0; grep -rlF -- "$@" || status=$?; test $status = 1; }
+
+secret() { cut -d ' ' -f 2 $1/credential; }
+login() { tr ' ' : <$1/credential; }
+# https N:PORT/PATH OPTION...
+https() { curl -sS --noproxy '*' --cacert ${MESORAFT_CONFIG%/*}/ca.pem "https://$NET.$1" "${@:2}"; }
+code() { https "$@" -o /dev/null -w '%{http_code}'; }
+leader() { https $1:5050/redirect -o /dev/null -w '%{redirect_url}' | grep -oP '\d+(?=:5050)'; }
+has_agents() { test $(mesoraft agents list | grep -cw active) = $1; }
+
+# Starts a task that runs until finish_task, which checks that it has been undisturbed.
+start_task() {
+  local task="echo \$\$ >>$PWD/began; echo serving; until [ -e $PWD/go ]; do sleep 0.5; done"
+  (mesoraft run --name=web --command="$task" "$@" && touch finished) >task.log 2>&1 &
+  eventually 'grep TASK_RUNNING task.log && test -s began'
+}
+finish_task() {
+  kill -0 $(cat began)
+  touch go
+  eventually 'cat task.log; test -e finished'
+  test $(wc -l <began) = 1
+}
