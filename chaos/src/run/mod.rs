@@ -64,6 +64,7 @@ use self::partial::Hosts;
 pub use self::partial::one_at_a_time::validate_partial;
 pub use self::plan::{AddTls, Plan};
 use self::sampler::Sampler;
+use self::security::identities::Identities;
 use self::security::rotation;
 pub use self::selection::Selection;
 pub use crate::compat::{faults_of, run, run_partial, run_with, run_workloads, unavailable};
@@ -253,6 +254,9 @@ async fn phases(
     tokio::select! {
         started = await_start(arena) => started?,
         _ = stop.wait_for(|stop| *stop) => bail!("interrupted before the cluster had started"),
+    }
+    if let Some(identities) = Identities::of(arena) {
+        identities.adopt().await?;
     }
     let (mut load, mut achievements) = Load::start(arena, workloads).await?;
     let mut not_valid = tokio::select! {

@@ -91,7 +91,12 @@ fn history(path: &Path) -> Result<Vec<Value>> {
 #[test]
 fn real_masters_lose_nothing_in_a_short_run() -> Result<()> {
     let output = checked_run(30, 2, &["--faults=kill,pause,partition", "--secure"])?;
-    ensure!(output.contains("rotations: certificates "), "{output}");
+    ensure!(
+        ["authority ", "credentials ", "joined-and-revoked "]
+            .iter()
+            .all(|it| output.contains(it) && !output.contains(&format!("{it}0"))),
+        "{output}"
+    );
     Ok(())
 }
 

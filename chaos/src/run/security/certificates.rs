@@ -23,9 +23,9 @@ pub(super) const LIFETIMES: [u32; 2] = [400, 200];
 const ISSUER_CLOCK: &str = "-2d";
 
 pub(super) struct Holder {
-    kind: &'static str,
-    name: String,
-    hosts: Option<String>,
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    pub(super) hosts: Option<String>,
 }
 
 impl Holder {
@@ -44,6 +44,14 @@ impl Holder {
             kind: "agent",
             name: agent.name(),
             hosts: Some(format!("{outward},{inner}")),
+        }
+    }
+
+    pub(super) fn operator() -> Holder {
+        Holder {
+            kind: "operator",
+            name: OPERATOR.to_owned(),
+            hosts: None,
         }
     }
 
@@ -82,12 +90,7 @@ impl Authority {
             authority.environment = clock::environment(&library, &file);
         }
         authority.certs(&["init"]).await?;
-        let operator = Holder {
-            kind: "operator",
-            name: OPERATOR.to_owned(),
-            hosts: None,
-        };
-        let mut holders = vec![operator, Holder::harness()];
+        let mut holders = vec![Holder::operator(), Holder::harness()];
         holders.extend(cluster.masters.iter().map(Holder::master));
         holders.extend(cluster.all_agents().map(Holder::agent));
         for holder in &holders {

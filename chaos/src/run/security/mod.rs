@@ -1,6 +1,7 @@
 //! The protections of the installation guide for the cluster of a run: their files, and the flags that name them.
 
 mod certificates;
+pub(super) mod identities;
 pub(super) mod rotation;
 mod secrets;
 

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Security;
 use super::certificates::{Holder, LIFETIMES};
+use super::identities::Identities;
 use super::secrets::Generation;
 use crate::fault::FaultKind;
 use crate::history::{Coverage, Record};
@@ -42,11 +43,22 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
     };
     let rotation = Rotation { arena, security };
     let mut current = security.secrets.first.clone();
-    let (mut rounds, mut renewals, mut keys) = (0, 0, 0);
+    let (mut rounds, mut renewals, mut keys, identities) = (0, 0, 0, Identities::of(arena));
     loop {
         rounds += 1;
-        let renewal =
-            rotation.renew_certificates(LIFETIMES[rounds % LIFETIMES.len()], (rounds > 1).then_some(faults_end));
+        let renewal = async {
+            let Some(identities) = &identities else {
+                return rotation
+                    .renew_certificates(LIFETIMES[rounds % LIFETIMES.len()], (rounds > 1).then_some(faults_end))
+                    .await;
+            };
+            identities.join_and_revoke(rounds as u32, faults_end).await?;
+            // The bounds of `--partial` do not allow for the connections that a rotation closes.
+            match arena.plan.partial {
+                None => identities.rotate(faults_end).await.map(|()| true),
+                Some(_) => Ok(false),
+            }
+        };
         let (next, is_renewed) = tokio::try_join!(rotation.rotate_secrets(&current), renewal)?;
         current = next;
         renewals += usize::from(is_renewed);
@@ -65,10 +77,13 @@ pub(in crate::run) async fn run(arena: &Arc<Arena>, faults_end: &CancellationTok
             keys += 1;
         }
     }
+    let if_issued = |count| identities.as_ref().map_or(0, |_| count);
     for (what, count) in [
         ("certificates", renewals),
         ("credentials", rounds),
         ("secrets-key", keys),
+        ("authority", if_issued(renewals)),
+        ("joined-and-revoked", if_issued(rounds)),
     ] {
         let (name, count) = (format!("rotation/{what}"), count as u64);
         arena.recorder.record(Record::Coverage(Coverage { name, count }));
