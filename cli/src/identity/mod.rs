@@ -107,10 +107,10 @@ impl IdentityDir {
         self.write(bundle)
     }
 
-    /// Like [`Self::install`], unless `mesoraft join` has replaced the identity meanwhile.
-    fn update(&self, bundle: &Bundle) -> Result<()> {
+    /// Like [`Self::install`], unless another process has replaced `former` meanwhile.
+    fn update(&self, former: &Bundle, bundle: &Bundle) -> Result<()> {
         let _lock = self.lock()?;
-        match self.require_bundle()?.secret == bundle.secret {
+        match self.require_bundle()?.files() == former.files() {
             true => self.write(bundle),
             false => Ok(()),
         }

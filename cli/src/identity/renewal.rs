@@ -34,7 +34,7 @@ impl IdentityDir {
         }
         if !is_due(&own) {
             // Completes an interrupted installation, and repairs damaged files.
-            self.update(&own)?;
+            self.update(&own, &own)?;
         }
         let masters = self.operator(limit)?;
         let call = |requests| Call::Refresh {
@@ -60,9 +60,9 @@ impl IdentityDir {
                 .await??;
             tracing::info!(generation = next.identity.generation, "renewed the certificates");
         } else {
-            next.certificates = own.certificates;
+            next.certificates.clone_from(&own.certificates);
         }
-        self.update(&next)?;
+        self.update(&own, &next)?;
         Ok(if renews {
             PAUSE_MIN
         } else {
@@ -72,7 +72,8 @@ impl IdentityDir {
 
     /// For a master, whose Raft port needs valid certificates before there can be a leader.
     pub(crate) fn renew_alone(&self, keys: &SecretsKeys) -> Result<()> {
-        let mut bundle = self.require_bundle()?;
+        let former = self.require_bundle()?;
+        let mut bundle = former.clone();
         if let Some(authority) = bundle.authority.as_ref().filter(|_| is_due(&bundle)) {
             let requests = self.requests(&bundle.identity.role)?;
             bundle.certificates = Some(issuer::issue(
@@ -83,7 +84,7 @@ impl IdentityDir {
             )?);
             tracing::info!("renewed the certificates with the local copy of the authority");
         }
-        self.update(&bundle)
+        self.update(&former, &bundle)
     }
 
     /// Refreshes on a thread of its own, because a file may hang. The result resolves if the agent was marked gone.

@@ -3,7 +3,7 @@
 mod output;
 mod task_flags;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -86,10 +86,10 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         framework.submit(instance);
     }
     let mut run = Run {
+        outputs: Printed::new(&masters),
         args,
         masters,
         framework,
-        outputs: BTreeMap::new(),
         ended: BTreeSet::new(),
         failed: 0,
         was_subscribed: false,
@@ -115,8 +115,7 @@ struct Run {
     args: Args,
     masters: MasterList,
     framework: Framework,
-    /// By task.
-    outputs: BTreeMap<String, Printed>,
+    outputs: Printed,
     ended: BTreeSet<String>,
     failed: u32,
     was_subscribed: bool,
@@ -234,8 +233,7 @@ impl Run {
         else {
             return;
         };
-        let printed = self.outputs.entry(id.to_owned()).or_default();
-        if let Err(error) = printed.catch_up(&self.masters, &framework.value, task).await {
+        if let Err(error) = self.outputs.catch_up(&self.masters, &framework.value, task).await {
             self.complain_once(id, format!("the output of {id} cannot be read: {error:#}"));
         }
     }

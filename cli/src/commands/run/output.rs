@@ -13,14 +13,27 @@ use crate::sandbox::RemoteFile;
 /// Bytes read of a task's output in one go.
 const READ_BYTES: u64 = 64 * 1024;
 
-/// How far the output of one task has been printed.
-#[derive(Default)]
+/// Each keeps a grant and its connections.
+const AGENT_CLIENTS_MAX: usize = 64;
+
+/// How far the output of the tasks has been printed.
 pub(super) struct Printed {
-    offsets: BTreeMap<&'static str, u64>,
-    clients: Option<(AgentClient, Operator)>,
+    /// By task and file.
+    offsets: BTreeMap<(String, &'static str), u64>,
+    operator: Operator,
+    /// By address.
+    agents: BTreeMap<String, AgentClient>,
 }
 
 impl Printed {
+    pub(super) fn new(masters: &MasterList) -> Printed {
+        Printed {
+            offsets: BTreeMap::new(),
+            operator: Operator::new(masters, Encoding::Protobuf, masters.seams()),
+            agents: BTreeMap::new(),
+        }
+    }
+
     /// Prints what is new.
     pub(super) async fn catch_up(
         &mut self,
@@ -28,15 +41,19 @@ impl Printed {
         framework_id: &str,
         task: &TaskRecord,
     ) -> anyhow::Result<()> {
-        let (agent, operator) = &*self.clients.get_or_insert_with(|| {
-            let agent = AgentClient::new(&task.agent_address, Encoding::Protobuf, &masters.seams());
-            (
-                agent.authorized_by(masters),
-                Operator::new(masters, Encoding::Protobuf, masters.seams()),
-            )
-        });
+        if self.agents.len() > AGENT_CLIENTS_MAX {
+            self.agents.pop_last();
+        }
+        let connect =
+            |address: &String| AgentClient::new(address, Encoding::Protobuf, &masters.seams()).authorized_by(masters);
+        let (agent, operator) = (
+            self.agents
+                .entry(task.agent_address.clone())
+                .or_insert_with_key(connect),
+            &self.operator,
+        );
         for name in ["stdout", "stderr"] {
-            let offset = self.offsets.entry(name).or_insert(0);
+            let offset = self.offsets.entry((task.task_id.clone(), name)).or_insert(0);
             if masters.is_behind_gateway() {
                 let file = RemoteFile {
                     operator,

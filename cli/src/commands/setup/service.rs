@@ -15,10 +15,11 @@ use super::machine::{Machine, create_public};
 use super::settings::Settings;
 use crate::commands::master::LOG_DIRECTORY;
 use crate::identity::IdentityDir;
-use crate::output::say;
+use crate::output::{complain, say};
 use crate::{private, process};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Service<'a> {
@@ -244,11 +245,18 @@ impl<'a> Service<'a> {
 
     /// Retries until `attempt` succeeds, the masters deny it, or the service has stopped.
     pub(super) async fn wait<T>(&self, deadline: Instant, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let mut notice_at = Instant::now() + NOTICE_INTERVAL;
         loop {
             match attempt().await {
                 Err(_) if !self.is_running()? => bail!(self.failure("has stopped")),
                 Err(error) if Instant::now() > deadline => return Err(error.context(self.failure("is not ready"))),
-                Err(error) if !error.is::<enrollment::Denial>() => sleep(POLL_INTERVAL).await,
+                Err(error) if !error.is::<enrollment::Denial>() => {
+                    if Instant::now() > notice_at {
+                        complain(&self.failure(&format!("is not ready yet ({error:#})")));
+                        notice_at += NOTICE_INTERVAL;
+                    }
+                    sleep(POLL_INTERVAL).await;
+                }
                 outcome => return outcome,
             }
         }

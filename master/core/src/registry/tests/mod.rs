@@ -7,6 +7,7 @@ mod events;
 mod executors;
 mod extended;
 mod frameworks;
+mod identities;
 mod leaderships;
 mod maintenance;
 mod operations;

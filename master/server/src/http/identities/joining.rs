@@ -143,6 +143,14 @@ impl Handler<'_> {
             {
                 return Err(Denial::NeedsNewKey(role.name().to_owned()).into());
             }
+            if directory
+                .live_identity(id)
+                .is_ok_and(|it| it.role != *role || it.address != address)
+            {
+                return Err(forbidden(
+                    "a key of this request has joined with another role or address",
+                ));
+            }
             let mut identity = address
                 .map(|it| Identity::of_machine(id.clone(), role.clone(), it))
                 .unwrap_or_default();

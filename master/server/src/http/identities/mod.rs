@@ -147,7 +147,11 @@ impl Handler<'_> {
     async fn bundle(&self, identity: &Arc<Identity>, requests: Option<Pems>) -> Result<Bundle, Failure> {
         let (authority, secrets) = self.context.authentication.identities.authority()?;
         let mut bundle = Bundle::new(&authority, &secrets, identity);
-        let interval = self.directory().identities().len() as u64 * SECOND / REFRESHES_PER_SECOND;
+        let interval = match identity.role {
+            // Masters are few, and their copies of the authority have to be current.
+            Role::Master => 0,
+            _ => self.directory().identities().len() as u64 * SECOND / REFRESHES_PER_SECOND,
+        };
         bundle.interval = interval.max(REFRESH_INTERVAL_MIN).min(authority.lifetime / 8);
         bundle.masters = self.trust()?.masters;
         bundle.voters = self.context.log.status().peek().voters.clone();
