@@ -146,10 +146,17 @@ impl IdentityDir {
             .ok()
             .and_then(|at| at.elapsed().ok());
         // With fewer than three masters, the cluster is probably still being installed.
-        if !needs_certificate && bundle.voters.len() >= 3 && age.is_some_and(|age| age < COMMAND_INTERVAL) {
+        if !needs_certificate
+            && bundle.masters.len() >= bundle.names.len() + 3
+            && age.is_some_and(|age| age < COMMAND_INTERVAL)
+        {
             return Ok(());
         }
-        File::create(&stamp).with_context(|| format!("cannot write {}", stamp.display()))?;
+        match needs_certificate {
+            // This command may change the members, so the next one has to ask again.
+            true => crate::private::remove(&stamp)?,
+            false => drop(File::create(&stamp).with_context(|| format!("cannot write {}", stamp.display()))?),
+        }
         match self.refresh(None, BRIEF_TIMEOUT).await {
             Err(error) if !error.is::<client::OperatorError>() => Err(error),
             _ => Ok(()),

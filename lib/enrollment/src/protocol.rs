@@ -214,6 +214,8 @@ pub struct Bundle {
     pub authority: Option<Arc<Authority>>,
     /// As `host:port`.
     pub masters: Vec<String>,
+    /// See [`Authority::names`].
+    pub names: Vec<String>,
     /// The voters' Raft addresses, by node id.
     pub voters: BTreeMap<u64, String>,
     /// Between refreshes.
@@ -235,6 +237,7 @@ impl Bundle {
             cluster_uid: authority.cluster_uid.clone(),
             version: authority.version,
             trusted: authority.trusted(),
+            names: authority.names.clone(),
             authority: (identity.role == Role::Master).then(|| authority.clone()),
             ..Bundle::default()
         }
@@ -260,6 +263,15 @@ impl Bundle {
             ]);
         }
         if !role.is_service() {
+            // Not both, or `status` would list each master twice. A laptop may reach only a load balancer.
+            let uses_names = !self.names.is_empty() && self.identity.address.is_none();
+            let is_name = |address: &str| {
+                self.names
+                    .iter()
+                    .any(|name| address.rsplit_once(':').is_some_and(|(host, _)| host == name))
+            };
+            let chosen = Vec::from_iter(self.masters.iter().filter(|it| is_name(it) == uses_names).cloned());
+            let masters = if chosen.is_empty() { masters } else { chosen.join(",") };
             let raft = Vec::from_iter(self.voters.values().cloned()).join(",");
             let config = format!(
                 "# Generated; changes are overwritten.\nmaster = {masters:?}\nraft = {raft:?}\ntls_dir = \".\"\ncredential = \"credential\"\n"

@@ -170,3 +170,28 @@ fn a_token_survives_line_breaks_and_every_typo_is_noticed() {
         assert!(JoinToken::parse(&format!("{}{other}{}", &text[..at], &text[at + 1..])).is_err());
     }
 }
+
+#[test]
+fn commands_reach_the_masters_either_by_their_common_name_or_by_their_addresses() {
+    for (address, expected) in [(None, "all:5050"), (Some(Ipv4Addr::LOCALHOST), "m1:5050,m2:5050")] {
+        let bundle = Bundle {
+            identity: Identity {
+                role: Role::Operator,
+                address,
+                ..Identity::default()
+            },
+            certificates: Some(Certificates::default()),
+            masters: ["all:5050", "m1:5050", "m2:5050"].map(str::to_owned).into(),
+            names: vec!["all".into()],
+            ..Bundle::default()
+        };
+        assert!(
+            bundle
+                .files()
+                .pop()
+                .unwrap()
+                .1
+                .contains(&format!("master = {expected:?}"))
+        );
+    }
+}

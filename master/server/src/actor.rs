@@ -431,8 +431,42 @@ async fn prepare(context: &Context, term: u64) -> Result<(), ProposeError> {
     if let Some(initial) = initial.filter(|_| !had_a_leader(context)) {
         tracing::info!(node_id = context.config.node_id, %initial, "importing");
         take_over(context, initial).await?;
+    } else {
+        yield_to_restore(context, term).await?;
     }
     agreement::settle_new_cluster(context, initial.and_then(|it| it.local_domain())).await
+}
+
+/// A master that was restarted without `--initial_state` during a restore must not begin an empty cluster.
+async fn yield_to_restore(context: &Context, term: u64) -> Result<(), ProposeError> {
+    let deadline = Instant::now() + raising::SILENT_MEMBER_TIMEOUT;
+    let is_undecided = || !had_a_leader(context) && context.config.supported_version > 0 && Instant::now() < deadline;
+    while is_undecided() && context.log.survey().peek().term < term {
+        tokio::time::sleep(raising::POLL_INTERVAL).await;
+    }
+    let Some(voter) = agreement::voter_with_initial_state(context).filter(|_| !had_a_leader(context)) else {
+        return Ok(());
+    };
+    // The cluster may only look new until its log is replayed.
+    let unavailable = |reason| ProposeError::Unavailable { reason };
+    context
+        .log
+        .read_barrier()
+        .await
+        .map_err(|error| unavailable(error.to_string()))?;
+    if had_a_leader(context) {
+        return Ok(());
+    }
+    tracing::warn!(
+        voter,
+        "this master lacks the --initial_state of the new cluster; transferring leadership"
+    );
+    context
+        .log
+        .transfer_leadership(Some(voter))
+        .await
+        .map_err(|error| unavailable(error.to_string()))?;
+    Err(ProposeError::NotLeader { leader: Some(voter) })
 }
 
 /// Proposes the parts one after the other.

@@ -33,6 +33,8 @@ pub(crate) struct Description {
     holds_version: bool,
     /// A summary of the file. Releases up to 0.4.0 send none.
     whitelist: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_initial_state: bool,
 }
 
 impl Description {
@@ -42,6 +44,7 @@ impl Description {
             location: config.location().map(|(region, zone)| (region.into(), zone.into())),
             local_region: config.local_region.clone(),
             limits: config.limits,
+            has_initial_state: config.initial_state.is_some(),
             holds_version: config.hold_cluster_version,
             whitelist: None,
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -76,6 +79,13 @@ pub(crate) fn version_holders(context: &Context, descriptions: &BTreeMap<u64, St
         .iter()
         .filter_map(|(node_id, text)| holds(text).then_some(*node_id));
     described.chain(context.log.version_holders()).collect()
+}
+
+pub(crate) fn voter_with_initial_state(context: &Context) -> Option<u64> {
+    voters(context)
+        .0
+        .into_iter()
+        .find_map(|(node_id, it)| it.has_initial_state.then_some(node_id))
 }
 
 fn all_voters(context: &Context) -> Option<Vec<Description>> {

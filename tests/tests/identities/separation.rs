@@ -114,6 +114,7 @@ fn a_revoked_machine_or_principal_is_cut_off_and_stays_out_after_a_failover() ->
 
         mesoraft identities revoke $NET.4
         eventually has_agents 0
+        mesoraft status > status 2>&1 || true; absent 'does not register' status
         old=$(leader 1); stop $old master; start $old master
         for n in 1 2 3; do eventually "code $n:5050/state -u $(login alice) | grep 401"; done
         fails_with 'identity was revoked' as alice members list

@@ -12,6 +12,8 @@ use crate::shell;
 const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
+/// Seeds that have found faults in restores. A change of the plans gives them other meanings.
+const REGRESSIONS: [&str; 2] = ["--seed=693", "--seed=1319"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",
@@ -83,6 +85,9 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
         // A run draws random numbers and task ids that belong to the whole process.
         results.push(shell::succeeds(cargo("test").args(["--", "--test-threads=1"]))?);
         results.push(shell::succeeds(simulator().arg("many").args(SEEDS))?);
+        for seed in REGRESSIONS {
+            results.push(shell::succeeds(simulator().args(["many", "--seeds=1", seed]))?);
+        }
     }
     let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);
     let bugs = bugs.chain(

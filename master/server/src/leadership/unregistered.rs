@@ -46,7 +46,13 @@ impl Leadership {
     }
 
     pub(super) fn note_unregistered(&mut self, pid: &Upid, cause: Cause) {
-        if self.agents.at(pid).is_some_and(|id| self.agents.is_connected(id)) {
+        // A revoked machine is meant to stay out, and must not degrade the cluster or delay its own removal.
+        let is_revoked = self
+            .registry
+            .enrollment()
+            .agent_at(*pid.address.ip())
+            .is_some_and(|it| !it.is_live());
+        if is_revoked || self.agents.at(pid).is_some_and(|id| self.agents.is_connected(id)) {
             return;
         }
         let agent_id = self.admitted_at(pid);
