@@ -158,6 +158,14 @@ impl Run {
         let machine = &mut self.machines[host];
         machine.may_be_torn |= machine.store.has_lost_power();
         machine.last_exit = format!("{ended:?}");
+        // The only founder of a grown cluster cannot tell the loss of its data from a restore. The operator follows its advice.
+        if machine.config.initial_cluster.len() == 1
+            && !restarts_itself
+            && !self.checks.identity.was_restored()
+            && machine.last_exit.contains("without an initial state")
+        {
+            machine.config.initial_state = None;
+        }
         if ended != Ended::Stopped || !self.faults.will_start(host) {
             machine.restart_at = Some(if restarts_itself { now } else { now + RESTART_AFTER });
         }
