@@ -61,12 +61,10 @@ impl Site {
             .stderr(fs::File::create(self.path(".trace"))?);
         let status = command.current_dir(self.folder.path()).stdin(Stdio::null()).status()?;
         let output = fs::read_to_string(self.path(".output"))?;
-        ensure!(
-            status.success(),
-            "{}\n{output}\n{}",
-            self.logs()?,
-            fs::read_to_string(self.path(".trace"))?
-        );
+        let trace = fs::read_to_string(self.path(".trace"))?;
+        // The cause comes first, in case the output is truncated.
+        let cause = Vec::from_iter(trace.lines().skip(trace.lines().count().saturating_sub(5))).join("\n");
+        ensure!(status.success(), "{cause}\n\n{}\n{output}\n{trace}", self.logs()?);
         Ok(output.trim().to_owned())
     }
 

@@ -1,5 +1,8 @@
 //! One service of the machine. systemd runs it, or else it runs in the background with a pid file.
 
+use std::fs::{File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,6 +24,10 @@ use crate::{private, process};
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until its parent closes the pipe, and runs the service only if the pid file (`$0`) names it. Otherwise a command that is
+/// killed between the two steps would leave a service that its repetition cannot find.
+const LAUNCHER: &str = r#"read -r _; read -r pid <"$0" && [ "$pid" = $$ ] && exec "$@" </dev/null"#;
 
 pub(super) struct Service<'a> {
     pub(super) machine: &'a Machine,
@@ -211,12 +218,14 @@ impl<'a> Service<'a> {
             .try_for_each(|file| create_public(&file.with_file_name("")))?;
         let (log, mut command) = (
             private::file().append(true).open(self.log_file())?,
-            Command::new(std::env::current_exe()?),
+            Command::new("/bin/sh"),
         );
         // Variables that are meant for client commands would become its settings.
         let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MESOS_"));
         let variables = self.settings.variables();
         command
+            .args(["-c", LAUNCHER])
+            .args([self.pid_file(), std::env::current_exe()?])
             .args(self.role.name().split('-'))
             .args(variables.get("OPTIONS").iter().flat_map(|it| it.split_whitespace()));
         command
@@ -228,12 +237,14 @@ impl<'a> Service<'a> {
         if let Some(user) = self.user()? {
             command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
         }
+        let mut pid_file = File::create(self.pid_file())?;
+        pid_file.set_permissions(Permissions::from_mode(0o644))?;
         let child = command
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
-        Ok(std::fs::write(self.pid_file(), format!("{}\n", child.id()))?)
+        Ok(pid_file.write_all(format!("{}\n", child.id()).as_bytes())?)
     }
 
     fn failure(&self, what: &str) -> String {
