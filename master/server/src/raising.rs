@@ -24,6 +24,7 @@ use crate::version::VERSION;
 /// one that stays silent has failed since, and must not keep the cluster from serving.
 pub(crate) const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Looks at what the members have answered last.
@@ -113,6 +114,7 @@ pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes)
 /// have had a leader: its log had not been replayed yet.
 pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
     let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
+    let mut warn_at = deadline;
     loop {
         let status = context.log.status().peek().clone();
         if !status.is_leader() || status.term != term {
@@ -155,6 +157,19 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
             let is_final = survey.supported_by_all().is_some() || Instant::now() >= deadline;
             if is_final && registry.version() >= needed {
                 return Ok(());
+            }
+            if Instant::now() >= warn_at {
+                let lagging = survey
+                    .members
+                    .iter()
+                    .filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
+                let members = Vec::from_iter(lagging.map(|(id, _)| id));
+                tracing::warn!(
+                    ?members,
+                    needed,
+                    "--initial_state waits until these members respond and support its cluster version"
+                );
+                warn_at = Instant::now() + WARNING_INTERVAL;
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;

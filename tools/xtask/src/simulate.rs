@@ -12,8 +12,8 @@ use crate::shell;
 const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
-/// Seeds that have found faults in restores. A change of the plans gives them other meanings.
-const REGRESSIONS: [&str; 2] = ["--seed=693", "--seed=1319"];
+/// Seeds that have found faults of the product. A change of the plans gives them other meanings.
+const REGRESSIONS: [&str; 3] = ["--seed=693", "--seed=1319", "--seed=2588"];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",

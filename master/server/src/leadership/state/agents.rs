@@ -9,6 +9,7 @@ use libprocess::Upid;
 use master_core::ids::AgentId;
 use tokio::time::Instant;
 
+use super::inbound::Inbound;
 use super::unregistered::Unregistered;
 
 /// Soft state of one agent.
@@ -108,6 +109,7 @@ pub(crate) struct Agents {
     generation: u64,
     has_heard: bool,
     pub(crate) unregistered: Unregistered,
+    pub(crate) inbound: Inbound,
 }
 
 impl Agents {
