@@ -30,6 +30,10 @@ impl Identity {
         !self.retired.is_empty()
     }
 
+    pub(crate) fn is_retired(&self, machine: &Machine) -> bool {
+        machine.status.cluster_id.is_some() && self.retired.contains(&machine.status.cluster_id)
+    }
+
     pub(super) fn is_current(&self, machine: &Machine) -> bool {
         self.cluster.is_some() && machine.status.cluster_id == self.cluster
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 
 use super::{QUORUM_LASTS, ZONES_RETURN};
+use crate::cluster::Machine;
 use crate::mechanisms::Mechanism;
 use crate::network::HostId;
 use crate::run::Run;
@@ -26,6 +27,7 @@ pub(crate) struct Quorum {
     former: Vec<(BTreeSet<u64>, u64)>,
     have_voted: BTreeSet<u64>,
     has_swapped: bool,
+    restore_waited_at: u64,
 }
 
 impl Quorum {
@@ -69,6 +71,17 @@ impl Run {
         quorum.has_swapped |= is_spare;
         quorum.have_voted.extend(&quorum.voters);
         tracing::info!(?quorum.voters, ?mechanism, "the voters have changed");
+        // A learner needs no repair: its vote does not count until it has caught up.
+        for machine in self
+            .machines
+            .iter_mut()
+            .filter(|it| !quorum.voters.contains(&it.node()))
+        {
+            machine
+                .harm
+                .iter_mut()
+                .for_each(|harm| harm.needs_repair &= !harm.needs_witnesses);
+        }
         self.weigh_harm();
         self.saw_step(mechanism, subject.unwrap_or(leader));
     }
@@ -86,6 +99,18 @@ impl Run {
         else {
             return;
         };
+        // A restore needs all members.
+        let awaits_restore = |it: &Machine| {
+            it.config.initial_state.is_some() && it.master().is_some_and(|master| master.registry().version() == 0)
+        };
+        if self.machines.iter().any(|it| it.leads() && awaits_restore(it))
+            && self.machines.iter().any(|it| it.is_member && it.well_since.is_none())
+        {
+            self.checks.quorum.restore_waited_at = now;
+        }
+        if self.checks.quorum.restore_waited_at > deadline {
+            return;
+        }
         let is_well = |node: u64, since: u64| {
             self.host_of(node)
                 .and_then(|host| self.machines[host].well_since)

@@ -128,7 +128,12 @@ impl Run {
             self.oracle.excuse("damage-like-a-torn-write");
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
-        let is_latent = machine.process.is_some() && machine.harm.as_ref().is_none_or(|harm| harm.is_latent);
+        let is_latent = machine.process.as_ref().is_some_and(|process| {
+            machine
+                .harm
+                .as_ref()
+                .is_none_or(|harm| harm.is_latent || harm.at <= process.started_at)
+        });
         self.harm(host, Severity::Lost).is_latent = is_latent;
         format!("{kind:?} at {at:?} of {}", path.display())
     }

@@ -135,7 +135,7 @@ impl Run {
         self.start(host)
     }
 
-    /// Restores a host that was overlooked, if the others wait for it.
+    /// Restores a host that was overlooked, if the others wait for it, and those that have joined its old cluster meanwhile.
     pub(super) fn complete_restore(&mut self, host: HostId) -> Result<()> {
         let node = self.machines[host].node();
         let mut configs = self
@@ -145,7 +145,15 @@ impl Run {
             .map(|it| &it.config);
         let waiting = configs.find(|it| it.initial_cluster.contains_key(&node));
         match waiting.and_then(|it| Some((it.initial_cluster.clone(), it.initial_state.clone()?))) {
-            Some((voters, state)) => self.install_restored(host, &voters, &state),
+            Some((voters, state)) => {
+                let strays = self
+                    .members()
+                    .into_iter()
+                    .filter(|it| self.checks.identity.is_retired(&self.machines[*it]));
+                Vec::from_iter(strays.chain([host]))
+                    .into_iter()
+                    .try_for_each(|it| self.install_restored(it, &voters, &state))
+            }
             None => Ok(()),
         }
     }

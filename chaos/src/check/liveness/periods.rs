@@ -189,7 +189,7 @@ impl<'a> State<'a> {
     fn bound(&self, adapted: Micros) -> Option<Bound> {
         let mut topology = Topology::default();
         let mut slow = Vec::new();
-        let mut is_unsteady = self.baseline.fixed_timers;
+        let mut is_unsteady = self.baseline.fixed_timers || self.baseline.erratic;
         for (fault, impact) in self.active.values() {
             let targets = fault.is.targets.iter().map(String::as_str);
             match impact {

@@ -7,6 +7,7 @@ mod masters;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -272,7 +273,23 @@ impl Fleet for RealFleet {
 
     fn boot_image(&self, machine: usize, original: usize) -> FleetResult<'_, ()> {
         let original = self.machines[original].host.clone();
-        Box::pin(self.machines[machine].on_host(move |host| host.boot_image_of(&original)))
+        let copy = move |host: &host::Host| match host.boot_image_of(&original) {
+            // A fault has taken its inodes. The operation's deadline bounds the retries.
+            Err(error)
+                if error
+                    .downcast_ref::<io::Error>()
+                    .is_some_and(|it| it.kind() == io::ErrorKind::StorageFull) =>
+            {
+                Ok(false)
+            }
+            copied => copied.map(|()| true),
+        };
+        Box::pin(async move {
+            while !self.machines[machine].on_host(copy.clone()).await? {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            Ok(())
+        })
     }
 
     fn on_machine(&self, machine: usize, action: MachineAction) -> FleetResult<'_, ()> {
