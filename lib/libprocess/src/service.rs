@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use crate::headers::Headers;
 use crate::response::HttpResponse;
@@ -66,14 +65,9 @@ pub trait Service: Send + Sync + 'static {
     /// the order of messages, and waiting here slows the sender.
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()>;
 
-    /// [`Service::deliver`] for a service that checks who sent a message.
+    /// What the port calls: [`Service::deliver`] for a service that checks who sent a message.
     fn deliver_with_token(&self, message: Message, _token: Option<Token>) -> BoxFuture<'_, ()> {
         self.deliver(message)
-    }
-
-    /// What the port calls. `accepted_at` orders a sender's connections: data on one that it has abandoned can still arrive.
-    fn deliver_on(&self, message: Message, token: Option<Token>, _accepted_at: Instant) -> BoxFuture<'_, ()> {
-        self.deliver_with_token(message, token)
     }
 
     /// Answers a request. Carried on to its end although the peer may have gone ([`HttpRequest::closed`] tells); only

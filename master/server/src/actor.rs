@@ -56,7 +56,7 @@ pub(crate) enum Input {
     /// A decoded and authenticated call of the scheduler API.
     Scheduler(Box<SchedulerCall>),
     /// A libprocess message to the actor `master`, or to one of its authentication sessions.
-    Message(Message, Option<Token>, Option<Instant>),
+    Message(Message, Option<Token>),
     /// The connection of this event stream was closed by its framework.
     StreamClosed(master_core::ids::FrameworkId, Uuid),
     /// A framework that read slowly has read on: this event stream has room again.
@@ -275,7 +275,7 @@ fn handle(state: &mut State, input: Input) {
     let _span = leadership.enter();
     match input {
         Input::Scheduler(call) => leadership.scheduler_call(call),
-        Input::Message(message, token, accepted_at) => leadership.receive_on(&message, token, accepted_at),
+        Input::Message(message, token) => leadership.receive(&message, token),
         Input::StreamClosed(framework_id, stream) => {
             leadership.framework_handler().stream_closed(&framework_id, stream)
         }

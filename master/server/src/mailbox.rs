@@ -101,7 +101,7 @@ mod tests {
         let (mailbox, mut receiver) = Mailbox::new(2);
         let waiting = || mailbox.samples().map(|sample| sample.value);
         let message = status_update(&"a".into(), &Upid::parse("slave(1)@127.0.0.1:5051").unwrap());
-        mailbox.send(Input::Message(message, None, None)).await.unwrap();
+        mailbox.send(Input::Message(message, None)).await.unwrap();
         mailbox
             .send(Input::StreamClosed("f".into(), uuid::Uuid::nil()))
             .await

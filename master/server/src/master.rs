@@ -16,7 +16,6 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::Instant;
 
 use crate::access::Access;
 use crate::actor::{self, Context, Inbox, MAILBOX};
@@ -112,12 +111,12 @@ impl Service for Starting {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
-        self.deliver_on(message, None, Instant::now())
+        self.deliver_with_token(message, None)
     }
 
-    fn deliver_on(&self, message: Message, token: Option<Token>, accepted_at: Instant) -> BoxFuture<'_, ()> {
+    fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         match self.serving() {
-            Some(edge) => edge.deliver_on(message, token, accepted_at),
+            Some(edge) => edge.deliver_with_token(message, token),
             // Peers repeat what matters.
             None => Box::pin(std::future::ready(())),
         }

@@ -127,13 +127,18 @@ impl Links {
     /// are never used twice.
     pub fn link(&self, address: SocketAddrV4) -> u64 {
         let shared = &self.owner.shared;
-        let mut table = shared.table();
+        let table = &mut *shared.table();
         table.generations += 1;
         let generation = table.generations;
         match table.links.entry(address) {
             Entry::Occupied(entry) => entry.get().generation,
             Entry::Vacant(entry) => {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
+                // After a partition, an earlier attempt to connect can succeed seconds after this one. Its messages would arrive
+                // behind newer ones.
+                if let Some(waiting) = table.temporaries.get(&Destination::at(address)) {
+                    queue.push(|out| *out = waiting.take());
+                }
                 entry.insert(Link {
                     generation,
                     queue: queue.clone(),

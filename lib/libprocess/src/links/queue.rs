@@ -117,9 +117,9 @@ impl Queue {
         }
     }
 
-    /// Drops what is queued.
-    pub(super) fn discard(&self) {
-        self.lock().bytes = BytesMut::new();
+    /// Removes what is queued.
+    pub(super) fn take(&self) -> BytesMut {
+        std::mem::take(&mut self.lock().bytes)
     }
 
     /// Wakes the task of `context` on the next change.

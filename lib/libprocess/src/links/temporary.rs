@@ -35,6 +35,13 @@ pub(super) struct Destination {
 }
 
 impl Destination {
+    pub(super) fn at(address: SocketAddrV4) -> Self {
+        Destination {
+            address,
+            claimed_host: None,
+        }
+    }
+
     pub(super) fn of(to: &Upid) -> Self {
         Destination {
             address: to.address,
@@ -49,7 +56,7 @@ pub(super) async fn run(shared: Arc<Shared>, destination: Destination, queue: Ar
     let parked = loop {
         let parked = deliver(&shared, &destination, &queue).await.unwrap_or_else(|error| {
             debug!(%address, %error, "messages to an address without a link are lost");
-            queue.discard();
+            drop(queue.take());
             None
         });
         if shared.retire(&destination, &queue) {

@@ -46,7 +46,6 @@ pub(super) struct Connection {
     /// Of the body that is being received.
     share: Share,
     pub(super) peer: SocketAddr,
-    accepted_at: Instant,
     pub(super) service: Arc<dyn Service>,
     clock: Arc<dyn Clock>,
     pub(super) blocking: Blocking,
@@ -110,7 +109,6 @@ impl Connection {
             taken: None,
             share: Share::new(bodies),
             peer,
-            accepted_at: Instant::now(),
             service,
             clock: seams.clock.clone(),
             blocking: seams.blocking,
@@ -297,9 +295,7 @@ impl Connection {
             body,
             peer: self.peer,
         };
-        self.service
-            .deliver_on(message, message::token(head), self.accepted_at)
-            .await;
+        self.service.deliver_with_token(message, message::token(head)).await;
         self.answer(HttpResponse::new(202), answer_to).await
     }
 

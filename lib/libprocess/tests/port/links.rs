@@ -52,6 +52,20 @@ async fn linked_messages_arrive_in_order_with_the_advertised_sender() {
 }
 
 #[tokio::test]
+async fn a_link_takes_over_the_messages_that_wait_for_a_temporary_connection() {
+    let mut port = Port::start().await;
+    let (links, _exited) = links();
+    links.send("a", &master_at(port.v4()), "earlier", Bytes::new());
+    links.link(port.v4());
+    links.send("a", &master_at(port.v4()), "later", Bytes::new());
+    let (first, second) = (next(&mut port.messages).await, next(&mut port.messages).await);
+    assert_eq!(
+        (&*first.name, &*second.name, first.peer),
+        ("earlier", "later", second.peer)
+    );
+}
+
+#[tokio::test]
 async fn unlinked_messages_arrive_in_order_and_their_connections_close() {
     let mut port = Port::start().await;
     let (links, mut exited) = links();

@@ -24,7 +24,7 @@ pub(super) struct Reports {
 
 fn sent(input: &Input) -> Option<(&Message, &Upid)> {
     match input {
-        Input::Message(message, ..) => Some((message, message.from.as_ref()?)),
+        Input::Message(message, _) => Some((message, message.from.as_ref()?)),
         _ => None,
     }
 }
@@ -83,7 +83,7 @@ mod tests {
 
     async fn is_queued(reports: &mut Reports, message: Message) -> bool {
         let (mailbox, mut receiver) = Mailbox::new(1);
-        mailbox.send(Input::Message(message, None, None)).await.unwrap();
+        mailbox.send(Input::Message(message, None)).await.unwrap();
         let (input, ticket) = receiver.recv().await.unwrap();
         reports.admit(input, ticket).is_none()
     }

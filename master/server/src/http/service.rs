@@ -494,10 +494,10 @@ impl Service for Edge {
     }
 
     fn deliver(&self, message: Message) -> BoxFuture<'_, ()> {
-        self.deliver_on(message, None, Instant::now())
+        self.deliver_with_token(message, None)
     }
 
-    fn deliver_on(&self, message: Message, token: Option<Token>, accepted_at: Instant) -> BoxFuture<'_, ()> {
+    fn deliver_with_token(&self, message: Message, token: Option<Token>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.context.service.agents.is_actor(&message.to) {
                 return self.context.service.agents.receive(&message);
@@ -512,13 +512,7 @@ impl Service for Edge {
                 self.context.metrics.dropped_message();
                 return;
             }
-            if self
-                .context
-                .mailbox
-                .send(Input::Message(message, token, Some(accepted_at)))
-                .await
-                .is_err()
-            {
+            if self.context.mailbox.send(Input::Message(message, token)).await.is_err() {
                 tracing::debug!("a message arrived while the master was stopping");
             }
         })

@@ -366,7 +366,7 @@ mod tests {
 
         // Without an await the master's own actor takes none of them out.
         for _ in 0..LONG_LINE {
-            let sent = context.mailbox.send(Input::Message(reports[1].clone(), None, None));
+            let sent = context.mailbox.send(Input::Message(reports[1].clone(), None));
             unconstrained(sent).now_or_never().unwrap().unwrap();
         }
         assert!(!allocates(&mut led, start));
@@ -404,7 +404,7 @@ mod tests {
         };
 
         for _ in 0..LONG_LINE {
-            let sent = context.mailbox.send(Input::Message(reports[0].clone(), None, None));
+            let sent = context.mailbox.send(Input::Message(reports[0].clone(), None));
             unconstrained(sent).now_or_never().unwrap().unwrap();
         }
         let (first, last) = reports.split_at(2 * OFFERED_ONE_OF);

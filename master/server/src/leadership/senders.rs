@@ -9,7 +9,6 @@ use credentials::sessions;
 use libprocess::{Message, Token, Upid};
 use master_core::ids::AgentId;
 use serde_json::json;
-use tokio::time::Instant;
 
 use super::Leadership;
 use super::state::senders::Origin;
@@ -46,21 +45,12 @@ pub(crate) fn is_agent(pid: &Upid) -> bool {
 impl Leadership {
     /// A libprocess message for the actor `master`, or for one of its authentication sessions.
     pub(crate) fn receive(&mut self, message: &Message, token: Option<Token>) {
-        self.receive_on(message, token, None);
-    }
-
-    /// The same with the time at which its connection was accepted.
-    pub(crate) fn receive_on(&mut self, message: &Message, token: Option<Token>, accepted_at: Option<Instant>) {
         if message.to == super::unregistered::PROBER {
             return self.note_response(message);
         }
         let origin = Origin::of(message, token);
         if self.authenticate(message, origin) || self.hold(message, origin) || !self.check_sender(message, token) {
             return;
-        }
-        if accepted_at.is_some_and(|at| !self.agents.inbound.admits(message, at, Instant::now())) {
-            tracing::info!(name = message.name, peer = %message.peer, "dropping a late message from a former connection");
-            return self.context.metrics.dropped_message();
         }
         if let (OPEN_EXECUTOR_API, Some(from)) = (message.name.as_str(), &message.from) {
             self.senders.note_open_executor_api(from);

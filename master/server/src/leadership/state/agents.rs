@@ -9,7 +9,6 @@ use libprocess::Upid;
 use master_core::ids::AgentId;
 use tokio::time::Instant;
 
-use super::inbound::Inbound;
 use super::unregistered::Unregistered;
 
 /// Soft state of one agent.
@@ -109,7 +108,6 @@ pub(crate) struct Agents {
     generation: u64,
     has_heard: bool,
     pub(crate) unregistered: Unregistered,
-    pub(crate) inbound: Inbound,
 }
 
 impl Agents {

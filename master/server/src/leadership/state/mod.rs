@@ -5,7 +5,6 @@ pub(super) mod agents;
 pub(super) mod claims;
 pub(super) mod deliveries;
 pub(super) mod frameworks;
-mod inbound;
 pub(super) mod inverse_offers;
 pub(super) mod launches;
 pub(super) mod offer_history;
