@@ -62,7 +62,9 @@ pub(crate) fn link_volumes(links: &crate::book::VolumeLinks, work_dir: &Path) ->
             .map_err(StoreError::io("stat", &links.sandbox))?;
         crate::store::create_directories(volume)?;
         starting::let_others_pass(volume, work_dir)?;
-        chown(volume, Some(owner.uid()), Some(owner.gid())).map_err(StoreError::io("chown", volume))?;
+        if owner.uid() != 0 && !links.in_use.contains(volume) {
+            chown(volume, Some(owner.uid()), Some(owner.gid())).map_err(StoreError::io("chown", volume))?;
+        }
         if !leads_to(&link, volume) {
             symlink(volume, &link).map_err(StoreError::io("link a volume at", &link))?;
         }

@@ -30,6 +30,8 @@ pub struct TaskSettings {
     pub default_container_shm_size: Option<u64>,
     /// `--executor_environment_variables`: default environment of executors and tasks.
     pub executor_environment_variables: BTreeMap<String, String>,
+    /// The host's libmesos, for executors that load it.
+    pub native_library: Option<PathBuf>,
     /// `--fetcher_cache_dir`: absolute; the work directory when absent.
     pub fetcher_cache_dir: Option<PathBuf>,
     /// `--fetcher_cache_size` in bytes; 0 disables the cache.
@@ -64,6 +66,7 @@ impl Default for TaskSettings {
             no_new_privileges: false,
             default_container_shm_size: None,
             executor_environment_variables: BTreeMap::new(),
+            native_library: None,
             fetcher_cache_dir: None,
             fetcher_cache_size: 2 << 30,
             fetcher_stall_timeout: Duration::from_secs(60),

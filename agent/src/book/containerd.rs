@@ -6,7 +6,7 @@ use proto::v1::network_info::{IpAddress, PortMapping, Protocol};
 use proto::v1::{ContainerInfo, DurationInfo, NetworkInfo, TaskInfo};
 
 use super::volumes::{self, Sandboxes, Volumes};
-use super::{Book, Executor, ExecutorKind};
+use super::{Book, Executor, ExecutorKind, ignored};
 use crate::containers::request::{self, Request, is_docker, mesos_image};
 use crate::spec::ProcessSpec;
 use crate::spec::container::Attached;
@@ -88,6 +88,23 @@ impl Book {
             run_resources,
         };
         let known_warnings = spec.setup.warnings.len();
+        let ignored = ignored::settings(
+            request.info,
+            request.parent.unwrap_or(&none),
+            self.uses_containerd(info.as_ref()),
+        );
+        spec.setup.warnings.extend(ignored);
+        let skipped = task
+            .iter()
+            .flat_map(|it| volumes::skipped(&it.resources))
+            .chain(volumes::skipped(&run.info.resources));
+        spec.setup.warnings.extend(skipped.map(|path| {
+            format!(
+                "{}the persistent volume {path:?} must be a single name",
+                ignored::PREFIX
+            )
+        }));
+
         let docker = info
             .as_ref()
             .filter(|info| is_docker(info))

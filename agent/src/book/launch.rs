@@ -410,6 +410,7 @@ impl Book {
                 info: task,
                 stream: UpdateStream::default(),
                 pid: None,
+                ignored: Vec::new(),
                 process: None,
                 group,
                 kill: None,
@@ -468,6 +469,7 @@ impl Book {
             pid: None,
             exit_status: None,
             networks: Vec::new(),
+            ignored: Vec::new(),
             next_group: 0,
             completed_micros: None,
         };

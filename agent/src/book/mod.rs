@@ -15,6 +15,7 @@ mod disk;
 mod executor_calls;
 mod garbage;
 mod identity;
+mod ignored;
 mod kill;
 mod launch;
 mod limits;

@@ -75,6 +75,8 @@ impl KillCause {
 /// One task on this agent, from its launch to the acknowledgement of its end.
 #[derive(Debug)]
 pub(crate) struct TaskEntry {
+    /// Its settings that have no effect. Only its status updates record them.
+    pub(crate) ignored: Vec<String>,
     /// As launched.
     pub(crate) info: TaskInfo,
     /// As reported to masters; its `state` is the newest.
@@ -137,6 +139,8 @@ pub(crate) struct Executor {
     pub(crate) exit_status: Option<i32>,
     /// Its addresses, as its supervisors report them; empty on the host's network.
     pub(crate) networks: Vec<proto::v1::NetworkInfo>,
+    /// The settings of a custom executor that have no effect.
+    pub(crate) ignored: Vec<String>,
     /// Number for the next task group.
     pub(crate) next_group: u32,
     /// Microseconds since 1970 when everything was over and acknowledged.
@@ -144,6 +148,11 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
+    /// Whether a process runs, or has run, for it or one of its tasks.
+    pub(crate) fn has_started(&self) -> bool {
+        self.pid.is_some() || self.tasks.values().any(|entry| entry.pid.is_some())
+    }
+
     /// Its id, chosen by the framework.
     pub(crate) fn id(&self) -> &str {
         &self.info.executor_id.value

@@ -6,11 +6,14 @@ use std::path::Path;
 use proto::v1::tty_info::WindowSize;
 use proto::v1::{CommandInfo, ContainerInfo, environment};
 
+use super::setup::shared_memory;
 use super::volumes::{self, Sandboxes};
 use super::{Book, Effect, Executor, Framework, ProcessOwner, StartProcess, checks};
-use crate::spec::{FILE_VERSION, Fetch, FetcherSpec, ImageSpec, PROCESS_PATH, ProcessSpec};
+use crate::spec::{FILE_VERSION, Fetch, FetcherSpec, ImageSpec, Ownership, PROCESS_PATH, ProcessSpec};
 use crate::store::layout::file_name;
 
+/// Mesos's default. A longer one would only delay an executor's return.
+const BACKOFF_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 /// Terminal of a task that does not say.
 const TERMINAL_SIZE: WindowSize = WindowSize { rows: 24, columns: 80 };
 
@@ -43,8 +46,24 @@ impl Book {
         volumes.mount_persistent(&entry.info.resources, &self.layout, has_image);
         let checks = checks::read(&entry.info)?;
         let setup = self.setup(run, Some(&entry.info))?;
+        volumes
+            .volumes
+            .extend(shared_memory(entry.info.container.as_ref(), &setup, image.is_some()));
+        let ownership = Ownership {
+            in_use: self.volumes_in_use(run),
+            executor_user: self
+                .user(&CommandInfo::default(), &known.info.user)
+                .filter(|_| is_group),
+            // Later, a member may have chosen another owner.
+            executor_volumes: sandboxes
+                .persistent
+                .into_iter()
+                .map(|(_, path)| path)
+                .filter(|_| !run.has_started())
+                .collect(),
+        };
         let sandbox = sandboxes.own;
-        let mut variables = self.common_environment(framework, executor, &sandbox);
+        let mut variables = self.common_environment(framework, executor, &sandbox, has_image);
         variables.push(("MESOS_TASK_ID".into(), task.to_owned()));
         let role = entry
             .info
@@ -76,6 +95,7 @@ impl Book {
             sandbox,
             setup,
             links,
+            ownership,
             image,
             terminal,
             volumes: volumes.volumes,
@@ -97,6 +117,7 @@ impl Book {
         );
         if let Some(entry) = self.task_mut(framework, task) {
             entry.process = Some(process_id);
+            entry.ignored.clone_from(&spec.setup.warnings);
         }
         self.effects.push(Effect::Start(Box::new(StartProcess {
             directory,
@@ -121,13 +142,10 @@ impl Book {
         let image = self.image(run.info.container.as_ref(), &command)?;
         let sandboxes = self.sandboxes(known, run, agent, None);
         let mut volumes = self.container_volumes(run.info.container.as_ref(), &sandboxes)?;
-        volumes.mount_persistent(
-            &run.info.resources,
-            &self.layout,
-            image.is_some() || self.has_containers(run),
-        );
+        let has_image = image.is_some() || self.has_containers(run);
+        volumes.mount_persistent(&run.info.resources, &self.layout, has_image);
         let sandbox = sandboxes.own;
-        let mut variables = self.common_environment(framework, executor, &sandbox);
+        let mut variables = self.common_environment(framework, executor, &sandbox, has_image);
         let grace = run.info.shutdown_grace_period.map(|grace| grace.nanoseconds);
         let grace = grace.map_or(self.config.executor_shutdown_grace_period, |nanos| {
             std::time::Duration::from_millis(millis(nanos))
@@ -143,13 +161,19 @@ impl Book {
                 "MESOS_RECOVERY_TIMEOUT",
                 proto::duration::format(self.config.recovery_timeout),
             );
-            set("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".into());
+            set(
+                "MESOS_SUBSCRIPTION_BACKOFF_MAX",
+                proto::duration::format(self.config.executor_reregistration_timeout.min(BACKOFF_MAX)),
+            );
         }
         // An empty MESOS_LOCAL would count as set for some executors.
         variables.retain(|(name, value)| name != "MESOS_LOCAL" || !value.is_empty());
         variables.extend(environment_of(&command)?);
         let limits = self.executor_cgroup(run);
         let setup = self.setup(run, None)?;
+        volumes
+            .volumes
+            .extend(shared_memory(run.info.container.as_ref(), &setup, image.is_some()));
         let links = volumes::persistent(&run.info.resources, &self.layout);
         let spec = ProcessSpec {
             container_id: container_id.clone(),
@@ -157,6 +181,10 @@ impl Book {
             sandbox,
             setup,
             links,
+            ownership: Ownership {
+                in_use: self.volumes_in_use(run),
+                ..Ownership::default()
+            },
             image,
             terminal: terminal_of(run.info.container.as_ref()),
             volumes: volumes.volumes,
@@ -165,6 +193,9 @@ impl Book {
             ..self.command_spec(&command, known)
         };
         let spec = self.containerized(spec, run, None)?;
+        if let Some(run) = self.executor_mut(framework, executor) {
+            run.ignored.clone_from(&spec.setup.warnings);
+        }
         let directory = self.layout.process(framework, &container_id, &container_id);
         self.processes.insert(
             container_id,
@@ -203,7 +234,13 @@ impl Book {
         self.pid.split(['@', ':']).nth(1).unwrap_or_default().to_owned()
     }
 
-    fn common_environment(&self, framework: &str, executor: &str, sandbox: &Path) -> Vec<(String, String)> {
+    fn common_environment(
+        &self,
+        framework: &str,
+        executor: &str,
+        sandbox: &Path,
+        has_image: bool,
+    ) -> Vec<(String, String)> {
         let agent = self.agent_id().unwrap_or_default();
         let endpoint = self.pid.split_once('@').map(|(_, address)| address).unwrap_or_default();
         let sandbox = sandbox.display().to_string();
@@ -215,6 +252,13 @@ impl Book {
         if !self.config.ip.is_unspecified() {
             // Otherwise libprocess resolves the host name, and aborts if that fails.
             variables.push(("LIBPROCESS_IP".to_owned(), self.config.ip.to_string()));
+        }
+        // In an image, the host's path would hide the image's own library.
+        if let Some(path) = self.config.tasks.native_library.as_ref().filter(|_| !has_image) {
+            variables.extend(
+                ["MESOS_NATIVE_JAVA_LIBRARY", "MESOS_NATIVE_LIBRARY"]
+                    .map(|name| (name.to_owned(), path.display().to_string())),
+            );
         }
         variables.extend(self.config.tasks.executor_environment_variables.clone());
         let own = [

@@ -190,6 +190,7 @@ fn restored_executor(found: RecoveredExecutor, framework: &FrameworkInfo) -> Opt
         pid: None,
         exit_status: record.exit_status,
         networks: Vec::new(),
+        ignored: Vec::new(),
         next_group,
         completed_micros: record.completed.then_some(record.completed_micros),
     })
@@ -201,6 +202,7 @@ fn restored_task(record: TaskRecord) -> Option<TaskEntry> {
         task: record.task?,
         stream: UpdateStream::recovered(record.pending),
         pid: None,
+        ignored: Vec::new(),
         process: record.process,
         group: record.group,
         kill: record

@@ -11,7 +11,8 @@ use proto::v1::{CapabilityInfo, ContainerInfo, LinuxInfo, TaskInfo};
 
 use super::{Book, Executor};
 use crate::TaskSettings;
-use crate::spec::{Capabilities, Rlimit, Setup};
+use crate::containers::ipc;
+use crate::spec::{Capabilities, Rlimit, Setup, Volume, VolumeSource};
 
 /// The protocol adds this to the kernel's number of a capability.
 const CAPABILITY_BASE: i32 = Capability::Chown as i32;
@@ -32,13 +33,20 @@ impl Book {
             None => (run.info.container.as_ref(), None),
         };
         let none = ContainerInfo::default();
-        let setup = translate(
+        let mut setup = translate(
             container.unwrap_or(&none),
             parent.unwrap_or(&none),
             &self.config.tasks,
             self.is_root,
         )
         .map_err(|error| format!("Failed to launch container: {error}"))?;
+        let outer = parent
+            .and_then(|it| it.linux_info.as_ref())
+            .filter(|it| it.ipc_mode() == IpcMode::Private);
+        if let Some(outer) = outer.filter(|_| self.is_root && !setup.has_private_ipc) {
+            setup.group_ipc = Some(self.layout.containers().join(ipc::LEASES).join(&run.container_id));
+            setup.shm_bytes = shm_bytes(outer, &self.config.tasks);
+        }
         for warning in &setup.warnings {
             tracing::warn!(executor_id = run.id(), "{warning}");
         }
@@ -63,7 +71,7 @@ fn translate(
     let has_image = container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some());
     let has_private_pids = is_root && (has_image || linux.share_pid_namespace == Some(false));
     let parent_ipc = parent.linux_info.as_ref().map(LinuxInfo::ipc_mode);
-    let mut networks = container.network_infos.iter().chain(&parent.network_infos);
+
     let mut capabilities = capabilities(&linux, settings)?;
     // Otherwise a framework that may run only as an ordinary user could give itself root's privileges.
     let mut is_grant_denied = false;
@@ -92,7 +100,7 @@ fn translate(
             "'hostname' must be at most 64 printable characters",
         ),
         (
-            has_private_ipc && !is_root,
+            (has_private_ipc || parent_ipc == Some(IpcMode::Private)) && !is_root,
             "'linux_info.ipc_mode' needs an agent that runs as root",
         ),
         (
@@ -103,18 +111,6 @@ fn translate(
             linux.share_pid_namespace == Some(has_private_pids),
             "'linux_info.share_pid_namespace' needs an agent that runs as root, and no image from --image_dir",
         ),
-        (
-            parent_ipc == Some(IpcMode::Private) && !has_private_ipc,
-            "'linux_info.ipc_mode' of the default executor is not supported",
-        ),
-        (
-            !parent.volumes.is_empty(),
-            "'volumes' of the default executor are not mounted in its tasks",
-        ),
-        (
-            networks.any(|it| it.name.is_none() && it.port_mappings.iter().any(|it| it.host_port != it.container_port)),
-            "'port_mappings' need a named network",
-        ),
     ];
     let rlimits = container.rlimit_info.iter().flat_map(|info| &info.rlimits);
     Ok(Setup {
@@ -123,17 +119,39 @@ fn translate(
         no_new_privileges: settings.no_new_privileges,
         hostname: hostname.filter(|name| is_root && is_valid(name)).cloned(),
         has_private_ipc: has_private_ipc && is_root,
-        shm_bytes: linux
-            .shm_size
-            .map(|megabytes| u64::from(megabytes) << 20)
-            .or(settings.default_container_shm_size),
+        shm_bytes: shm_bytes(&linux, settings),
+        group_ipc: None,
         has_private_pids: has_private_pids && !has_image,
         searches_working_directory: true,
         warnings: ignored
             .iter()
             .filter(|(applies, _)| *applies)
-            .map(|(_, reason)| format!("ignored a container setting: {reason}"))
+            .map(|(_, reason)| format!("{}{reason}", super::ignored::PREFIX))
             .collect(),
+    })
+}
+
+fn shm_bytes(linux: &LinuxInfo, settings: &TaskSettings) -> Option<u64> {
+    linux
+        .shm_size
+        .map(|megabytes| u64::from(megabytes) << 20)
+        .or(settings.default_container_shm_size)
+}
+
+/// The `/dev/shm` of the task group or the host, if the container needs a mount for it. As in Mesos, a member without
+/// `ipc_mode` shares only the group's namespace.
+pub(super) fn shared_memory(container: Option<&ContainerInfo>, setup: &Setup, has_image: bool) -> Option<Volume> {
+    const SHM: &str = "/dev/shm";
+    let is_shared = container?.linux_info.as_ref()?.ipc_mode() == IpcMode::ShareParent;
+    let path = setup
+        .group_ipc
+        .as_ref()
+        .map(|lease| lease.join(ipc::SHM))
+        .or_else(|| has_image.then(|| SHM.into()))?;
+    is_shared.then(|| Volume {
+        container_path: SHM.into(),
+        source: VolumeSource::Host { path },
+        is_read_only: false,
     })
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use proto::v1::task_status::Reason;
 use proto::v1::{ExecutorInfo, Resource, TaskInfo, volume};
 
-use super::{Book, Effect, ExecutorKind, volumes};
+use super::{Book, Effect, Executor, ExecutorKind, ExecutorState, volumes};
 
 /// The links that an executor's sandbox should have, and no longer have: name and volume.
 #[derive(Debug)]
@@ -14,6 +14,8 @@ pub(crate) struct VolumeLinks {
     pub(crate) sandbox: PathBuf,
     pub(crate) wanted: Vec<(String, PathBuf)>,
     pub(crate) stale: Vec<(String, PathBuf)>,
+    /// Those that keep their owner.
+    pub(crate) in_use: Vec<PathBuf>,
     framework: String,
     executor: String,
     container: String,
@@ -36,6 +38,28 @@ pub(super) fn unsupported(executor: &ExecutorInfo, tasks: &[TaskInfo]) -> Option
 }
 
 impl Book {
+    /// The shared volumes of this executor and its tasks that other executors are using.
+    pub(super) fn volumes_in_use(&self, run: &Executor) -> Vec<PathBuf> {
+        let shared = |run: &Executor| {
+            let live = run.tasks.values().filter(|entry| !entry.is_terminal());
+            let resources = live.flat_map(|entry| &entry.info.resources).chain(&run.info.resources);
+            Vec::from_iter(
+                resources
+                    .filter(|it| it.shared.is_some())
+                    .filter_map(|it| self.layout.volume(it)),
+            )
+        };
+        let runs = self.frameworks.values().flat_map(|known| known.executors.values());
+        let others = runs.filter(|it| it.container_id != run.container_id && it.state != ExecutorState::Terminated);
+        let mut volumes = shared(run);
+        volumes.retain(|volume| {
+            others
+                .clone()
+                .any(|other| other.has_started() && shared(other).contains(volume))
+        });
+        volumes
+    }
+
     /// Lets the links follow the tasks. Until the executor has subscribed, its sandbox may not be ready.
     pub(super) fn link_task_volumes(&mut self, framework: &str, executor: &str) {
         let run = self
@@ -68,6 +92,7 @@ impl Book {
                 .sandbox(&run.agent_id, framework, executor, &run.container_id),
             wanted,
             stale,
+            in_use: self.volumes_in_use(run),
             framework: framework.to_owned(),
             executor: executor.to_owned(),
             container: run.container_id.clone(),

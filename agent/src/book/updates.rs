@@ -83,6 +83,7 @@ impl Book {
                 "a task failed to start"
             );
         }
+        super::ignored::label(&mut status, entry, &executor.ignored);
         entry.task.state = status.state;
         let new_state = status.state;
         let cause = status

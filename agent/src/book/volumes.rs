@@ -153,6 +153,7 @@ fn directory(root: &Path, path: &str, is_open: bool) -> Result<VolumeSource, Str
 fn shared(path: &str, sandboxes: &Sandboxes, is_open: bool) -> Result<VolumeSource, String> {
     let parent = sandboxes.parent.as_ref();
     let parent = parent.ok_or("only containers of a task group have a parent with a sandbox")?;
+    let path = path.trim_start_matches("./");
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     let persistent = sandboxes.persistent.iter().find(|(name, _)| name == first);
     match persistent {
@@ -179,10 +180,17 @@ fn is_single_name(path: &str) -> bool {
     !matches!(path, "" | "." | "..") && !path.contains('/')
 }
 
+/// The paths of the volumes that [`persistent`] leaves out.
+pub(super) fn skipped(resources: &[Resource]) -> impl Iterator<Item = &str> {
+    resources
+        .iter()
+        .filter_map(persistent_path)
+        .filter(|path| !is_single_name(path))
+}
+
 /// Warns of the volumes that [`persistent`] leaves out. Apache's agent also runs the task without them.
 pub(super) fn warn_of_skipped(framework_id: &str, executor_id: &str, task_id: Option<&str>, resources: &[Resource]) {
-    let paths = resources.iter().filter_map(persistent_path);
-    for path in paths.filter(|path| !is_single_name(path)) {
+    for path in skipped(resources) {
         tracing::warn!(
             framework_id,
             executor_id,

@@ -1,6 +1,6 @@
 //! The IPC namespace and `/dev/shm` that the containers of a task group share.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use nix::sched::CloneFlags;
 
@@ -8,17 +8,19 @@ use super::lease::{self, Lease};
 use super::namespace;
 
 /// The directory of these leases.
-pub(super) const LEASES: &str = "ipc";
-pub(super) const NAMESPACE: &str = "namespace";
-pub(super) const SHM: &str = "shm";
+pub(crate) const LEASES: &str = "ipc";
+pub(crate) const NAMESPACE: &str = "namespace";
+pub(crate) const SHM: &str = "shm";
 
-pub(super) fn join(state: &Path, group: &str, shm_bytes: u64) -> Result<Lease, String> {
-    let lease = Lease::acquire(state.join(LEASES).join(group))?;
+/// Without a size, `/dev/shm` may take half of the memory.
+pub(crate) fn join(directory: PathBuf, shm_bytes: Option<u64>) -> Result<Lease, String> {
+    let lease = Lease::acquire(directory)?;
     let _setup = lease::lock(&lease.path("setup"))?;
     if !namespace::exists(&lease.path(NAMESPACE)) {
         // Another member may have crashed halfway.
         remove(&lease)?;
-        namespace::mount_tmpfs(&lease.path(SHM), &format!("mode=1777,size={shm_bytes}"))?;
+        let size = shm_bytes.map_or_else(|| "50%".to_owned(), |bytes| bytes.to_string());
+        namespace::mount_tmpfs(&lease.path(SHM), &format!("mode=1777,size={size}"))?;
         namespace::create(CloneFlags::CLONE_NEWIPC, "ipc", &lease.path(NAMESPACE))?;
     }
     Ok(lease)

@@ -14,7 +14,7 @@ use crate::disk::if_present;
 const LEASE: &str = "lease";
 
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     pub(super) directory: PathBuf,
     /// A child process that inherits it keeps the lease.
     pub(super) file: File,
@@ -22,7 +22,7 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Creates or joins a lease. Waits for a removal that is in progress.
-    pub(super) fn acquire(directory: PathBuf) -> Result<Lease, String> {
+    pub(crate) fn acquire(directory: PathBuf) -> Result<Lease, String> {
         loop {
             fs::create_dir_all(&directory).map_err(cannot("create", &directory))?;
             let Some(lease) = Lease::open(&directory)? else {

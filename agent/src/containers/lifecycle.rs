@@ -93,7 +93,7 @@ impl<'a> Container<'a> {
         write_record(&self.lease.path(CGROUP), self.cgroup.0)?;
         Cgroup::create(self.cgroup.0).map_err(|error| format!("cannot set limits: {error}"))?;
         if let Ipc::Group(group) = &own.confinement.ipc {
-            self.group_ipc = Some(ipc::join(&own.state, group, own.shm_bytes)?);
+            self.group_ipc = Some(ipc::join(own.state.join(ipc::LEASES).join(group), Some(own.shm_bytes))?);
         }
         // The record comes first, because it is what keeps containerd from collecting the snapshot. Its configuration
         // has to follow the snapshot, which has the users.

@@ -80,7 +80,7 @@ impl Volumes<'_> {
             .links
             .iter()
             .map(|(_, target)| target)
-            .filter(|target| !self.is_read_only(target));
+            .filter(|target| self.spec.may_take_over(target));
         let mut paths = persistent.chain([&self.spec.sandbox]).filter(|_| self.owner.uid != 0);
         paths.try_for_each(|path| self.hand_over(path))
     }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{Change, make_pipe};
 use crate::beneath::{self, Links};
 use crate::book::StartProcess;
+use crate::containers::lease::Lease;
 use crate::spec::{RELEASE, names};
 use crate::store::layout::split_sandbox;
 use crate::store::{StoreError, atomic, create_directories, create_volatile};
@@ -72,6 +73,8 @@ impl Supervisors {
         // Not synced: it is read only while the process lives.
         atomic::write_volatile(&path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         make_pipe(&directory.join(names::CONTROL)).map_err(StoreError::with_source)?;
+        // Otherwise a member that ends quickly could take the group's /dev/shm with it before the next one has joined.
+        let ipc = spec.setup.group_ipc.clone().map(Lease::acquire).transpose()?;
         // Somebody may have killed the spare one.
         let assigned = match self.spare.take().map(|spare| spare.assign(directory)) {
             Some(Ok(assigned)) => Ok(assigned),
@@ -79,7 +82,7 @@ impl Supervisors {
         };
         let (child, held) = assigned.map_err(|error| format!("cannot start a supervisor: {error}"))?;
         self.spare_due = Some(Instant::now() + SPARE_PAUSE);
-        tokio::spawn(reap(child, spec.container_id.clone(), self.changed.clone()));
+        tokio::spawn(reap(child, ipc, spec.container_id.clone(), self.changed.clone()));
         Ok(held)
     }
 
@@ -121,7 +124,7 @@ impl Unassigned {
     }
 }
 
-async fn reap(mut supervisor: Child, process: String, changed: mpsc::Sender<Change>) {
+async fn reap(mut supervisor: Child, _ipc: Option<Lease>, process: String, changed: mpsc::Sender<Change>) {
     if let Err(error) = supervisor.wait().await {
         tracing::warn!(process, %error, "cannot wait for a supervisor");
     }
@@ -141,7 +144,12 @@ impl Held {
         // Members of the group that run as the agent's own user can write there.
         beneath::resolve(run, member, Links::Never).map_err(|error| format!("cannot create the sandbox: {error}"))?;
         create_volatile(&spec.sandbox).map_err(StoreError::with_source)?;
-        for (_, target) in &spec.links {
+        for target in spec
+            .links
+            .iter()
+            .map(|(_, target)| target)
+            .chain(&spec.ownership.executor_volumes)
+        {
             create_directories(target).map_err(StoreError::with_source)?;
         }
         if spec.user.is_some() {

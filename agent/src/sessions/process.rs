@@ -239,6 +239,7 @@ fn work_order(request: &Request, directory: &Path, has_terminal: bool) -> Result
     }
     environment.extend(environment_of(command)?);
     Ok(ProcessSpec {
+        ownership: Default::default(),
         rotation: [None; 2],
         version: FILE_VERSION,
         container_id: text_of(&request.id),

@@ -17,6 +17,8 @@ pub(crate) struct Setup {
     /// An IPC namespace and a `/dev/shm` of its own.
     pub(crate) has_private_ipc: bool,
     pub(crate) shm_bytes: Option<u64>,
+    /// The lease of the IPC namespace that it shares with its task group.
+    pub(crate) group_ipc: Option<PathBuf>,
     /// Look for the program in the working directory before the `PATH`.
     pub(crate) searches_working_directory: bool,
     /// Requested settings that have no effect, for the task's `stderr`.
@@ -37,6 +39,17 @@ pub(crate) struct Capabilities {
     /// Granted to any user. Root gains the whole bounding set at `exec`.
     pub(crate) effective: u64,
     pub(crate) bounding: u64,
+}
+
+/// Who gets the directories that a process shares with others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ownership {
+    /// Persistent volumes that another executor is using. They keep their owner.
+    pub(crate) in_use: Vec<PathBuf>,
+    /// For a member of a task group: the user that its default executor would run as.
+    pub(crate) executor_user: Option<String>,
+    /// That executor's persistent volumes, if they have yet to be given to this user.
+    pub(crate) executor_volumes: Vec<PathBuf>,
 }
 
 /// The agent's fetcher flags.
@@ -65,6 +78,6 @@ pub(crate) struct Rotation {
 
 impl Setup {
     pub(crate) fn needs_mount_namespace(&self) -> bool {
-        self.hostname.is_some() || self.has_private_ipc || self.has_private_pids
+        self.hostname.is_some() || self.has_private_ipc || self.group_ipc.is_some() || self.has_private_pids
     }
 }

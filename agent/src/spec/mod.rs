@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::container::{Attached, ContainerSpec, NetworkSpec};
-pub(crate) use self::launch::{Cache, Capabilities, FetcherSpec, Rlimit, Rotation, Setup};
+pub(crate) use self::launch::{Cache, Capabilities, FetcherSpec, Ownership, Rlimit, Rotation, Setup};
 
 /// Version of [`ProcessSpec`] and [`ProcessStatus`]; a file of another version is refused.
 pub(crate) const FILE_VERSION: u32 = 1;
@@ -311,6 +311,8 @@ pub(crate) struct ProcessSpec {
     pub(crate) setup: Setup,
     /// Symbolic links to make in the sandbox: (name relative to it, absolute target).
     pub(crate) links: Vec<(String, PathBuf)>,
+    #[serde(default)]
+    pub(crate) ownership: Ownership,
     /// Present if containerd runs the process.
     #[serde(default)]
     pub(crate) container: Option<Box<ContainerSpec>>,
@@ -358,6 +360,15 @@ impl ProcessSpec {
             || self.root.is_some()
             || !self.volumes.is_empty()
             || self.setup.needs_mount_namespace()
+    }
+
+    /// Whether a persistent volume may get a new owner. A reader must not take it away from the user who writes to it.
+    pub(crate) fn may_take_over(&self, volume: &PathBuf) -> bool {
+        let is_read_only = self
+            .volumes
+            .iter()
+            .any(|it| it.is_read_only && it.container_path == *volume);
+        !is_read_only && !self.ownership.in_use.contains(volume)
     }
 
     /// An order for nothing in particular.

@@ -15,6 +15,7 @@ mod init;
 mod launcher;
 mod logs;
 mod mounts;
+mod ownership;
 mod reaper;
 mod run;
 mod session;

@@ -24,6 +24,7 @@ use super::reaper::Reaper;
 use super::terminal::{self, Terminal};
 use super::{Reporter, images};
 use crate::cgroup::Cgroup;
+use crate::containers::ipc;
 use crate::containers::network::Network;
 use crate::output::copier::{self, Copier};
 use crate::spec::{Exit, Phase, ProcessSpec, ProcessStatus, RELEASE, names};
@@ -94,6 +95,13 @@ pub(super) fn run(spec: &ProcessSpec, directory: &Path, reporter: &Reporter<'_>)
     drop(storage);
     let spec = with_image.as_ref().unwrap_or(spec);
     let identity = launcher::identity_of(spec)?;
+    // The agent removes it after the last member.
+    let _ipc = spec
+        .setup
+        .group_ipc
+        .clone()
+        .map(|lease| ipc::join(lease, spec.setup.shm_bytes))
+        .transpose()?;
     let logs = prepare_sandbox(spec, identity.as_ref(), reporter)?;
     let status = match &spec.container {
         Some(container) => Supervisor {
@@ -236,20 +244,25 @@ fn order(line: &str) -> Option<Event> {
 fn prepare_sandbox(spec: &ProcessSpec, identity: Option<&Identity>, reporter: &Reporter<'_>) -> Result<Logs, String> {
     let sandbox = &spec.sandbox;
     if let Some(identity) = identity {
-        std::os::unix::fs::chown(sandbox, Some(identity.uid), Some(identity.gid))
-            .map_err(|error| format!("cannot chown {} to uid {}: {error}", sandbox.display(), identity.uid))?;
+        super::ownership::give_to_task(spec, identity)?;
     }
     // They are there also when a fetch fails.
     let mut logs = Logs::open(spec, identity)?;
     spec.setup.warnings.iter().try_for_each(|warning| logs.warn(warning))?;
-    for (name, target) in &spec.links {
-        // A reader must not take a shared volume away from the user who writes to it.
-        let mut mounts = spec.volumes.iter();
-        let is_read_only = mounts.any(|mount| mount.is_read_only && mount.container_path == *target);
-        if let Some(identity) = identity.filter(|_| !is_read_only) {
-            std::os::unix::fs::chown(target, Some(identity.uid), Some(identity.gid))
-                .map_err(|error| format!("cannot chown {} to uid {}: {error}", target.display(), identity.uid))?;
+    match spec
+        .ownership
+        .executor_user
+        .as_deref()
+        .map_or(Ok(None), crate::user::switch_to)
+    {
+        Ok(Some(user)) => super::ownership::give_to_executor(spec, &user, identity.is_none())?,
+        // The task itself has a user of its own.
+        Err(error) if !spec.ownership.executor_volumes.is_empty() => {
+            logs.warn(&format!("the executor's volumes keep their owner: {error}"))?
         }
+        _ => {}
+    }
+    for (name, target) in &spec.links {
         std::os::unix::fs::symlink(target, sandbox.join(name))
             .map_err(|error| format!("cannot link '{name}' to {}: {error}", target.display()))?;
     }

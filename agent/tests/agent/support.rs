@@ -36,6 +36,9 @@ pub(crate) const FRAMEWORK: &str = "f-0000";
 /// Id the scripted master gives.
 pub(crate) const AGENT: &str = "m-S0";
 
+/// Replaces the framework's user.
+pub(crate) const USER_VARIABLE: &str = "MESORAFT_TEST_USER";
+
 struct MasterPort {
     messages: mpsc::Sender<Message>,
     leader: std::sync::Mutex<Option<SocketAddrV4>>,
@@ -258,7 +261,7 @@ impl Master {
 pub(crate) fn framework() -> FrameworkInfo {
     let capabilities = [capability::Type::PartitionAware, capability::Type::TaskKillingState];
     FrameworkInfo {
-        user: "root".into(),
+        user: std::env::var(USER_VARIABLE).unwrap_or_else(|_| "root".into()),
         name: "test".into(),
         id: Some(FRAMEWORK.into()),
         checkpoint: Some(true),

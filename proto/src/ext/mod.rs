@@ -7,3 +7,4 @@ pub mod ids;
 pub mod resource;
 pub mod scheduler_call;
 pub mod states;
+mod task_status;

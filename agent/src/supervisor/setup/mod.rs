@@ -12,6 +12,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::resource::{Resource, setrlimit};
 use proto::v1::r_limit_info::r_limit::Type as RlimitType;
 
+use crate::containers::ipc;
 use crate::spec::{Rlimit, Setup, Volume, VolumeSource};
 use crate::user::Identity;
 
@@ -24,11 +25,20 @@ impl Setup {
     pub(super) fn enter_namespaces(&self, join: Option<i32>) -> Result<(), String> {
         let wanted = [
             (self.hostname.is_some(), "uts", CloneFlags::CLONE_NEWUTS),
-            (self.has_private_ipc, "ipc", CloneFlags::CLONE_NEWIPC),
+            (
+                self.has_private_ipc || self.group_ipc.is_some(),
+                "ipc",
+                CloneFlags::CLONE_NEWIPC,
+            ),
         ];
         for (_, name, flag) in wanted.into_iter().filter(|(is_wanted, ..)| *is_wanted) {
-            let entered = match join {
-                Some(pid) => File::open(format!("/proc/{pid}/ns/{name}")).and_then(|file| Ok(setns(file, flag)?)),
+            let shared = self
+                .group_ipc
+                .as_ref()
+                .filter(|_| name == "ipc")
+                .map(|lease| lease.join(ipc::NAMESPACE));
+            let entered = match join.map(|pid| format!("/proc/{pid}/ns/{name}").into()).or(shared) {
+                Some(path) => File::open(path).and_then(|file| Ok(setns(file, flag)?)),
                 None => unshare(flag).map_err(Into::into),
             };
             entered.map_err(|error| format!("cannot enter the container's {name} namespace: {error}"))?;

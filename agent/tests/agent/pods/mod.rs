@@ -4,6 +4,7 @@
 mod checks;
 mod images;
 mod links;
+mod ownership;
 mod sessions;
 mod volumes;
 

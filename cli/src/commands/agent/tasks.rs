@@ -86,6 +86,7 @@ impl TaskFlags {
         settings.bounding_capabilities = self.bounding_capabilities;
         settings.default_container_shm_size = self.default_container_shm_size;
         settings.executor_environment_variables = self.executor_environment_variables.unwrap_or_default();
+        settings.native_library = find_libmesos();
         settings.fetcher_cache_dir = self.fetcher_cache_dir;
         settings.fetcher_cache_size = self.fetcher_cache_size;
         settings.fetcher_stall_timeout = self.fetcher_stall_timeout.0;
@@ -109,6 +110,24 @@ fn bytes(text: &str) -> Result<u64, &'static str> {
     let unit = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
     unit.and_then(|(_, shift)| number.parse::<u64>().ok()?.checked_mul(1 << shift))
         .ok_or("expected a whole number followed by B, KB, MB, GB or TB")
+}
+
+/// Where Apache's packages and `make install` put it, unless `LD_LIBRARY_PATH` has one.
+fn find_libmesos() -> Option<PathBuf> {
+    let configured = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let standard = [
+        "/usr/local/lib",
+        "/usr/local/lib64",
+        "/usr/lib",
+        "/usr/lib64",
+        &multiarch,
+    ]
+    .map(PathBuf::from);
+    let directories = std::env::split_paths(&configured)
+        .filter(|it| it.is_absolute())
+        .chain(standard);
+    directories.map(|it| it.join("libmesos.so")).find(|it| it.is_file())
 }
 
 fn variables(text: &str) -> serde_json::Result<BTreeMap<String, String>> {

@@ -110,6 +110,7 @@ fn state(task: &TaskRow, condition: &TaskCondition) -> String {
     match (condition.agent_state, task.healthy) {
         (Some(agent), _) => format!("{}, {}", constant(&task.state), absence(agent)),
         (None, Some(false)) if !task.ended => format!("{}, unhealthy", constant(&task.state)),
+        _ if !condition.ignored_settings.is_empty() => format!("{}, ignored settings", constant(&task.state)),
         _ => constant(&task.state),
     }
 }
@@ -170,6 +171,7 @@ pub(crate) fn details(view @ TaskPage { condition, .. }: &TaskPage) -> Vec<Strin
         ("name", task.name.clone()),
         ("state", state(task, condition) + kill),
         ("cause", condition.cause.clone().unwrap_or_default()),
+        ("ignored", condition.ignored_settings.join("; ")),
         ("command", condition.command.clone().unwrap_or_default()),
         (
             "framework",

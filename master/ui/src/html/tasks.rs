@@ -57,6 +57,7 @@ fn state(task: &TaskRow, condition: &TaskCondition) -> Markup {
             (None, Some(true)) => { (badge(&task.state)) " " (badge("healthy")) }
             (None, None) => (badge(&task.state)),
         }
+        @if !condition.ignored_settings.is_empty() { " " span.badge.warn { "ignored settings" } }
         @if let Some(state) = condition.notable_pod_state() { " " span.badge.plain { (name(state)) } }
     }
 }
@@ -233,6 +234,7 @@ fn facts(view @ TaskPage { condition, .. }: &TaskPage) -> Markup {
                 (fact("Memory used", used("mem", task, condition)))
             }
             @if !condition.endpoints.is_empty() { (fact("Address", endpoints(&condition.endpoints, usize::MAX))) }
+            @for setting in &condition.ignored_settings { (fact("Ignored setting", parts::prose(setting))) }
             (fact("Role", name(&task.role)))
             (fact("User", name(&view.user)))
             @for (label, value) in [("Executor", &view.executor_id), ("Image", &view.image), ("Ports", &view.ports)] {

@@ -70,6 +70,9 @@ pub struct TaskCondition {
     /// The Kubernetes pod that the task stands for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<Pod>,
+    /// Its settings that have no effect on its agent, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_settings: Vec<String>,
 }
 
 impl TaskCondition {

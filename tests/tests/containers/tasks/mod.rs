@@ -5,6 +5,7 @@ mod disk;
 mod fetcher;
 mod limits;
 mod output;
+mod pods;
 mod process;
 
 use std::path::Path;

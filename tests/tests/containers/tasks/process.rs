@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn contained(id: &str, command: &str, mut container: Value) -> Value {
+pub(super) fn contained(id: &str, command: &str, mut container: Value) -> Value {
     let mut task = shell_task(id, command);
     container["type"] = json!("MESOS");
     task["container"] = container;
     task
 }
 
-fn health_check(command: &str) -> Value {
+pub(super) fn health_check(command: &str) -> Value {
     json!({
         "type": "COMMAND", "command": {"value": command},
         "delay_seconds": 0, "interval_seconds": 0.05, "grace_period_seconds": 0, "consecutive_failures": 2,

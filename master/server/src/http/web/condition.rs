@@ -17,6 +17,9 @@ use crate::leadership::glance::Absence;
 
 /// A task may hold thousands of ports.
 const ENDPOINTS_MAX: usize = 16;
+/// An executor can set any labels.
+const IGNORED_MAX: usize = 16;
+const IGNORED_CHARACTERS_MAX: usize = 200;
 /// The longest DNS name.
 const HOSTNAME_CHARACTERS_MAX: usize = 253;
 /// Labels that a Kubernetes node puts on the status updates of its pods' tasks.
@@ -102,6 +105,17 @@ pub(super) fn of(
     condition.pod = pod(task);
     if query.with_details {
         condition.cause = cause(task);
+        // The last status may be the master's own.
+        let first = task
+            .encoded_statuses()
+            .first()
+            .and_then(|it| it.decode().ok())
+            .unwrap_or_default();
+        condition.ignored_settings = first
+            .ignored_settings()
+            .take(IGNORED_MAX)
+            .map(|it| text::printable(it, IGNORED_CHARACTERS_MAX))
+            .collect();
     }
     if task.is_terminal() {
         return condition;
