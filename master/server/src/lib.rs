@@ -35,6 +35,7 @@ mod metrics;
 mod producer;
 mod raising;
 mod rate_limits;
+mod rejected_subscriptions;
 mod relay;
 mod secrets;
 mod snapshot_file;

@@ -166,7 +166,7 @@ impl Master {
         let hostname = config.hostname.clone().unwrap_or_else(|| pid.address.ip().to_string());
         let detection_port = open_detection(&config, seams.clone()).await?;
         let store = detection_port.as_ref().and_then(Port::store);
-        let relay = relay::Opened::new(&config, config.relay.clone(), &seams).await?;
+        let relay = relay::Opened::new(&config, config.relay.clone(), &seams, store.clone()).await?;
 
         #[expect(
             clippy::disallowed_methods,
@@ -222,6 +222,7 @@ impl Master {
             logging_level: Arc::default(),
             health: Monitor::new(config.certificates.clone().unwrap_or_else(|| Arc::new(Vec::new))),
             weak_peers: ArcSwap::default(),
+            rejected_subscriptions: Default::default(),
             outage_warning: Default::default(),
             impaired_agents: ArcSwap::default(),
             backups,

@@ -9,6 +9,7 @@ mod histories;
 mod links;
 mod revocation;
 mod settings;
+mod subscriptions;
 
 use std::process::Command;
 

@@ -39,10 +39,23 @@ fn wait_for_writes(candidate: &mut Node) -> Result<()> {
 #[test]
 #[ignore = "needs Go and Java"]
 fn a_driver_and_a_curator_client_notice_only_the_end_of_their_relay() -> Result<()> {
+    notice_only_the_end_of_their_relay(false)
+}
+
+/// As the schedulers of the DC/OS SDK.
+#[test]
+#[ignore = "needs Go and Java"]
+fn both_can_use_one_zookeeper_address() -> Result<()> {
+    notice_only_the_end_of_their_relay(true)
+}
+
+fn notice_only_the_end_of_their_relay(has_one_address: bool) -> Result<()> {
     let mut cluster = secured_cluster()?;
+    cluster.masters[LEARNER].set_flag("relay_zk_store", &has_one_address.to_string());
     relay::start(&mut cluster)?;
     let source = zookeeper::sources("relay").join("Candidate.java").display().to_string();
-    let store = format!("127.0.0.1:{}", cluster.zk_port(LEARNER));
+    let port = cluster.masters[LEARNER].flag(if has_one_address { "relay_zk_port" } else { "zk_port" });
+    let store = format!("127.0.0.1:{}", port.unwrap_or_default());
     let mut candidate = zookeeper::java("suites", cluster.folder(), "candidate", &SMALL_JVM, &[&source, &store])?;
     candidate.start()?;
     let credential = format!("--credential={}", cluster.folder().join("credentials").display());

@@ -26,6 +26,10 @@ pub(super) struct RelayFlags {
     #[arg(long, setting = "PORT")]
     relay_zk_port: Option<u16>,
 
+    /// Also serve the ZooKeeper store on --relay_zk_port, for frameworks with one address for their state and the master
+    #[arg(long, switch = false)]
+    relay_zk_store: bool,
+
     /// How long a relay keeps its frameworks connected without a leader or a quorum
     #[arg(long, setting = "DURATION", default_value = "15secs")]
     relay_timeout: MesosDuration,
@@ -45,11 +49,13 @@ impl RelayFlags {
                 self.relay_zk_port.is_none(),
                 "--relay_zk_port needs --follower_mode=relay"
             );
+            ensure!(!self.relay_zk_store, "--relay_zk_store needs --follower_mode=relay");
             return Ok(None);
         }
         let mut settings = RelaySettings::default();
         settings.timeout = self.relay_timeout.0;
         settings.detection = self.relay_zk_port.map(|port| (port, detection.zk_path.clone()));
+        settings.serves_store = self.relay_zk_store;
         Ok(Some(settings))
     }
 }

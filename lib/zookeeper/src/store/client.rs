@@ -21,6 +21,8 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Client {
     pub(crate) id: ClientId,
     pub(crate) peer: SocketAddr,
+    /// It has connected to the relay's port.
+    pub(crate) is_relayed: bool,
     pub(crate) phase: Phase,
     pub(crate) credentials: Credentials,
     pub(crate) timeout: Duration,
@@ -81,6 +83,7 @@ impl Client {
         Client {
             id,
             peer,
+            is_relayed: false,
             phase: Phase::Accepted(Instant::now()),
             credentials: Credentials {
                 address: Some(peer.ip()),

@@ -15,6 +15,7 @@ use super::client::ClientId;
 use super::handle::{Applied, AppliedBatch};
 use super::hub::Hub;
 use super::outbox::Waiter;
+use super::relay::Audience;
 use super::requests::Next;
 use crate::codec::EventKind;
 use crate::protocol::encode_event;
@@ -139,13 +140,20 @@ impl Hub {
     }
 
     pub(crate) fn notify(&mut self, change: ChangeKind, path: &str, zxid: i64, acl: &[Acl]) {
+        let audience = self.server.audience(path, zxid);
+        self.notify_only(audience, change, path, zxid, acl);
+    }
+
+    pub(super) fn notify_only(&mut self, audience: Audience, change: ChangeKind, path: &str, zxid: i64, acl: &[Acl]) {
         let kind = match change {
             ChangeKind::Created => EventKind::Created,
             ChangeKind::Deleted => EventKind::Deleted,
             ChangeKind::Data => EventKind::DataChanged,
             ChangeKind::Children => EventKind::ChildrenChanged,
         };
-        let watchers = self.server.watches.trigger(change, path);
+        let is_told =
+            |id: &ClientId| audience == Audience::All || self.clients.get(id).is_some_and(|it| audience.includes(it));
+        let watchers = self.server.watches.trigger(change, path, is_told);
         if watchers.is_empty() {
             return;
         }

@@ -96,6 +96,7 @@ struct Shared {
 struct Orders {
     leader: Option<(Option<Announce>, bool)>,
     members: Option<Members>,
+    relay: Option<Option<Arc<crate::tree::Tree>>>,
     route: Option<mpsc::Sender<Bytes>>,
     imports: Vec<(Command, oneshot::Sender<Outcome>)>,
 }
@@ -199,8 +200,12 @@ impl Store {
         self.0.work.notify_one();
     }
 
-    fn take_orders(&self, Hub { server, .. }: &mut Hub) {
+    fn take_orders(&self, hub: &mut Hub) {
         let orders = std::mem::take(&mut *lock(&self.0.orders));
+        if let Some(relay) = orders.relay {
+            hub.set_relay(relay);
+        }
+        let server = &mut hub.server;
         if let Some(leader) = orders.leader {
             (server.leader, server.leads) = leader;
         }
@@ -219,6 +224,11 @@ impl Store {
     /// Sets the leader's node, and whether this master is that leader. With `None`, no new connections are served.
     pub fn set_leader(&self, leader: Option<Announce>, leads: bool) {
         self.order(|orders| orders.leader = Some((leader, leads)));
+    }
+
+    /// Sets the leader that the clients of [`Store::accept_relayed`] see. `None` disconnects them.
+    pub fn set_relay(&self, relay: Option<Arc<crate::tree::Tree>>) {
+        self.order(|orders| orders.relay = Some(relay));
     }
 
     /// Sets what `mntr` reports of the other masters.
@@ -300,6 +310,15 @@ impl Store {
 
     /// Serves a connection on the current runtime.
     pub fn accept(&self, stream: BoxStream, peer: SocketAddr) {
+        self.serve(stream, peer, false);
+    }
+
+    /// The same for a client of a relay.
+    pub fn accept_relayed(&self, stream: BoxStream, peer: SocketAddr) {
+        self.serve(stream, peer, true);
+    }
+
+    fn serve(&self, stream: BoxStream, peer: SocketAddr, is_relayed: bool) {
         let mut hub = self.hub();
         self.take_orders(&mut hub);
         if hub.clients.len() >= self.0.connections_max {
@@ -309,6 +328,7 @@ impl Store {
         }
         let wake = Arc::new(Notify::new());
         let id = hub.add(peer, wake.clone());
+        hub.clients.entry(id).and_modify(|it| it.is_relayed = is_relayed);
         drop(hub);
         let connection = Connection {
             store: self.clone(),

@@ -57,6 +57,7 @@ pub(crate) struct Server {
     pub(crate) is_announcing: bool,
     /// Set if it serves only leader detection.
     pub(crate) read_only: Option<super::read_only::ReadOnly>,
+    pub(crate) relay: Option<super::relay::RelayNode>,
     pub(crate) logged: RecurringBy<(IpAddr, &'static str)>,
 }
 
@@ -80,6 +81,7 @@ impl Hub {
             started: now,
             is_announcing: false,
             read_only: None,
+            relay: None,
             logged: RecurringBy::default(),
             settings,
             seams,

@@ -12,6 +12,7 @@
 //! | `outbox.rs` | commands on their way through the log |
 //! | `expiry.rs` | session timeouts |
 //! | `watches.rs`, `pace.rs`, `monitoring.rs` | watches; rate limits; metrics and four-letter words |
+//! | `relay.rs` | the leader's node as a relay's clients see it |
 //! | `read_only.rs`, `statistics.rs` | the mode that serves only leader detection, without a log |
 
 mod client;
@@ -29,6 +30,7 @@ mod output;
 mod pace;
 pub(crate) mod read_only;
 mod reads;
+mod relay;
 mod requests;
 mod settings;
 pub(crate) mod statistics;

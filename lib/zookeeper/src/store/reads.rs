@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use planted::ZkBug;
-use zookeeper_tree::{Acl, Code, Credentials, Node};
+use zookeeper_tree::{Acl, Code, Node};
 
 use super::client::Client;
 use super::hub::Server;
@@ -15,7 +15,7 @@ const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 impl Server {
     pub(crate) fn read(&mut self, client: &mut Client, request: &Request) -> Result<Response, Code> {
-        let readable = |path| self.tree.access(path, &client.credentials, Acl::READ);
+        let readable = |path| self.access(client, path, Acl::READ);
         match request {
             Request::Exists { path, .. } if path.contains('\0') => Err(Code::BAD_ARGUMENTS),
             Request::Exists { path, watch } => {
@@ -43,9 +43,12 @@ impl Server {
                 if *watch {
                     self.watch(client, WatchKind::Children, path);
                 }
-                Ok(Response::Children(self.children(path), with_stat.then_some(stat)))
+                Ok(Response::Children(
+                    self.children(client, path),
+                    with_stat.then_some(stat),
+                ))
             }
-            Request::GetAcl { path } => self.acl(&client.credentials, path),
+            Request::GetAcl { path } => self.acl(client, path),
             Request::GetAllChildrenNumber { path } => {
                 readable(path)?;
                 Ok(Response::Number(
@@ -104,7 +107,7 @@ impl Server {
         Err(code)
     }
 
-    fn children(&self, path: &str) -> Vec<String> {
+    fn children(&self, client: &Client, path: &str) -> Vec<String> {
         let mut names: Vec<String> = self.tree.children(path).map(|(name, _)| name.to_owned()).collect();
         // Some detectors take the first child for the leader.
         if let Some(leader) = self
@@ -114,14 +117,17 @@ impl Server {
         {
             names.sort_by_key(|name| name != leader);
         }
+        if let Some(relay) = self.relay_of(client).filter(|it| it.directory() == path) {
+            relay.replace_leader(&mut names);
+        }
         names
     }
 
     /// Only a node's administrators see the password hashes.
-    fn acl(&self, who: &Credentials, path: &str) -> Result<Response, Code> {
-        let node = self.tree.access(path, who, Acl::READ | Acl::ADMIN)?;
+    fn acl(&self, client: &Client, path: &str) -> Result<Response, Code> {
+        let node = self.access(client, path, Acl::READ | Acl::ADMIN)?;
         let mut acl = node.acl().to_vec();
-        if !who.allows(&acl, Acl::ADMIN) {
+        if !client.credentials.allows(&acl, Acl::ADMIN) {
             for entry in acl.iter_mut().filter(|entry| entry.scheme == "digest") {
                 entry.id = format!("{}:x", user(&entry.id));
             }
@@ -183,7 +189,13 @@ impl Server {
         };
         let mut restore = |paths: &[String], kind, missed: &dyn Fn(Option<&Node>) -> Option<EventKind>| {
             for path in paths {
-                match missed(self.tree.node(path)) {
+                // The store's zxids do not tell whether the relay has a new node.
+                let may_differ =
+                    kind == WatchKind::Children && self.relay_of(client).is_some_and(|it| it.directory() == path);
+                match may_differ
+                    .then_some(EventKind::ChildrenChanged)
+                    .or_else(|| missed(self.tree_for(client, path).node(path)))
+                {
                     Some(event) => client.send(|out| encode_event(event, path, -1, out)),
                     None => self.watch(client, kind, path),
                 }

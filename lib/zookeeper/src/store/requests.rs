@@ -153,7 +153,7 @@ impl Server {
 
     /// The session passes through the log, so this master then has all that the client can have seen of this cluster.
     fn connect(&mut self, client: &mut Client, request: ConnectRequest, now: Instant) -> Result<(), &'static str> {
-        if self.leader.is_none() && self.read_only.is_none() {
+        if (self.leader.is_none() && self.read_only.is_none()) || (client.is_relayed && self.relay.is_none()) {
             return Err(match request.read_only {
                 Some(true) => "this master has no quorum, and read-only mode is not supported",
                 _ => "this master has no quorum",

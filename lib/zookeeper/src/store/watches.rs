@@ -102,7 +102,12 @@ impl Watches {
     }
 
     /// The clients to notify of a change, each once. Removes their one-shot watches.
-    pub(crate) fn trigger(&mut self, change: ChangeKind, path: &str) -> Vec<ClientId> {
+    pub(crate) fn trigger(
+        &mut self,
+        change: ChangeKind,
+        path: &str,
+        is_told: impl Fn(&ClientId) -> bool,
+    ) -> Vec<ClientId> {
         let one_shot: &[WatchKind] = match change {
             ChangeKind::Created | ChangeKind::Data => &[WatchKind::Data],
             ChangeKind::Deleted => &[WatchKind::Data, WatchKind::Children],
@@ -110,7 +115,7 @@ impl Watches {
         };
         let mut clients = self.watchers(WatchKind::Persistent, path);
         for kind in one_shot {
-            for client in self.watchers(*kind, path) {
+            for client in self.watchers(*kind, path).into_iter().filter(&is_told) {
                 self.remove(client, *kind, path);
                 clients.push(client);
             }
@@ -123,6 +128,7 @@ impl Watches {
                     .flat_map(|path| self.watchers(WatchKind::Recursive, path)),
             );
         }
+        clients.retain(is_told);
         clients.sort_unstable();
         clients.dedup();
         clients

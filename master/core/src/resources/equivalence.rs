@@ -127,6 +127,12 @@ fn identity(kind: &Kind, detail: &Arc<Detail>) -> (Name, Detail) {
     (kind.name.clone(), identity)
 }
 
+/// Whether both have the same principal and labels.
+pub(crate) fn same_reservation(a: &v1::resource::ReservationInfo, b: &v1::resource::ReservationInfo) -> bool {
+    let [ours, theirs] = [a, b].map(|it| sorted_labels(it.labels.clone().unwrap_or_default()));
+    a.principal() == b.principal() && ours == theirs
+}
+
 /// Labels in a fixed order. A missing value equals an empty one.
 pub(super) fn sorted_labels(mut labels: v1::Labels) -> v1::Labels {
     for label in &mut labels.labels {

@@ -25,6 +25,7 @@ pub use conversion::{Conversion, volume_fits};
 pub use convert::{downgrade_resource, upgrade_resource};
 pub use display::{WireText, format_number};
 pub use equivalence::Descriptions;
+pub(crate) use equivalence::same_reservation;
 pub use flag::{flag_items, parse_flag_items, parse_ranges};
 pub use kind::{Kind, Name, Reservation};
 

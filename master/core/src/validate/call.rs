@@ -70,7 +70,8 @@ fn constraints_size(call: &Call) -> Result<(), String> {
 fn subscribe(call: &Call, principal: Option<&str>) -> Result<(), String> {
     let subscribe = call.subscribe.as_ref().ok_or("Expecting 'subscribe' to be present")?;
     let info = &subscribe.framework_info;
-    if call.framework_id != info.id {
+    // An empty id counts as none.
+    if call.framework_id.clone().unwrap_or_default() != info.id.clone().unwrap_or_default() {
         return Err("'framework_id' differs from 'subscribe.framework_info.id'".into());
     }
     match (principal, &info.principal) {

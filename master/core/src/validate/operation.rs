@@ -41,11 +41,13 @@ pub fn operation_resources(operation: &mut Operation) -> Vec<&mut v1::Resource> 
     all
 }
 
-/// Checks each resource by itself. A scalar of zero, which ends a Mesos master, is refused.
+/// [Normalizes](super::normalize()) the operation, and checks each resource by itself. An operation on nothing, which
+/// aborts a Mesos master, is rejected.
 ///
 /// # Errors
 /// `Resource '<text>' is invalid: <why>`.
 pub fn operation_format(operation: &mut Operation) -> Result<(), String> {
+    super::normalize(operation);
     // Growing by nothing has a text of its own.
     let may_be_nothing = operation.grow_volume.as_ref().map(|grow| grow.addition.clone());
     for resource in operation_resources(operation) {

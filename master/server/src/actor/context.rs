@@ -68,6 +68,7 @@ pub(crate) struct Context {
     pub(crate) service: crate::health::service::Service,
     /// Empty unless this replica leads.
     pub(crate) weak_peers: ArcSwap<WeakPeers>,
+    pub(crate) rejected_subscriptions: crate::rejected_subscriptions::RejectedSubscriptions,
     /// While this master leads: the connected agents that cannot start tasks, and why.
     pub(crate) impaired_agents: ArcSwap<crate::leadership::impaired_agents::Reasons>,
     /// While this master leads: why removals are suspended.

@@ -126,6 +126,7 @@ impl MasterConfig {
         if let Some(relay) = &self.relay {
             flags.insert("follower_mode", "relay".to_owned());
             flags.insert("relay_timeout", duration(relay.timeout));
+            flags.insert("relay_zk_store", relay.serves_store.to_string());
             flags.extend(
                 relay
                     .detection

@@ -53,7 +53,7 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
         for number in 0..AGENTS {
             context
                 .mailbox
-                .send(Input::Message(registration(number, &port), None, None))
+                .send(Input::Message(registration(number, &port), None))
                 .await
                 .unwrap();
         }

@@ -13,6 +13,7 @@ use crate::authentication::Realm;
 use crate::leadership::SchedulerCall;
 use crate::leadership::reply::{Answer, Reply};
 use crate::leadership::stream::MediaType;
+use crate::rejected_subscriptions::Applicant;
 use crate::relay::Relay;
 
 /// Carries one call out. Where it keeps its place before the next one from then on, that need not wait for the commit.
@@ -26,9 +27,13 @@ pub(super) async fn call(
     let (reply, answer) = Reply::channel();
     let turn = request.turn.clone();
     let mut lease = context.decoding.lease(&request.body);
-    let call = match checked(request, &mut lease, caller, reply) {
+    let mut applicant = Applicant::of_request(&request);
+    let call = match checked(request, &mut lease, caller, reply, &mut applicant) {
         Ok(call) => call,
-        Err(response) => return response.into(),
+        Err(response) => {
+            context.rejected_subscriptions.record_response(applicant, &response);
+            return response.into();
+        }
     };
     let keeps_order = keeps_order(call.kind);
     if !keeps_order {
@@ -80,12 +85,14 @@ fn checked(
     lease: &mut Lease,
     caller: &Caller,
     reply: Reply,
+    applicant: &mut Option<Applicant>,
 ) -> Result<Box<SchedulerCall>, HttpResponse> {
     if request.method != "POST" {
         return Err(HttpResponse::method_not_allowed(&["POST"], request.method));
     }
     let media_type = content_type(&request)?;
     let call: Call = decode(lease, media_type, &request.body, "Call")?;
+    *applicant = Applicant::of_call(request.peer.ip(), &call);
     if let Err(text) = master_core::validate::call(&call, caller.principal.as_deref()) {
         return Err(HttpResponse::text(400, text));
     }

@@ -26,6 +26,7 @@ use crate::config::FollowerMode;
 use crate::leader::{self, LeaderView};
 use crate::leadership::reply::Answer;
 use crate::leadership::{SoftState, names, unavailable};
+use crate::rejected_subscriptions::Applicant;
 use crate::relay;
 
 /// Pause before this replica is asked again after it has answered that another leads and does not yet know who.
@@ -194,6 +195,17 @@ impl Edge {
             }
             principal => principal,
         };
+        if route == Route::Scheduler
+            && let Some(applicant) = Applicant::of_request(&request)
+        {
+            match &principal {
+                Ok(_) => self.context.rejected_subscriptions.forget_request(&applicant),
+                Err(refusal) => self
+                    .context
+                    .rejected_subscriptions
+                    .record_response(Some(applicant), refusal),
+            }
+        }
         let caller = match principal {
             Ok(principal) => Caller::new(&self.context, &request, principal),
             Err(refusal) => {

@@ -83,6 +83,7 @@ impl Leadership {
         replay: Replay,
         reply: Reply,
     ) {
+        accept.operations.iter_mut().for_each(validate::normalize);
         if let Err(oversized) = self.check_sizes(framework_id, &mut accept) {
             return self.reject_oversized(framework_id, &accept, oversized, reply);
         }

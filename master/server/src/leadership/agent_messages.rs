@@ -23,6 +23,7 @@ use super::proposals::Pending;
 use super::state::proposals::UpdateKey;
 use super::stream::event;
 use crate::metrics::Event as Counted;
+use crate::rejected_subscriptions::Applicant;
 
 /// The messages with which a driver can subscribe.
 const SUBSCRIPTIONS: [&str; 3] = [
@@ -90,13 +91,21 @@ impl Leadership {
             self.context.metrics.dropped_message();
             return;
         };
-        match read(self) {
+        let decoded = read(self);
+        let is_subscription =
+            decoded.is_err() && SUBSCRIPTIONS.contains(&message.name.as_str()) && self.frameworks.at(from).is_none();
+        if let (Err(error), true) = (&decoded, is_subscription) {
+            self.context
+                .rejected_subscriptions
+                .record(Applicant::new(*from.address.ip(), None), &error.to_string());
+        }
+        match decoded {
             Ok(decoded) => then(self, from, decoded),
             Err(error @ Rejection::Exceeded { .. }) => {
                 tracing::warn!(name = message.name, %from, %error, "rejected a message that exceeds a limit");
                 self.context.metrics.dropped_message();
                 // A driver would retry its subscription forever. A subscribed one keeps running without this call.
-                if SUBSCRIPTIONS.contains(&message.name.as_str()) && self.frameworks.at(from).is_none() {
+                if is_subscription {
                     self.end_driver(from, &error.to_string());
                 }
             }

@@ -267,7 +267,12 @@ impl Leadership {
         let task_id = TaskId::from(&acknowledge.task_id);
         let uuid = <[u8; 16]>::try_from(&acknowledge.uuid[..]).ok();
         let finishes = uuid.filter(|uuid| self.registry.acknowledgement_completes(framework_id, &task_id, uuid));
-        if let Some(uuid) = finishes {
+        // Otherwise the task would be completed while its own agent keeps retrying the update.
+        let is_its_agent = self
+            .registry
+            .task(framework_id, &task_id)
+            .is_none_or(|task| task.agent_id == agent_id);
+        if let Some(uuid) = finishes.filter(|_| is_its_agent) {
             let command = AcknowledgeStatus {
                 framework_id: framework_id.clone(),
                 task_id,

@@ -119,7 +119,7 @@ fn asks_for_feedback(operation: &Operation) -> bool {
         operation.r#type(),
         operation::Type::Launch | operation::Type::LaunchGroup
     );
-    operation.id.is_some() && !is_launch
+    operation.id.is_some() && !is_launch && operation.r#type() != operation::Type::Unknown
 }
 
 fn subscribe(framework_info: FrameworkInfo) -> call::Subscribe {

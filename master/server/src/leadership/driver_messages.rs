@@ -15,6 +15,7 @@ use super::driver;
 use super::driver_calls::{self, DriverMessage, OPERATION_ID, has_id};
 use super::reply::{Answer, Reply};
 use super::subscribe::Caller;
+use crate::rejected_subscriptions::Applicant;
 
 impl Leadership {
     /// Takes a message that no agent sends.
@@ -31,7 +32,12 @@ impl Leadership {
                 DriverMessage::Register(subscribe, force) => this.driver_subscribes(from, *subscribe, force),
                 DriverMessage::Unregister(framework_id) => this.unregister_framework(from, &framework_id),
                 DriverMessage::Deactivate(framework_id) => this.driver_aborted(from, &framework_id),
-                DriverMessage::Invalid(error) => this.end_driver(from, error),
+                DriverMessage::Invalid(error) => {
+                    this.context
+                        .rejected_subscriptions
+                        .record(Applicant::new(*from.address.ip(), None), error);
+                    this.end_driver(from, error);
+                }
             },
         );
     }
@@ -39,6 +45,9 @@ impl Leadership {
     fn driver_call(&mut self, from: &Upid, FromDriver { mut call, force }: FromDriver) {
         if let Err(problem) = validate::call(&call, None) {
             tracing::info!(%from, problem, "dropping a scheduler driver call");
+            self.context
+                .rejected_subscriptions
+                .record(Applicant::of_call(*from.address.ip(), &call), &problem);
             self.context.metrics.dropped_message();
             return;
         }
@@ -149,18 +158,19 @@ impl Leadership {
             force,
             knows_id,
         };
+        let applicant = Applicant::new(*from.address.ip(), Some(&subscribe.framework_info));
         let claimed = subscribe.framework_info.principal.as_deref();
         let principal = match self.framework_principal(from, claimed) {
             Ok(principal) => principal,
             Err(problem) => {
                 tracing::info!(%from, problem, "subscription rejected");
-                self.refuse_subscription(&caller, Reply::to_nobody(), &problem);
+                self.refuse_subscription(&caller, &applicant, Reply::to_nobody(), &problem);
                 return;
             }
         };
         if knows_id {
             let framework_id = subscribe.framework_info.id.as_ref().map(FrameworkId::from);
-            if framework_id.is_some_and(|id| self.turns_away(&caller, &id)) {
+            if framework_id.is_some_and(|id| self.turns_away(&caller, &applicant, &id)) {
                 return;
             }
         } else if let Some(framework_id) = self.frameworks.at(from).cloned() {
@@ -182,13 +192,16 @@ impl Leadership {
     ///
     /// Without `force` only the last driver may come back: one that was cut off while another took over must not take the
     /// framework back. This is known from the first subscription on; until then, anybody who names the framework may have it.
-    pub(super) fn turns_away(&mut self, caller: &Caller, framework_id: &FrameworkId) -> bool {
+    pub(super) fn turns_away(&mut self, caller: &Caller, applicant: &Applicant, framework_id: &FrameworkId) -> bool {
         let Caller::Driver { pid, force, .. } = caller else {
             return false;
         };
         if self.frameworks.at(pid).is_some_and(|other| other != framework_id) {
             // An error would end the driver that is connected.
             tracing::warn!(%framework_id, from = %pid, "dropping a subscription: another framework has that address");
+            self.context
+                .rejected_subscriptions
+                .record(applicant.clone(), "another framework has that pid");
             self.is_subscribing_no_more(caller);
             return true;
         }
@@ -196,7 +209,7 @@ impl Leadership {
         let is_other = last.is_some_and(|last| last.is_other_than(pid));
         if is_other && !force {
             tracing::info!(%framework_id, from = %pid, "subscription rejected: another scheduler has taken over");
-            self.refuse_subscription(caller, Reply::to_nobody(), FAILED_OVER);
+            self.refuse_subscription(caller, applicant, Reply::to_nobody(), FAILED_OVER);
             return true;
         }
         false

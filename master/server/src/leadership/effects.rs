@@ -98,7 +98,12 @@ impl Leadership {
             }
             (Pending::Subscribe(subscription), outcome) => {
                 let message = rejection_text(&outcome);
-                self.refuse_subscription(&subscription.caller, subscription.reply, &message);
+                self.refuse_subscription(
+                    &subscription.caller,
+                    &subscription.applicant,
+                    subscription.reply,
+                    &message,
+                );
             }
             (Pending::Call(reply), _) => reply.send(HttpResponse::new(202)),
             (Pending::OperatorOperation(operation), outcome) => operation.answer(&outcome),
@@ -165,7 +170,12 @@ impl Leadership {
                 } else {
                     // Removed while the quorum was asked.
                     let message = Rejection::FrameworkRemoved.to_string();
-                    self.refuse_subscription(&subscription.caller, subscription.reply, &message);
+                    self.refuse_subscription(
+                        &subscription.caller,
+                        &subscription.applicant,
+                        subscription.reply,
+                        &message,
+                    );
                 }
             }
             Pending::Reconcile(framework_id, tasks, reply) => {

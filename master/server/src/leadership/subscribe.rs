@@ -28,6 +28,7 @@ use super::reply::Reply;
 use super::stream::{EventStream, MediaType, error_event, event};
 use super::subscriber::Subscriber;
 use crate::actor::Input;
+use crate::rejected_subscriptions::Applicant;
 
 pub(super) const BEING_REPLACED: &str = "another scheduler is subscribing as this framework";
 
@@ -77,6 +78,7 @@ pub(crate) struct Subscription {
     pub(super) suppressed_roles: BTreeSet<String>,
     pub(super) offer_constraints: Option<OfferConstraints>,
     pub(super) caller: Caller,
+    pub(super) applicant: Applicant,
     pub(super) reply: Reply,
 }
 
@@ -109,6 +111,7 @@ impl Leadership {
         if subscribe.framework_info.principal.is_none() {
             subscribe.framework_info.principal = principal.map(str::to_owned);
         }
+        let applicant = Applicant::new(peer.ip(), Some(&subscribe.framework_info));
         let checked = validate::subscribe(&self.registry, &subscribe, &self.context.validation)
             .and_then(|()| self.authorize_framework(call::Type::Subscribe, &subscribe.framework_info, peer));
         if let Err(message) = checked {
@@ -117,7 +120,7 @@ impl Leadership {
                 message,
                 "subscription rejected"
             );
-            self.refuse_subscription(&caller, reply, &message);
+            self.refuse_subscription(&caller, &applicant, reply, &message);
             return;
         }
         let mut info = subscribe.framework_info;
@@ -128,7 +131,7 @@ impl Leadership {
             .map(|id| FrameworkId::from(&id));
         info.id = framework_id.as_ref().map(FrameworkId::to_proto);
         if framework_id.as_ref().is_some_and(|id| self.is_superseded(&caller, id)) {
-            return self.refuse_subscription(&caller, reply, FAILED_OVER);
+            return self.refuse_subscription(&caller, &applicant, reply, FAILED_OVER);
         }
         let is_contested = |id| self.frameworks.is_rewritten(id) && self.proposals.subscribes(id);
         if !caller.takes_over() && framework_id.as_ref().is_some_and(is_contested) {
@@ -152,6 +155,7 @@ impl Leadership {
             suppressed_roles: subscribe.suppressed_roles.into_iter().collect(),
             offer_constraints: subscribe.offer_constraints,
             caller,
+            applicant,
             reply,
         });
         if unchanged {
@@ -186,7 +190,8 @@ impl Leadership {
     }
 
     /// Tells whoever wants to subscribe that this is not possible, and why.
-    pub(super) fn refuse_subscription(&mut self, caller: &Caller, reply: Reply, message: &str) {
+    pub(super) fn refuse_subscription(&mut self, caller: &Caller, applicant: &Applicant, reply: Reply, message: &str) {
+        self.context.rejected_subscriptions.record(applicant.clone(), message);
         self.is_subscribing_no_more(caller);
         match caller {
             Caller::Http { media_type, .. } => {
@@ -212,17 +217,19 @@ impl Leadership {
             suppressed_roles,
             offer_constraints,
             caller,
+            applicant,
             reply,
             ..
         } = subscription;
         // Others may have subscribed while this one was on its way.
-        if self.turns_away(&caller, framework_id) {
+        if self.turns_away(&caller, &applicant, framework_id) {
             return;
         }
         if self.is_superseded(&caller, framework_id) {
-            return self.refuse_subscription(&caller, reply, FAILED_OVER);
+            return self.refuse_subscription(&caller, &applicant, reply, FAILED_OVER);
         }
         self.is_subscribing_no_more(&caller);
+        self.context.rejected_subscriptions.forget(&applicant);
         let relayed = caller.relayed().cloned();
         let relay = relayed.as_ref().map(|relayed| relayed.node_id);
         let is_resubscription = self.frameworks.contains(framework_id);

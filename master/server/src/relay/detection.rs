@@ -1,12 +1,13 @@
-//! `--relay_zk_port`: a read-only ZooKeeper port whose leader node names this relay.
+//! `--relay_zk_port`: a ZooKeeper port whose leader node names this relay. It is read-only without `--relay_zk_store`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use detection::{Announcement, Limits, Server, Serving, Tree, ZnodePath};
+use detection::{Announcement, Delegate, Limits, Server, Serving, Tree, ZnodePath};
 use proto::v1::MasterInfo;
-use seams::Seams;
+use seams::{BoxStream, Seams};
 use tokio::sync::watch;
+use zookeeper_server::Store;
 
 use crate::config::MasterConfig;
 use crate::master::StartError;
@@ -23,6 +24,22 @@ pub(super) struct DetectionPort {
     serving: watch::Sender<Serving>,
     directory: ZnodePath,
     published: Option<u64>,
+    store: Option<Store>,
+}
+
+#[derive(Debug)]
+struct ToStore(Option<Store>);
+
+impl Delegate for ToStore {
+    fn take(&self, stream: BoxStream, peer: SocketAddr) -> Option<BoxStream> {
+        let Some(store) = &self.0 else { return Some(stream) };
+        store.accept_relayed(stream, peer);
+        None
+    }
+
+    fn remedy(&self) -> &'static str {
+        "start this relay with --relay_zk_store"
+    }
 }
 
 impl DetectionPort {
@@ -31,15 +48,33 @@ impl DetectionPort {
         port: u16,
         path: &ZnodePath,
         seams: &Seams,
+        store: Option<Store>,
     ) -> Result<Self, StartError> {
         let address = SocketAddr::new(config.ip.into(), port);
         let serving = watch::Sender::new(Serving::default());
-        let server = Server::start(seams.clone(), address, LIMITS, serving.subscribe()).await;
+        let starting = Server::start_with_delegate(
+            seams.clone(),
+            address,
+            LIMITS,
+            serving.subscribe(),
+            Some(Arc::new(ToStore(store.clone()))),
+        );
+        // The store's clients must not take the master's threads.
+        let server = match config
+            .detection
+            .as_ref()
+            .and_then(|it| it.runtime.as_ref())
+            .filter(|_| store.is_some())
+        {
+            Some(runtime) => runtime.spawn(starting).await.map_err(std::io::Error::other).flatten(),
+            None => starting.await,
+        };
         Ok(DetectionPort {
             _server: server.map_err(|source| StartError::Listen { address, source })?,
             serving,
             directory: path.clone(),
             published: None,
+            store,
         })
     }
 
@@ -54,15 +89,21 @@ impl DetectionPort {
             announced_ms: (now_micros / 1_000).cast_signed(),
             data: proto::json::to_vec(info).into(),
         };
-        let tree = Some(Arc::new(Tree::new(&self.directory, announcement)));
-        self.serving.send_replace(Serving { tree, leads: false });
+        self.serve(Some(Arc::new(Tree::new(&self.directory, announcement))));
+    }
+
+    fn serve(&self, tree: Option<Arc<Tree>>) {
+        match &self.store {
+            Some(store) => store.set_relay(tree),
+            None => drop(self.serving.send_replace(Serving { tree, leads: false })),
+        }
     }
 
     /// Closes all sessions, so that clients try another relay. Returns whether a node was published.
     pub(super) fn withdraw(&mut self) -> bool {
         let was_published = self.published.take().is_some();
         if was_published {
-            self.serving.send_replace(Serving::default());
+            self.serve(None);
         }
         was_published
     }

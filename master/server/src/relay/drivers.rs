@@ -35,6 +35,7 @@ use crate::leadership::is_agent;
 use crate::leadership::reply::Reply;
 use crate::leadership::revocation::SECRET_REMOVED;
 use crate::leadership::subscriber::Subscriber;
+use crate::rejected_subscriptions::Applicant;
 
 const PLAIN: &str = "master";
 const DISCONNECTED: &str = "Framework disconnected";
@@ -256,7 +257,12 @@ impl Drivers {
         let request = match request {
             Ok(Some(request)) => request,
             Ok(None) => return,
-            Err(error) => return send_error(&self.links, &message.to, from, &error),
+            Err(error) => {
+                self.context
+                    .rejected_subscriptions
+                    .record(Applicant::new(*from.address.ip(), None), &error);
+                return send_error(&self.links, &message.to, from, &error);
+            }
         };
         let connected = self.connected.get(from).filter(|it| !it.has_left.is_closed());
         match connected {
@@ -292,6 +298,10 @@ impl Drivers {
         let problem = validate::call(&call, None).err();
         if problem.is_some() || !driver_calls::is_for_drivers(call.r#type()) {
             tracing::info!(%from, problem, "dropping a scheduler driver call");
+            self.context.rejected_subscriptions.record(
+                Applicant::of_call(*from.address.ip(), &call),
+                &problem.unwrap_or_default(),
+            );
             self.context.metrics.dropped_message();
             return Ok(None);
         }
@@ -318,6 +328,9 @@ impl Drivers {
         }
         let claimed = subscribe.framework_info.principal.as_deref();
         let principal = driver_principal(&self.context, from, standing, claimed)?.map(|it| it.to_string());
+        self.context
+            .rejected_subscriptions
+            .forget(&Applicant::new(*from.address.ip(), Some(&subscribe.framework_info)));
         let is_same = |it: &Connected| it.actor == message.to && it.principal == principal && !it.has_left.is_closed();
         if let Some(driver) = self.connected.get(from).filter(|it| is_same(it)) {
             self.authentications

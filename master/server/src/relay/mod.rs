@@ -60,6 +60,8 @@ pub struct RelaySettings {
     pub timeout: Duration,
     /// `--relay_zk_port` and `--zk_path`: where `zk://` clients find this relay as their master; closed by default.
     pub detection: Option<(u16, ZnodePath)>,
+    /// `--relay_zk_store`: that port also serves the ZooKeeper store.
+    pub serves_store: bool,
 }
 
 impl Default for RelaySettings {
@@ -67,6 +69,7 @@ impl Default for RelaySettings {
         RelaySettings {
             timeout: Duration::from_secs(15),
             detection: None,
+            serves_store: false,
         }
     }
 }
@@ -110,13 +113,25 @@ impl Opened {
         config: &MasterConfig,
         settings: Option<RelaySettings>,
         seams: &Seams,
+        store: Option<zookeeper_server::Store>,
     ) -> Result<Option<Opened>, StartError> {
         let Some(settings) = settings else { return Ok(None) };
         if !(2 * PROOF_INTERVAL..=Duration::from_secs(3600)).contains(&settings.timeout) {
             return Err(ConfigError::new("relay_timeout", "must be between 2secs and 1hrs").into());
         }
+        let store = store.filter(|_| settings.serves_store);
+        if settings.serves_store && (store.is_none() || settings.detection.is_none()) {
+            return Err(ConfigError::new("relay_zk_store", "needs --zk_store and --relay_zk_port").into());
+        }
+        if store.as_ref().is_some_and(|it| it.settings().tls_only) {
+            return Err(ConfigError::new(
+                "relay_zk_store",
+                "conflicts with --zk_tls_only: libmesos finds the relay without TLS",
+            )
+            .into());
+        }
         let port = match &settings.detection {
-            Some((port, path)) => Some(DetectionPort::open(config, *port, path, seams).await?),
+            Some((port, path)) => Some(DetectionPort::open(config, *port, path, seams, store).await?),
             None => None,
         };
         let (sender, messages) = mpsc::channel(MESSAGES_QUEUED);

@@ -90,7 +90,7 @@ impl Leadership {
     pub(super) fn task_error(&mut self, pool: &Pool, task: &TaskInfo, reason: Reason, message: &str) {
         self.master_update(
             &pool.framework_id,
-            &pool.agent_id,
+            &AgentId::from(&task.agent_id),
             task,
             TaskState::TaskError,
             reason,
