@@ -44,5 +44,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .enable_type_names()
         .include_file("mesos.rs")
         .compile_fds(model::without_deprecation(descriptors))?;
+    // prost-build can add attributes only before the derive, where this one is not allowed.
+    let (file, item) = (Path::new(&out_dir).join("mesos.v1.quota.rs"), "pub struct QuotaConfig ");
+    let annotated = format!("#[prost(prost_path = \"crate::explicit_zeros\")]\n{item}");
+    std::fs::write(&file, std::fs::read_to_string(&file)?.replace(item, &annotated))?;
     Ok(())
 }

@@ -14,6 +14,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod duration;
+mod explicit_zeros;
 pub mod ext;
 pub mod json;
 pub mod limits;
