@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the unmodified agent inside libmesos 1.11.0 for x86-64, which MESORAFT_LIBMESOS names. See README.md.
+"""Runs the unmodified programs inside libmesos 1.11.0 for x86-64, which MESORAFT_LIBMESOS names. See README.md.
 
 mesos.py agent FLAGS...    takes the place of `mesos-agent`
+mesos.py master FLAGS...   takes the place of `mesos-master`
 mesos.py launch FLAGS...   takes the place of `mesos-containerizer launch`
 """
 
@@ -112,15 +113,35 @@ def write_launcher(folder: Path) -> Path:
     return folder
 
 
-def agent(arguments: list[str]) -> int:
+def listen(program: str, actor: str, arguments: list[str]) -> dict[str, str]:
+    """Initializes logging and libprocess, and returns the values of the flags."""
     options = dict(it[2:].split("=", 1) for it in arguments if "=" in it)
+    os.environ.update(LIBPROCESS_IP=options["ip"], LIBPROCESS_PORT=options["port"])
+    call(f"_Z{INTERNAL}7logging10initializeERK{STRING}bRK6OptionINS1_5FlagsEE", string(program), 1, NONE)
+    realms = some(f"{program}-readwrite"), some(f"{program}-readonly")
+    call(f"_ZN7process10initializeE{OPTIONAL_STRING}S9_S9_", some(actor), *realms)
+    return options
+
+
+def wait(process: int) -> int:
+    forever = allocate(-(10**9))
+    call("_ZN7process4waitERKNS_4UPIDERK8Duration", process, forever)
+    return 0
+
+
+def master(arguments: list[str]) -> int:
+    """Starts Apache's local cluster without agents. Its master takes flags only from the environment."""
+    options = listen("mesos-master", "master", arguments)
+    flags = parse_flags(f"{INTERNAL}5local", ["--num_slaves=0", f"--work_dir={options.pop('work_dir')}"], NONE, 2)
+    os.environ.update({f"MESOS_{name.upper()}": value for name, value in options.items()})
+    return wait(new(f"_Z{INTERNAL}5local6launchERKNS1_5FlagsEPNS_9allocator9AllocatorE", flags, 0))
+
+
+def agent(arguments: list[str]) -> int:
+    options = listen("mesos-agent", "slave(1)", arguments)
     launcher_dir = write_launcher(Path(options["work_dir"], "programs").absolute())
     flags = parse_flags(SLAVE, [*arguments, f"--launcher_dir={launcher_dir}"], NONE, 2)
-    os.environ.update(LIBPROCESS_IP=options["ip"], LIBPROCESS_PORT=options["port"])
-    call(f"_Z{INTERNAL}7logging10initializeERK{STRING}bRK6OptionINS1_5FlagsEE", string("mesos-agent"), 1, NONE)
     read_only = some("mesos-agent-readonly")
-    call(f"_ZN7process10initializeE{OPTIONAL_STRING}S9_S9_", some("slave(1)"), some("mesos-agent-readwrite"), read_only)
-
     collector = new(f"_Z{SLAVE}16GarbageCollectorC1ERK{STRING}", string(options["work_dir"]))
     fetcher = new(f"_Z{SLAVE}7FetcherC1ERKNS1_5FlagsE", flags)
     symbol = (
@@ -148,10 +169,7 @@ def agent(arguments: list[str]) -> int:
         # No secret generator, group id manager, future tracker, CSI server, executor socket or authorizer.
         *(0, 0, 0, allocate(), NONE, NONE),
     )
-    process = new("_ZN7process5spawnEPNS_11ProcessBaseEb", virtual_base(slave), 0)
-    forever = allocate(-(10**9))
-    call("_ZN7process4waitERKNS_4UPIDERK8Duration", process, forever)
-    return 0
+    return wait(new("_ZN7process5spawnEPNS_11ProcessBaseEb", virtual_base(slave), 0))
 
 
 def launch(arguments: list[str]) -> int:
@@ -163,4 +181,4 @@ def launch(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    os._exit({"agent": agent, "launch": launch}[sys.argv[1]](sys.argv[2:]))
+    os._exit({"agent": agent, "master": master, "launch": launch}[sys.argv[1]](sys.argv[2:]))

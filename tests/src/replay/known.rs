@@ -13,6 +13,9 @@ use super::player::Finding;
 
 /// Instead of a kind: the capture is not played, because what it needs is not there yet.
 const NOT_YET: &str = "not-yet";
+/// Instead of a capture: the line is for the comparison with Apache's running master.
+const LIVE: &str = "live";
+
 /// Behind a kind: the difference is there or not, depending on which of two peers is faster.
 const BY_CHANCE: char = '?';
 /// Longest part of a value that is shown.
@@ -114,7 +117,7 @@ impl Known {
                 kind,
                 ..
             } = row;
-            if is_used || kind == NOT_YET || kind.ends_with(BY_CHANCE) {
+            if is_used || capture == LIVE || kind == NOT_YET || kind.ends_with(BY_CHANCE) {
                 continue;
             }
             writeln!(problems, "no longer so: {capture}\t{message}\t{place}\t{kind}").ok();

@@ -30,7 +30,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
 /// Each with the variable that tells the tests where it is.
 const PROGRAMS: &[(&str, Install, Tests)] = &[
     ("MESORAFT_PYTHON", clients::install_python, &[""]),
-    ("MESORAFT_LIBMESOS", apache::install, &["cluster::apache_agent::"]),
+    ("MESORAFT_LIBMESOS", apache::install, &["cluster::apache_"]),
     (
         revision::PREVIOUS_BIN,
         revision::previous_release,

@@ -6,7 +6,7 @@ use crate::revision;
 
 /// Prefixes of test names, as are the shards. The longest one that matches decides.
 const FIXED: &[&str] = &[
-    "cluster::apache_agent::",
+    "cluster::apache_",
     "kubernetes_clusters::failover::",
     "upgrade::previous::",
 ];
