@@ -62,7 +62,7 @@ def summed(resources: list[Message]) -> list[Message]:
 
 def identity(item: Tree) -> str:
     """Pairs the items of two lists, even if they differ in other fields."""
-    inner = item.get("framework_info") or item.get("agent_info") or item.get("executor_info") or {}
+    inner = item.get("framework_info") or item.get("agent_info") or item.get("executor_info") or item.get("info", {})
     names = "framework_id", "task_id", "executor_id", "agent_id", "id"
     ids = [it[name] for it in (item, inner) for name in names if name in it]
     if "type" in item:

@@ -1,5 +1,6 @@
 """One of the two masters, and what the test's peers have received from it."""
 
+import os
 import re
 import subprocess
 from dataclasses import dataclass
@@ -31,6 +32,7 @@ class Master:
         flags.append("--max_completed_frameworks=2")
         with self.log.open("w") as log:
             self.process = subprocess.Popen([*command, *flags], stdout=log, stderr=log)
+        self.unread_log = self.log.open(errors="replace")
         self.id = PREFIX.encode()
         self.responses: list[Response] = []
         # By the name of the peer.
@@ -50,6 +52,12 @@ class Master:
     def stop(self) -> None:
         self.process.kill()
         self.process.wait()
+
+    def skip_log(self) -> None:
+        self.unread_log.seek(0, os.SEEK_END)
+
+    def dropped_operations(self) -> str:
+        return "".join(re.findall(r" Dropping \w+ operation .*", self.unread_log.read()))
 
     def decode(self, name: str, data: bytes) -> Message:
         return kind(name).FromString(data.replace(self.id, PREFIX.encode()))

@@ -43,7 +43,7 @@ def any_call(random: Random, agents: list[Message], framework_id: str, quotas: M
         (2, "UPDATE_QUOTA", {"quota_configs": [quota], "force": True}),
         (2, "SET_QUOTA", {"quota_request": {"role": role, "guarantee": [scalar("licenses", 1)], "force": True}}),
         # Without a quota, it aborts Apache's master.
-        (2 * any(it.role == role for it in quotas.configs), "REMOVE_QUOTA", {"role": role}),
+        (2 * any(it.role == role for it in quotas.infos), "REMOVE_QUOTA", {"role": role}),
         (2, "UPDATE_MAINTENANCE_SCHEDULE", {"schedule": {"windows": [window]}}),
         (1, "START_MAINTENANCE", {"machines": [machine]}),
         (1, "STOP_MAINTENANCE", {"machines": [machine]}),

@@ -85,6 +85,7 @@ class Pair:
         self.history.append((title, message))
         if "machine_ids" in note:
             self.remarks.add(" (after a varied machine id)")
+        self.apache.skip_log()
         own = deepcopy(message)
         if self.offer_ids:
             for offer_id in (
@@ -95,7 +96,7 @@ class Pair:
         ours, apache = self.ours.send(own, peer, as_json), self.apache.send(message, peer, as_json)
         self.flush()
         if apache.status != ours.status:
-            found = [f"status: {apache.status} {apache.body[:300]!r} != {ours.status} {ours.body[:300]!r}"]
+            found = [f"status: {apache.status} {apache.body[:2000]!r} != {ours.status} {ours.body[:2000]!r}"]
         else:
             found = list(differences(content(self.apache, apache), content(self.ours, ours), "response"))
         self.judge(title, found, is_final=True)
@@ -136,6 +137,9 @@ class Pair:
                 ]
             found = list(differences(self.observed(self.apache, exact_offers), self.observed(self.ours, exact_offers)))
             found += differences(tree(self.state), tree(state), "state")
+            if found and pause == PAUSE_MAX:
+                # Without an id, a rejected operation shows only there.
+                title += self.apache.dropped_operations()
             if self.judge(title, found, time.monotonic() > deadline, is_settled=pause == PAUSE_MAX):
                 break
             self.network.poll(pause)

@@ -4,16 +4,8 @@ use crate::patterns::Patterns;
 use proto::v1::scheduler::attribute_constraint::{Predicate, Selector, predicate, selector};
 use proto::v1::scheduler::{AttributeConstraint, OfferConstraints};
 
-/// Checks constraints against the subscribed roles. Texts are Mesos's, missing blanks included.
-pub(super) fn offer_constraints(constraints: &OfferConstraints, roles: &[&str]) -> Result<(), String> {
-    let roles: std::collections::BTreeSet<&str> = roles.iter().copied().collect();
-    for role in constraints.role_constraints.keys() {
-        if !roles.contains(role.as_str()) {
-            return Err(format!(
-                "Offer constraints specify `role_constraints` for a role '{role}'not contained in the set of roles"
-            ));
-        }
-    }
+/// As in Mesos 1.11, those for a role that the framework does not have are accepted. Texts are Mesos's, missing blanks included.
+pub(super) fn offer_constraints(constraints: &OfferConstraints) -> Result<(), String> {
     well_formed(constraints).map_err(|why| format!("Offer constraints are not valid: {why}"))
 }
 

@@ -26,7 +26,7 @@ pub fn subscribe(registry: &Registry, subscribe: &Subscribe, config: &Config) ->
     roles::whitelisted(info, config)?;
     roles::suppressed(info, &subscribe.suppressed_roles)?;
     if let Some(constraints) = &subscribe.offer_constraints {
-        offer_constraints(constraints, &roles::listed_roles(info))?;
+        offer_constraints(constraints)?;
     }
     match id.and_then(|id| registry.framework(&id)) {
         Some(known)

@@ -24,7 +24,7 @@ pub fn update_framework(registry: &Registry, update: &UpdateFramework, config: &
     }
     let constraints = update.offer_constraints.as_ref();
     roles::suppressed(info, &update.suppressed_roles)
-        .and_then(|()| constraints.map_or(Ok(()), |all| offer_constraints(all, &roles::listed_roles(info))))
+        .and_then(|()| constraints.map_or(Ok(()), offer_constraints))
         .map_err(|why| format!("'UpdateFramework' call is not valid: {why}"))
 }
 

@@ -175,10 +175,6 @@ fn offer_constraints_are_refused_with_the_texts_of_mesos() {
     };
     let rows = [
         (
-            r#"{"zz":{"groups":[]}}"#.to_owned(),
-            "Offer constraints specify `role_constraints` for a role 'zz'not contained in the set of roles".to_owned(),
-        ),
-        (
             r#"{"*":{}}"#.to_owned(),
             invalid("'OfferConstraints::role_constraints' has an empty 'RoleConstraints::groups' for role *"),
         ),
@@ -205,7 +201,8 @@ fn offer_constraints_are_refused_with_the_texts_of_mesos() {
     let fixture = Fixture::new();
     for pattern in ["a(b|c)*", "[(]", "\\\\(", "[^])]x", "[[:alpha:]]+", "\\\\Q(\\\\E"] {
         let rest = format!(r#""offer_constraints":{{"role_constraints":{}}}"#, regex(pattern));
-        let call = subscribe_call("", &rest);
+        // Also for a role that the framework does not have.
+        let call = subscribe_call("", &rest.replace(r#""*":"#, r#""other":"#));
         assert_eq!(
             subscribe(&fixture.registry, &call, &Config::default()),
             Ok(()),
