@@ -90,7 +90,9 @@ impl Run {
         let now = now_micros();
         for (host, machine) in self.machines.iter_mut().enumerate() {
             let has_fault = machine.harm.is_some() || self.faults.active.iter().any(|fault| fault.affects(host));
-            let is_well = machine.is_member && machine.master().is_some() && !has_fault;
+            // Until it has the first entry, it depends on the member that bootstraps.
+            let is_well =
+                machine.is_member && machine.status.last_log.is_some() && machine.master().is_some() && !has_fault;
             machine.well_since = is_well.then(|| machine.well_since.unwrap_or(now));
         }
         let Some(deadline) = now

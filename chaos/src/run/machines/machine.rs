@@ -176,6 +176,9 @@ impl RealMachine {
     }
 
     async fn stop(&self) -> Result<(), FleetError> {
+        // Without descriptors it cannot save its last changes, and rightly exits with an error.
+        self.take_exit().await;
+        self.state().may_fail |= self.agent().has_been_starved();
         self.signal(Signal::SIGTERM).await?;
         let deadline = Instant::now() + AGENT_LIMIT;
         while self.runs().await {
