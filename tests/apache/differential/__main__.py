@@ -31,7 +31,7 @@ APACHE = [
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("mesoraft", help="the binary")
-    parser.add_argument("--seeds", default="1..4", help="FIRST..END, without END")
+    parser.add_argument("--seeds", default="1..7", help="FIRST..END, without END")
     parser.add_argument("--calls", type=int, default=400, help="for each seed")
     parser.add_argument("--ports", type=int, nargs=3, default=[15050, 15051, 15052])
     parser.add_argument("--patience", type=float, default=20, help="seconds until a difference counts")

@@ -67,7 +67,7 @@ def identity(item: Tree) -> str:
     ids = [it[name] for it in (item, inner) for name in names if name in it]
     if "type" in item:
         return repr([ids, *(item.get(name) for name in ("name", "reservations", "allocation_info", "disk")), item])
-    return repr([ids, item.get("state")] if ids else item)
+    return repr([ids, item.get("state"), inner.get("type"), item.get("latest_status")] if ids else item)
 
 
 def key_of(item: Any) -> Any:

@@ -33,7 +33,9 @@ def vary(message: Message, random: Random) -> list[str]:
 
 def is_variable(part: Message, field: Any) -> bool:
     if part.DESCRIPTOR.name == "Call":
-        return field.name == "framework_id" or (field.name not in ("type", "remove_quota") and part.HasField(field.name))
+        return field.name == "framework_id" or (
+            field.name not in ("type", "remove_quota") and part.HasField(field.name)
+        )
     if part.DESCRIPTOR.name == "RemoveQuota":
         # Any other role aborts Apache's master.
         return False

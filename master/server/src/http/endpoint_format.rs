@@ -8,6 +8,8 @@ use proto::v1::{self, resource::reservation_info};
 #[allow(deprecated)]
 pub(super) fn endpoint_format(resources: &Resources) -> Vec<v1::Resource> {
     let mut all = resources.to_proto();
+    // Here Mesos lists a shared volume once, however many tasks hold it.
+    all.dedup();
     for resource in &mut all {
         match resource.reservations.as_slice() {
             [] => resource.role = Some("*".to_owned()),
