@@ -13,15 +13,27 @@ const LABELS_MAX: usize = 16;
 const LABEL_BYTES_MAX: usize = 200;
 
 /// `parent` is the container of its default executor.
-#[allow(deprecated)]
 pub(super) fn settings(own: &ContainerInfo, parent: &ContainerInfo, uses_containerd: bool) -> Vec<String> {
+    let of_executor = not_inherited(own, parent, uses_containerd)
+        .map(|field| format!("{PREFIX}tasks do not inherit {field} of the default executor"));
+    of_executor
+        .chain(inapplicable(own, parent, uses_containerd).map(|reason| format!("{PREFIX}{reason}")))
+        .collect()
+}
+
+#[allow(deprecated)]
+fn not_inherited(
+    own: &ContainerInfo,
+    parent: &ContainerInfo,
+    uses_containerd: bool,
+) -> impl Iterator<Item = &'static str> {
     let [linux, outer] = [own, parent].map(|it| it.linux_info.clone().unwrap_or_default());
     let has_capabilities = |it: &LinuxInfo| {
         it.capability_info.is_some() || it.effective_capabilities.is_some() || it.bounding_capabilities.is_some()
     };
     let is_mounted = |path: &str| own.volumes.iter().any(|it| it.container_path == path);
     // Frameworks often repeat the tasks' settings for the executor, and then miss nothing.
-    let of_executor = [
+    let fields = [
         (
             "'volumes'",
             parent.volumes.iter().any(|it| !is_mounted(&it.container_path)),
@@ -45,6 +57,18 @@ pub(super) fn settings(own: &ContainerInfo, parent: &ContainerInfo, uses_contain
             outer.share_pid_namespace == Some(false) && linux.share_pid_namespace.unwrap_or(!uses_containerd),
         ),
     ];
+    fields
+        .into_iter()
+        .filter_map(|(field, applies)| applies.then_some(field))
+}
+
+#[allow(deprecated)]
+fn inapplicable(
+    own: &ContainerInfo,
+    parent: &ContainerInfo,
+    uses_containerd: bool,
+) -> impl Iterator<Item = &'static str> {
+    let outer = parent.linux_info.clone().unwrap_or_default();
     let image = mesos_image(own).filter(|_| !is_docker(own));
     let pulled = image.and_then(|it| it.docker.as_ref());
     let docker = own.docker.as_ref().filter(|_| is_docker(own));
@@ -60,7 +84,7 @@ pub(super) fn settings(own: &ContainerInfo, parent: &ContainerInfo, uses_contain
         .volumes
         .iter()
         .filter_map(|it| it.source.as_ref()?.docker_volume.as_ref());
-    let others = [
+    let reasons = [
         (
             "'linux_info.shm_size' of the default executor needs 'ipc_mode' PRIVATE",
             outer.shm_size.is_some()
@@ -110,18 +134,9 @@ pub(super) fn settings(own: &ContainerInfo, parent: &ContainerInfo, uses_contain
             docker.is_some_and(|it| it.port_mappings.is_empty()) && networks().any(|it| !it.port_mappings.is_empty()),
         ),
     ];
-    let of_executor = of_executor
-        .iter()
-        .filter(|it| it.1)
-        .map(|(field, _)| format!("{PREFIX}tasks do not inherit {field} of the default executor"));
-    of_executor
-        .chain(
-            others
-                .iter()
-                .filter(|it| it.1)
-                .map(|(reason, _)| format!("{PREFIX}{reason}")),
-        )
-        .collect()
+    reasons
+        .into_iter()
+        .filter_map(|(reason, applies)| applies.then_some(reason))
 }
 
 /// Later updates copy the labels of the previous one, which survives a restart of the agent.

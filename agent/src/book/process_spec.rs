@@ -49,19 +49,7 @@ impl Book {
         volumes
             .volumes
             .extend(shared_memory(entry.info.container.as_ref(), &setup, image.is_some()));
-        let ownership = Ownership {
-            in_use: self.volumes_in_use(run),
-            executor_user: self
-                .user(&CommandInfo::default(), &known.info.user)
-                .filter(|_| is_group),
-            // Later, a member may have chosen another owner.
-            executor_volumes: sandboxes
-                .persistent
-                .into_iter()
-                .map(|(_, path)| path)
-                .filter(|_| !run.has_started())
-                .collect(),
-        };
+        let ownership = self.ownership(known, run, &sandboxes);
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox, has_image);
         variables.push(("MESOS_TASK_ID".into(), task.to_owned()));
@@ -143,6 +131,7 @@ impl Book {
         let sandboxes = self.sandboxes(known, run, agent, None);
         let mut volumes = self.container_volumes(run.info.container.as_ref(), &sandboxes)?;
         let has_image = image.is_some() || self.has_containers(run);
+        let ownership = self.ownership(known, run, &sandboxes);
         volumes.mount_persistent(&run.info.resources, &self.layout, has_image);
         let sandbox = sandboxes.own;
         let mut variables = self.common_environment(framework, executor, &sandbox, has_image);
@@ -181,10 +170,7 @@ impl Book {
             sandbox,
             setup,
             links,
-            ownership: Ownership {
-                in_use: self.volumes_in_use(run),
-                ..Ownership::default()
-            },
+            ownership,
             image,
             terminal: terminal_of(run.info.container.as_ref()),
             volumes: volumes.volumes,
@@ -211,6 +197,18 @@ impl Book {
             secrets: volumes.secrets,
         })));
         Ok(())
+    }
+
+    fn ownership(&self, framework: &Framework, run: &Executor, sandboxes: &Sandboxes) -> Ownership {
+        // Later, a member may have chosen another owner.
+        let unclaimed = sandboxes.persistent.iter().filter(|_| !run.has_started());
+        Ownership {
+            in_use: self.volumes_in_use(run),
+            executor_user: self
+                .user(&CommandInfo::default(), &framework.info.user)
+                .filter(|_| sandboxes.parent.is_some()),
+            executor_volumes: unclaimed.map(|(_, path)| path.clone()).collect(),
+        }
     }
 
     /// What the processes of tasks and executors have in common.

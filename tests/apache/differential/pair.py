@@ -81,6 +81,8 @@ class Pair:
     ) -> Received:
         """Returns what Apache's master has sent as a result."""
         form = f"{message.DESCRIPTOR.file.package}{' as JSON' * as_json}"
+        if note and any(it.DESCRIPTOR.name == "Scalar" and not it.value for _, it in walk(message)):
+            note += " (with an amount of zero)"
         title = f"{name_of(message)} {form} from {peer or 'an operator'}: {note}{''.join(sorted(self.remarks))}"
         self.history.append((title, message))
         if "machine_ids" in note:
