@@ -132,7 +132,7 @@ impl Run {
             machine
                 .harm
                 .as_ref()
-                .is_none_or(|harm| harm.is_latent || harm.at <= process.started_at)
+                .is_none_or(|harm| harm.is_latent || (!harm.is_empty && harm.at <= process.started_at))
         });
         self.harm(host, Severity::Lost).is_latent = is_latent;
         format!("{kind:?} at {at:?} of {}", path.display())
