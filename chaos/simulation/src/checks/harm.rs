@@ -74,8 +74,11 @@ impl Run {
             return;
         };
         let is_intact = |node: &&u64| {
-            self.host_of(**node)
-                .is_some_and(|host| self.machines[host].severity() < Some(Severity::Gap))
+            self.host_of(**node).is_some_and(|host| {
+                let machine = &self.machines[host];
+                let awaits_bootstrap = machine.status.running && machine.status.last_log.is_none();
+                machine.severity() < Some(Severity::Gap) && !awaits_bootstrap
+            })
         };
         let views = Vec::from_iter(
             self.machines
