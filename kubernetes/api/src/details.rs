@@ -22,6 +22,11 @@ impl FullStatus {
         FullStatus { status, details }
     }
 
+    /// `None` while the Nodes cannot be listed, for which managers before 0.6.0 report zeros.
+    pub fn node_counts(&self) -> Option<crate::NodeCounts> {
+        Some(self.status.nodes).filter(|it| it.wanted > 0 && !self.details.are_nodes_unknown)
+    }
+
     /// The phase, as it is shown to people.
     pub fn phase(&self) -> String {
         let activity = self.details.activity.clone();
@@ -50,6 +55,8 @@ pub struct Details {
     pub rollback: Option<String>,
     /// Problems that no step waits for, each with its remedy.
     pub warnings: Vec<String>,
+    /// The Nodes cannot be listed, so only their wanted number is known.
+    pub are_nodes_unknown: bool,
 }
 
 /// The database of one member's etcd.

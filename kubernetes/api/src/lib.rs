@@ -17,7 +17,7 @@ pub use details::{Backups, Database, Details, FullStatus};
 pub use nodes::{NodeRelease, NodesConfig, ProgramExit};
 pub use overview::{OVERVIEW_PATH, Overview};
 pub use requests::{Changes, RotatedKeys, User};
-pub use spec::{Network, Spec};
+pub use spec::{Network, Spec, split_flag};
 pub use status::{ComponentStatus, Manager, MemberStatus, NodeCounts, Phase, Status, Wait};
 pub use version::Version;
 

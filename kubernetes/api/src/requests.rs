@@ -32,24 +32,32 @@ pub struct Changes {
     pub certificate_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disabled_addons: Option<BTreeSet<String>>,
+    /// Add-ons to install, whether they were disabled or are newer than the cluster.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub enabled_addons: BTreeSet<String>,
     /// Declares the manager's record current, although the members do not confirm it or have other data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub trust_record: bool,
 }
 
-/// Go programs accept one hyphen or two.
-fn flag_name(flag: &str) -> &str {
-    flag.split_once('=')
-        .map_or(flag, |(name, _)| name)
-        .trim_start_matches('-')
+fn flag_name(flag: &str) -> String {
+    crate::split_flag(flag).0
 }
 
 impl Changes {
-    /// The changed settings. Errors: a flag to be removed is not set.
+    /// The changed settings. Errors: a flag to be removed is not set, or the changes contradict each other.
     pub fn apply(&self, old: &Spec) -> Result<Spec, String> {
         let text = |new: &Option<String>, old: &Option<String>| {
             new.as_ref().or(old.as_ref()).filter(|it| !it.is_empty()).cloned()
         };
+        if let Some(name) = self
+            .disabled_addons
+            .iter()
+            .flatten()
+            .find(|it| self.enabled_addons.contains(*it))
+        {
+            return Err(format!("{name} is in both --enable_addons and --disable_addons"));
+        }
         let mut flags = old.flags.clone();
         for (program, removed) in &self.removed_flags {
             let mut set = old.flags.get(program).into_iter().flatten();
@@ -85,7 +93,8 @@ impl Changes {
             pod_cidr: self.pod_cidr.unwrap_or(old.pod_cidr),
             service_cidr: self.service_cidr.unwrap_or(old.service_cidr),
             image_repository: text(&self.image_repository, &old.image_repository),
-            disabled_addons: self.disabled_addons.as_ref().unwrap_or(&old.disabled_addons).clone(),
+            disabled_addons: self.disabled_addons.as_ref().unwrap_or(&old.disabled_addons) - &self.enabled_addons,
+            network_policies: old.network_policies || self.enabled_addons.contains(Spec::NETWORK_POLICY),
             kubelet_config: text(&self.kubelet_config, &old.kubelet_config),
             flags,
             certificate_seconds: self.certificate_seconds.unwrap_or(old.certificate_seconds),

@@ -36,12 +36,32 @@ pub struct Spec {
     pub image_repository: Option<String>,
     /// The bundled add-ons that are not installed, such as `coredns`.
     pub disabled_addons: BTreeSet<String>,
+    /// False for a cluster from before 0.6.0 that has never enabled [`Spec::NETWORK_POLICY`].
+    #[serde(default)]
+    pub network_policies: bool,
     /// A KubeletConfiguration that overrides the defaults.
     pub kubelet_config: Option<String>,
     /// Additional flags by program, such as `kube-apiserver` or `kube-proxy`.
     pub flags: BTreeMap<String, Vec<String>>,
     /// The validity of the control plane's certificates and of the bootstrap token. They are renewed after half of it.
     pub certificate_seconds: u64,
+}
+
+impl Spec {
+    /// The add-on that enforces NetworkPolicies in the default pod network.
+    pub const NETWORK_POLICY: &str = "network-policy";
+
+    /// Whether this optional add-on is installed.
+    pub fn has_addon(&self, name: &str) -> bool {
+        !self.disabled_addons.contains(name)
+            && (name != Self::NETWORK_POLICY || (self.network_policies && self.pod_network))
+    }
+}
+
+/// A flag's name and value. Go programs accept one hyphen or two, and Kubernetes takes an underscore for a hyphen.
+pub fn split_flag(flag: &str) -> (String, &str) {
+    let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+    (name.trim_start_matches('-').replace('_', "-"), value)
 }
 
 impl Default for Spec {
@@ -63,6 +83,7 @@ impl Default for Spec {
             service_cidr: network(96, 12),
             image_repository: None,
             disabled_addons: BTreeSet::new(),
+            network_policies: true,
             kubelet_config: None,
             flags: BTreeMap::new(),
             certificate_seconds: 180 * 24 * 3600,

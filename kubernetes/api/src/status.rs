@@ -66,7 +66,7 @@ pub struct Status {
     pub wanted_members: usize,
     /// Includes members that join or leave.
     pub members: Vec<MemberStatus>,
-    /// All zero while the API is unavailable.
+    /// See [`FullStatus::node_counts`](crate::FullStatus::node_counts).
     pub nodes: NodeCounts,
     /// When the current certificates expire, in seconds since the Unix epoch.
     pub certificates_expire: u64,
@@ -103,7 +103,7 @@ pub struct ComponentStatus {
 /// The nodes of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCounts {
-    /// The agents that should be nodes.
+    /// The agents that should be nodes, including unreachable ones.
     pub wanted: usize,
     /// Those that accept pods, or lack only the operator's own pod network.
     pub ready: usize,

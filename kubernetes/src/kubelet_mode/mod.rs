@@ -3,3 +3,4 @@
 pub(crate) mod framework;
 pub(crate) mod node;
 mod nodes_config;
+pub(crate) mod registration;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::kubelet_mode::node::{Bootstrap, NodePrograms};
+use crate::kubelet_mode::registration::Registration;
 
 /// The required part of [`KubeletsOptions`]. Settings of nodes take effect when a node is next started.
 #[derive(Clone, Debug)]
@@ -71,6 +72,17 @@ impl From<KubeletsConfig> for KubeletsOptions {
 }
 
 impl KubeletsOptions {
+    /// An invalid file must not stop the framework of a running cluster. Its kubelets report it too.
+    pub(super) fn registration(&self) -> Registration {
+        let config = crate::parse_kubelet_config(self.config.kubelet_config.as_deref().unwrap_or_default());
+        config
+            .and_then(|it| Registration::new(&it, &self.kubelet_flags))
+            .unwrap_or_else(|problem| {
+                tracing::error!("the Nodes do not get the kubelets' taints and labels: {problem}");
+                Registration::default()
+            })
+    }
+
     /// Errors: a sentence.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.kubelet_flags

@@ -10,7 +10,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::core::Status;
-use kubernetes_api::ProgramExit;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kubernetes_api::{NodesConfig, ProgramExit};
 use proto::ext::resource::{allocated, scalar};
 use proto::v1::scheduler::{Call, call};
 use proto::v1::{Filters, OfferId, Request};
@@ -18,12 +19,13 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
-use super::KubeletsConfig;
 use super::pod::PodName;
 use super::queue::Queue;
 use super::state::{Action, Input, LAST_QUESTION, NodeFacts, Removal, Standing};
+use super::{KubeletsConfig, KubeletsOptions};
 use crate::cluster::{Cluster, WriteError, limited};
 use crate::kubelet_mode::node::protocol::{Order, encode};
+use crate::kubelet_mode::registration::Registration;
 use crate::metrics::Metrics;
 use crate::names::{AGENT, KUBELET_LABEL, TASK};
 use crate::pod::{node, uid};
@@ -44,6 +46,8 @@ const BINDING_WAIT_MAX: Duration = Duration::from_secs(8);
 
 pub(super) struct Effects {
     config: KubeletsConfig,
+    registration: Registration,
+    nodes: Store<Node>,
     roles: Vec<String>,
     cluster: Cluster,
     scheduler: Scheduler,
@@ -87,14 +91,17 @@ pub(super) fn node_facts(node: &Node) -> NodeFacts {
 
 impl Effects {
     pub(super) fn new(
-        config: KubeletsConfig,
+        options: &KubeletsOptions,
+        nodes: Store<Node>,
         roles: Vec<String>,
         cluster: Cluster,
         scheduler: Scheduler,
         metrics: Metrics,
     ) -> Arc<Self> {
         Arc::new(Effects {
-            config,
+            config: options.config.clone(),
+            registration: options.registration(),
+            nodes,
             roles,
             cluster,
             scheduler,
@@ -378,16 +385,19 @@ impl Effects {
         let mut patch = json!({"metadata": metadata});
         patch["metadata"]["annotations"][ProgramExit::ANNOTATION] =
             json!(exit.as_ref().map(|it| json!(it).to_string()));
+        let generation = |it: &ObjectMeta| it.labels.as_ref()?.get(NodesConfig::GENERATION_LABEL).cloned();
+        // A node that is replaced with new settings keeps its Node.
+        if let (Some(stored), Some(current)) = (self.nodes.get(&ObjectRef::new(node)), generation(&metadata))
+            && generation(&stored.metadata).as_deref().unwrap_or("0") != current
+        {
+            self.registration.apply(node, &stored, &mut patch);
+        }
         match self.patch_node(node, &patch).await {
             Err(WriteError::Gone) => {
-                limited(api.create(
-                    &PostParams::default(),
-                    &Node {
-                        metadata,
-                        ..Node::default()
-                    },
-                ))
-                .await?
+                let mut new = json!({"metadata": metadata});
+                self.registration.apply(node, &Node::default(), &mut new);
+                let new = serde_json::from_value(new).map_err(|error| WriteError::Unavailable(error.to_string()))?;
+                limited(api.create(&PostParams::default(), &new)).await?
             }
             patched => patched?,
         };

@@ -143,7 +143,8 @@ impl Kubelets {
         let subscription = SchedulerConfig::new(config.masters.clone(), framework);
         let (scheduler, mut notices) = Scheduler::start(subscription, seams)?;
         let effects = Effects::new(
-            self.options.config.clone(),
+            &self.options,
+            self.nodes.clone(),
             config.roles.clone(),
             self.cluster.clone(),
             scheduler,

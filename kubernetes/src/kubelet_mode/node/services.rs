@@ -46,23 +46,15 @@ const OWN_FLAGS: [&str; 11] = [
 /// Checks an additional flag for the nodes' kubelets.
 ///
 /// # Errors
-/// The node executor sets it itself, or it would have no effect.
+/// The node executor sets it itself, or it has an invalid taint or label.
 pub fn check_kubelet_flag(flag: &str) -> Result<(), String> {
-    // The kubelet takes an underscore for a hyphen.
-    let name = flag
-        .split_once('=')
-        .map_or(flag, |(name, _)| name)
-        .trim_start_matches('-')
-        .replace('_', "-");
+    let (name, _) = kubernetes_api::split_flag(flag);
     match OWN_FLAGS.contains(&name.as_str()) {
         true => Err(format!(
-            "the kubelet's --{name} cannot be changed, because the node executor sets it"
+            "the kubelet's --{name} cannot be changed, because the node executor sets it from the agent's flags, \
+             containerd's settings and --kubelet_config"
         )),
-        false if ["node-labels", "register-with-taints"].contains(&name.as_str()) => Err(format!(
-            "the kubelet's --{name} has no effect, because the framework creates the Nodes; use the agents' attributes, \
-             `kubectl label` or `kubectl taint`"
-        )),
-        false => Ok(()),
+        false => crate::check_registration(&Value::Null, &[flag.to_owned()]),
     }
 }
 
