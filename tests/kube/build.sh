@@ -21,7 +21,7 @@ if [ "$package" = github.com/flannel-io/flannel ]; then
 fi
 set -- -gcflags=all=-dwarf=false
 # Nor does it optimise what only passes calls on, or runs once for a command.
-for tree in sigs.k8s.io/kustomize k8s.io/kubectl k8s.io/kubernetes/test \
+for tree in sigs.k8s.io/kustomize k8s.io/kubectl k8s.io/kubernetes/test github.com/aws github.com/osrg \
   k8s.io/client-go/applyconfigurations k8s.io/client-go/informers k8s.io/client-go/kubernetes k8s.io/client-go/listers; do
   set -- "$@" "-gcflags=$tree/...=-dwarf=false -N -l"
 done

@@ -19,11 +19,17 @@ pub fn push(port: u16) -> Result<()> {
         Layer::of_programs(&[(name, &program()?.with_file_name(name))])?.push(port, image, &[name], &[])?;
     }
     Layer::of_busybox()?.push(port, "library/busybox:1.37.0", &[], &["sh"])?;
-    flannel()?.push(port, "flannel-io/flannel:v0.27.4", &["/opt/bin/flanneld"], &[])
+    with_firewall_tools("bin", "kube-router")?.push(
+        port,
+        "cloudnativelabs/kube-router:v2.10.0",
+        &["kube-router"],
+        &[],
+    )?;
+    with_firewall_tools("opt/bin", "flanneld")?.push(port, "flannel-io/flannel:v0.27.4", &["/opt/bin/flanneld"], &[])
 }
 
-/// Like the published image, it has a shell, iptables and nft.
-fn flannel() -> Result<Layer> {
+/// Like the published images, it has a shell and the tools that its program calls.
+fn with_firewall_tools(directory: &str, name: &str) -> Result<Layer> {
     let folder = tempfile::tempdir()?;
     let root = folder.path();
     fs::set_permissions(root, Permissions::from_mode(0o755))?;
@@ -31,9 +37,10 @@ fn flannel() -> Result<Layer> {
         ("sh", "/bin/busybox"),
         ("iptables", "/usr/sbin/iptables"),
         ("nft", "/usr/sbin/nft"),
+        ("ipset", "/sbin/ipset"),
     ];
     let mut files = with_libraries(&tools.map(|(name, path)| (name, Path::new(path))))?;
-    files.insert("opt/bin/flanneld".to_owned(), program()?.with_file_name("flanneld"));
+    files.insert(format!("{directory}/{name}"), program()?.with_file_name(name));
     let extensions = format!("usr/lib/{}-linux-gnu/xtables", std::env::consts::ARCH);
     for entry in fs::read_dir(Path::new("/").join(&extensions))? {
         let entry = entry?;
@@ -49,6 +56,7 @@ fn flannel() -> Result<Layer> {
         ("mv", "sh"),
         ("sleep", "sh"),
         ("iptables-restore", "iptables"),
+        ("iptables-save", "iptables"),
     ] {
         symlink(target, root.join("bin").join(name))?;
     }

@@ -47,6 +47,10 @@ pub(crate) fn build_addons() -> Result<PathBuf> {
         ("metrics-server", "./metrics-server"),
         ("coredns", "./coredns"),
         ("flanneld", "github.com/flannel-io/flannel"),
+        (
+            "kube-router",
+            "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router",
+        ),
         ("local-path-provisioner", "github.com/rancher/local-path-provisioner"),
     ] {
         go(&kube.with_file_name(name), package)?;

@@ -232,8 +232,22 @@ pub(crate) const NODES: &[Need] = &[
     },
     Need {
         what: "a pod network",
-        packages: &["containernetworking-plugins", "iproute2", "iptables", "nftables"],
-        present: || exist(&["/usr/lib/cni/bridge", "/sbin/ip", "/usr/sbin/iptables", "/usr/sbin/nft"]),
+        packages: &[
+            "containernetworking-plugins",
+            "iproute2",
+            "ipset",
+            "iptables",
+            "nftables",
+        ],
+        present: || {
+            exist(&[
+                "/usr/lib/cni/bridge",
+                "/sbin/ip",
+                "/sbin/ipset",
+                "/usr/sbin/iptables",
+                "/usr/sbin/nft",
+            ])
+        },
     },
     Need {
         what: "a registry of images",

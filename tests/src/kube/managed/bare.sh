@@ -2,6 +2,12 @@
 
 routes() { :; }
 
+lease_address() {
+  ip address flush dev eth0
+  ip link set eth0 address "02:00:0a:d5:00:$(printf %02x $((${1##*.} - 10)))"
+  ip address add "$1/24" dev eth0
+}
+
 settings() {
   for folder in etc opt; do
     mkdir -p "$disk/$folder" "$disk/$folder.work"
@@ -13,9 +19,10 @@ settings() {
   mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
   ln -s /etc/containerd/config.toml /run/containerd.toml
   echo 0 >/proc/sys/net/ipv4/ip_forward
+  ip route delete $services
+  if [ -n "${MACHINE_IP:-}" ]; then lease_address "$MACHINE_IP"; fi
   # The test's own network, which leads nowhere.
   ip route add default via $net.1
-  ip route delete $services
 }
 
 first_boot() {

@@ -99,6 +99,18 @@ impl Machine {
         self.process.set_flag(flag, value);
     }
 
+    /// Changes its address from the next boot on.
+    pub fn set_ip(&mut self, ip: &str) {
+        ip.clone_into(&mut self.ip);
+        self.process.set_env("MACHINE_IP", ip);
+        self.set_flag("ip", ip);
+    }
+
+    /// Whether it has been powered on.
+    pub fn is_on(&self) -> bool {
+        self.init().is_some()
+    }
+
     /// Boots it, with a new boot id.
     pub fn power_on(&mut self) -> Result<()> {
         self.process.start()
