@@ -16,6 +16,8 @@ mod forwarders;
 mod http;
 mod leadership;
 mod operations;
+mod overrides;
+mod peer_address;
 mod pki;
 mod plan;
 mod programs;
@@ -39,6 +41,8 @@ pub use service::Service;
 
 /// The port of every kube-apiserver.
 const API_PORT: u16 = 6443;
+/// The default range of NodePorts. The agents' default ports start at 31000.
+const NODE_PORTS: &str = "30000-30999";
 
 /// Seconds since the Unix epoch.
 fn now() -> u64 {

@@ -124,7 +124,7 @@ impl Service {
     pub async fn create(
         &self,
         request: &str,
-        spec: Spec,
+        mut spec: Spec,
         version: Version,
         progress: Progress<'_>,
     ) -> Result<(), Error> {
@@ -135,6 +135,8 @@ impl Service {
             return Ok(());
         }
         version.check_supported().map_err(Error::Rejected)?;
+        crate::overrides::add_initial_flags(&mut spec);
+        crate::overrides::check(&spec, None).map_err(Error::rejected)?;
         self.preflight(&spec, &records).await?;
         let release = self
             .shared

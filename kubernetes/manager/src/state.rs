@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use kubernetes_api::{RotatedKeys, Spec, Version};
 use serde::{Deserialize, Serialize};
 
+use crate::peer_address::PeerAddress;
 use crate::sizing::Size;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,6 +48,9 @@ pub(crate) struct State {
     pub(crate) avoided: BTreeMap<String, u64>,
     #[serde(default)]
     pub(crate) compaction: Compaction,
+    /// The addresses that members have given up, each with the member's id. The oldest is first.
+    #[serde(default)]
+    pub(crate) former_addresses: Vec<(PeerAddress, u64)>,
 }
 
 impl State {
@@ -69,6 +73,7 @@ impl State {
             is_rebuilding: false,
             avoided: BTreeMap::new(),
             compaction: Compaction::default(),
+            former_addresses: Vec::new(),
         }
     }
 
@@ -93,6 +98,8 @@ impl State {
             role: Role::Seed,
             failing_since: None,
             is_moving: false,
+            has_data_of: None,
+            port_zeros: self.unused_zeros(survivor.ip),
             ..survivor.clone()
         });
     }
@@ -222,6 +229,17 @@ pub(crate) struct Member {
     pub(crate) is_moving: bool,
     #[serde(default)]
     pub(crate) provenance: Provenance,
+    /// See [`PeerAddress`].
+    #[serde(default)]
+    pub(crate) port_zeros: usize,
+    #[serde(default)]
+    pub(crate) address_changes: u32,
+    /// Not every etcd is known to have applied the change.
+    #[serde(default)]
+    pub(crate) has_new_address: bool,
+    /// For the owner of an unexplained volume: the member whose data is on it.
+    #[serde(default)]
+    pub(crate) has_data_of: Option<u64>,
 }
 
 /// Whether the record accounts for the data on a member's volume. Otherwise that is neither destroyed nor overwritten.

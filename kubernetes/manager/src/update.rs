@@ -10,13 +10,14 @@ use crate::record::{Record, control_plane_role};
 use crate::sizing::Size;
 use crate::state::{Component, Operation, State, Update};
 use crate::validate::NODE_PROGRAMS;
-use crate::{Error, Service, validate};
+use crate::{Error, Service, overrides, validate};
 
 /// Each setting by its flag, as a person would write it.
 fn settings(spec: &Spec) -> Vec<(String, String)> {
     let or_none = |text: String| if text.is_empty() { "none".to_owned() } else { text };
     let attributes = spec.attributes.iter().map(|(name, value)| format!("{name}:{value}"));
     let kubelet_config = spec.kubelet_config.as_deref().map(|text| Value::from(text).to_string());
+    let optional = crate::addons::OPTIONAL.map(|(name, _)| name);
     let mut settings = vec![
         ("--roles", spec.roles.join(",")),
         ("--attributes", Vec::from_iter(attributes).join(";")),
@@ -29,7 +30,7 @@ fn settings(spec: &Spec) -> Vec<(String, String)> {
         ("--image_repository", spec.image_repository.clone().unwrap_or_default()),
         (
             "--disable_addons",
-            Vec::from_iter(spec.disabled_addons.clone()).join(","),
+            Vec::from_iter(optional.into_iter().filter(|it| !spec.has_addon(it))).join(","),
         ),
         ("--kubelet_config", kubelet_config.unwrap_or_default()),
         ("--certificate_lifetime", format!("{}secs", spec.certificate_seconds)),
@@ -51,7 +52,10 @@ fn restarted(old: &Spec, new: &Spec) -> Vec<Component> {
 
 /// A node's settings are fixed when it starts, and a pod's task keeps its role.
 fn replaces_nodes(old: &Spec, new: &Spec) -> bool {
+    let of_framework =
+        |spec| ["kube-proxy", "runtime-socket"].map(|it| overrides::values(spec, Component::Framework.name(), it));
     old.kubelet_config != new.kubelet_config
+        || of_framework(old) != of_framework(new)
         || NODE_PROGRAMS.iter().any(|it| old.flags.get(*it) != new.flags.get(*it))
         || !new.roles.starts_with(&old.roles)
 }
@@ -104,6 +108,10 @@ fn describe(record: &Record, new: &Spec) -> Vec<String> {
             "the objects of the disabled add-ons are deleted".to_owned(),
         ),
         (
+            new.has_addon(Spec::NETWORK_POLICY) && !old.has_addon(Spec::NETWORK_POLICY),
+            "the existing NetworkPolicies take effect".to_owned(),
+        ),
+        (
             old.roles != new.roles && control_plane_role(new) != *role,
             format!("the control plane keeps the role {role}"),
         ),
@@ -123,6 +131,7 @@ fn check(record: &Record, new: &Spec, records: &[Record], observed: &Observed) -
     );
     validate::fixed_settings(&record.spec, new)?;
     validate::spec(new)?;
+    overrides::check(new, Some(record))?;
     for other in records.iter().filter(|other| other.uid != record.uid) {
         validate::beside(new, &other.spec)?;
     }
@@ -198,6 +207,7 @@ impl Service {
         }
         let (record, observed) = (find(&records, name)?, leadership.observed(name)?);
         let (old, new) = (&record.spec, changes.apply(&record.spec).map_err(Error::Rejected)?);
+        validate::enabled_addons(&changes.enabled_addons, &new).map_err(Error::rejected)?;
         if changes.trust_record {
             if new != *old {
                 return Err(Error::rejected("--trust_record cannot be combined with a change"));

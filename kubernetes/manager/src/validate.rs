@@ -99,6 +99,22 @@ pub(crate) fn spec(spec: &Spec) -> Result<()> {
     Ok(())
 }
 
+pub(crate) fn enabled_addons(names: &BTreeSet<String>, spec: &Spec) -> Result<()> {
+    let optional = crate::addons::OPTIONAL.map(|(name, _)| name);
+    for name in names {
+        ensure!(
+            optional.contains(&name.as_str()),
+            "--enable_addons: expected any of {}, not {name:?}",
+            optional.join(", ")
+        );
+        ensure!(
+            spec.has_addon(name),
+            "--enable_addons: {name} needs the default pod network; use the policies of yours"
+        );
+    }
+    Ok(())
+}
+
 /// The settings that an update cannot change.
 pub(crate) fn fixed_settings(old: &Spec, new: &Spec) -> Result<()> {
     for (is_changed, flag, reason) in [
@@ -275,7 +291,6 @@ mod tests {
             ("pod_cidr", json!("10.0.0.0/8"), "overlaps"),
             ("flags", json!({"apiserver": []}), "kube-apiserver"),
             ("flags", json!({"kubelet": ["--cgroup_root=/"]}), "--cgroup-root"),
-            ("flags", json!({"kubelet": ["--node-labels=a=b"]}), "attributes"),
             ("disabled_addons", json!(["flannel"]), "--pod_network=none"),
             ("kubelet_config", json!("x".repeat(SPEC_BYTES_MAX)), "exceed"),
         ] {

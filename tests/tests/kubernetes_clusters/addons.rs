@@ -4,10 +4,13 @@ use anyhow::{Result, ensure};
 use cluster_tests::kube::Api;
 use cluster_tests::kube::fleet::{eventually, eventually_says};
 use cluster_tests::kube::managed::{Fleet, HOST, MASTER_PORTS, OLDER_VERSIONS};
+use serde_json::json;
+
+use crate::kubernetes_clusters::loaded::operate;
 
 const VOLUMES: &str = "/var/lib/mesoraft-volumes/prod";
 
-fn kubectl(api: &Api, words: &str) -> Result<String> {
+pub(super) fn kubectl(api: &Api, words: &str) -> Result<String> {
     api.kubectl(&words.split(' ').collect::<Vec<_>>())
 }
 
@@ -35,9 +38,45 @@ fn deploy(api: &Api) -> Result<()> {
     Ok(())
 }
 
+/// The two pods are on different nodes.
+fn enforce_policies(fleet: &Fleet, api: &Api) -> Result<()> {
+    let request = "timeout 10 wget -qO- http://first 2>&1 || true";
+    let gets = |response| eventually_says(response, || api.kubectl(&["exec", "web-1", "--", "sh", "-c", request]));
+    let admit = |rules| {
+        api.apply(&json!({
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "NetworkPolicy",
+            "metadata": {"name": "guard"},
+            "spec": {"podSelector": {}, "ingress": rules},
+        }))
+    };
+    admit(json!([]))?;
+    gets("Connection refused")?;
+    admit(json!([{"from": [{"podSelector": {"matchLabels": {"app": "web"}}}]}]))?;
+    gets("web-0")?;
+    admit(json!([]))?;
+    gets("Connection refused")?;
+
+    operate(fleet, "update prod --disable_addons=network-policy")?;
+    gets("web-0")?;
+    kubectl(api, "create ingress site --rule=example.com/=first:80")?;
+    kubectl(api, "create service loadbalancer public --tcp=80")?;
+    for object in [
+        "NetworkPolicy default/guard; run",
+        "Ingress default/site",
+        "LoadBalancer Service default/public",
+    ] {
+        eventually_says(object, || fleet.mesoraft("kubernetes status prod"))?;
+    }
+    kubectl(api, "delete ingress/site service/public")?;
+    operate(fleet, "update prod --enable_addons=network-policy")?;
+    gets("Connection refused")?;
+    eventually_says(r#""warnings":[]"#, || Ok(fleet.status("prod")?.to_string()))
+}
+
 #[test]
 #[ignore = "needs root, containerd and Kubernetes"]
-fn a_cluster_comes_with_a_network_dns_metrics_and_storage() -> Result<()> {
+fn a_cluster_comes_with_a_network_policies_dns_metrics_and_storage() -> Result<()> {
     let fleet = Fleet::start(1, 2)?;
     // As between subnets, the machines reach each other only through a router that has no routes to pods.
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
@@ -60,6 +99,8 @@ fn a_cluster_comes_with_a_network_dns_metrics_and_storage() -> Result<()> {
         let page = fleet.machines[0].run(&format!("curl -sSfm 30 --noproxy '*' {}:31080", machine.ip))?;
         assert_eq!(page, machine.run(&format!("cat {VOLUMES}/*/index.html"))?);
     }
+
+    enforce_policies(&fleet, &api)?;
 
     kubectl(
         &api,

@@ -189,8 +189,20 @@ impl Loaded {
     pub(crate) fn recovers(&self, fault: &str) -> Result<()> {
         eventually(&format!("the control plane recovers from {fault}"), || {
             let status = self.fleet.status("prod")?;
+            let is_awaited = |name: &str| {
+                items(&status["waits"])
+                    .iter()
+                    .any(|it| it["subject"] == format!("node {name}"))
+            };
+            let off = self
+                .fleet
+                .machines
+                .iter()
+                .filter(|it| !it.is_on() && is_awaited(&it.name))
+                .count() as u64;
             ensure!(
-                status["phase"] == "ready" && status["nodes"]["ready"] == status["nodes"]["wanted"],
+                status["phase"] == "ready"
+                    && status["nodes"]["ready"].as_u64().map(|it| it + off) == status["nodes"]["wanted"].as_u64(),
                 "{status}"
             );
             for voter in self.voters()? {

@@ -8,6 +8,7 @@ mod failover;
 mod failures;
 mod loaded;
 mod local;
+mod machines;
 mod overload;
 mod recovery;
 mod rejections;

@@ -38,9 +38,12 @@ pub(super) struct ChangeFlags {
     #[arg(long = "image_repository", value_name = "REPOSITORY")]
     image_repository: Option<String>,
 
-    /// Comma-separated add-ons to remove: coredns, metrics-server, local-path; all others are installed
+    /// Comma-separated add-ons to remove: coredns, metrics-server, local-path, network-policy; replaces the earlier list
     #[arg(long = "disable_addons", value_name = "NAMES", value_delimiter = ',')]
     disabled_addons: Option<Vec<String>>,
+    /// Comma-separated add-ons to install, such as network-policy in a cluster from before 0.6.0
+    #[arg(long = "enable_addons", value_name = "NAMES", value_delimiter = ',')]
+    enabled_addons: Vec<String>,
 
     /// A KubeletConfiguration that replaces the current one; empty for the defaults
     #[arg(long = "kubelet_config", value_name = "FILE")]
@@ -99,6 +102,7 @@ impl ChangeFlags {
         changes.pod_network = self.pod_network.map(|it| it == PodNetwork::Default);
         changes.image_repository = self.image_repository;
         changes.disabled_addons = self.disabled_addons.as_deref().map(addon_set);
+        changes.enabled_addons = addon_set(&self.enabled_addons);
         changes.trust_record = self.trust_record;
         changes.certificate_seconds = self.certificate_lifetime.map(|it| it.0.as_secs());
         Ok(changes)

@@ -136,7 +136,13 @@ impl Command {
                 let spec = spec.spec()?;
                 follow
                     .run(client, &spec.name, Goal::Ready(None), client.create(&spec, version))
-                    .await
+                    .await?;
+                complain(&format!(
+                    "keep a kubeconfig, because none can be issued while the masters are down: mesoraft kubernetes \
+                     kubeconfig {} --merge",
+                    spec.name
+                ));
+                Ok(())
             }
             Command::List { output } => match (output, overview(client).await?) {
                 (Form::Json, overview) => say_json(&overview),

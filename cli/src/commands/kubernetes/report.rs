@@ -8,8 +8,11 @@ fn members(status: &Status) -> String {
     format!("{}/{} healthy", status.healthy_members(), status.wanted_members)
 }
 
-fn nodes(Status { nodes, phase, .. }: &Status) -> String {
-    match phase {
+fn nodes(full: &FullStatus) -> String {
+    let Some(nodes) = full.node_counts() else {
+        return "unknown".to_owned();
+    };
+    match full.status.phase {
         Phase::Upgrading => format!("{}/{} ready, {} up to date", nodes.ready, nodes.wanted, nodes.current),
         _ => format!("{}/{} ready", nodes.ready, nodes.wanted),
     }
@@ -30,7 +33,7 @@ pub(super) fn summary(full: &FullStatus) -> String {
     format!(
         "{name} is {phase}: Kubernetes {version}, members {}, nodes {}",
         members(status),
-        nodes(status)
+        nodes(full)
     )
 }
 
@@ -58,7 +61,7 @@ pub(super) fn list(overview: &Overview) -> Vec<String> {
             overview.full(it).phase(),
             it.version.to_string(),
             members(it),
-            nodes(it),
+            nodes(&overview.full(it)),
             it.roles.join(","),
             agents(it),
         ]
@@ -121,7 +124,7 @@ pub(super) fn status(full: &FullStatus) -> Vec<String> {
         ("version", status.version.to_string()),
         ("members", members(status)),
         ("each with", details.member_size.clone()),
-        ("nodes", nodes(status)),
+        ("nodes", nodes(full)),
         ("roles", status.roles.join(",")),
         ("agents", agents(status)),
         ("API port", status.api_port.to_string()),

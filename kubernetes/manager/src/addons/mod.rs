@@ -1,7 +1,9 @@
 //! The objects that every cluster starts with: the nodes' settings and permissions, and the add-ons.
 
+mod member_labels;
 mod objects;
 mod observe;
+mod unserved;
 
 use std::net::SocketAddr;
 
@@ -10,15 +12,18 @@ use kube::Client;
 use kubernetes_api::{NodeRelease, NodesConfig, Spec};
 use serde_json::{Value, json};
 
+pub(crate) use self::member_labels::label_members;
 pub(crate) use self::objects::Object;
 pub(crate) use self::observe::{Nodes, observe};
+pub(crate) use self::unserved::unserved;
 use crate::programs::Release;
 
 /// The add-ons of `--disable_addons`, and their manifests.
-pub(crate) const OPTIONAL: [(&str, &str); 3] = [
+pub(crate) const OPTIONAL: [(&str, &str); 4] = [
     (COREDNS, include_str!("coredns.yaml")),
     ("metrics-server", include_str!("metrics-server.yaml")),
     ("local-path", include_str!("local-path.yaml")),
+    (Spec::NETWORK_POLICY, include_str!("network-policy.yaml")),
 ];
 const COREDNS: &str = "coredns";
 /// The manifests' placeholders for registries, and their defaults.
@@ -80,24 +85,30 @@ pub(crate) fn concise(error: kube::Error) -> anyhow::Error {
 
 /// Those that the cluster has, or else those that it must not have.
 fn objects(spec: &Spec, are_wanted: bool) -> Result<Vec<Value>> {
-    let is_enabled = |name: &str| !spec.disabled_addons.contains(name);
     let mut manifests = vec![
         (true, include_str!("nodes.yaml")),
         (true, include_str!("../../../../docs/kubernetes/nodes-rbac.yaml")),
     ];
     manifests.extend(spec.pod_network.then_some((true, include_str!("flannel.yaml"))));
-    manifests.extend(OPTIONAL.map(|(name, manifest)| (is_enabled(name), manifest)));
+    manifests.extend(OPTIONAL.map(|(name, manifest)| (spec.has_addon(name), manifest)));
     // A cluster of one member may have a single node, whose upgrade the budget would block.
     manifests.push((
-        spec.members > 1 && is_enabled(COREDNS),
+        spec.members > 1 && spec.has_addon(COREDNS),
         include_str!("coredns-budget.yaml"),
     ));
     let (pods, dns) = (spec.pod_cidr.to_string(), spec.service_cidr.host(10).to_string());
     let repository = spec.image_repository.as_deref().map(|it| it.trim_end_matches('/'));
+    let services = spec.service_cidr.to_string();
+    let node_ports = crate::overrides::values(spec, "kube-apiserver", "service-node-port-range").pop();
     let mut variables = vec![
         ("%NAME%", spec.name.as_str()),
         ("%POD_CIDR%", &pods),
         ("%DNS_IP%", &dns),
+        ("%SERVICE_CIDR%", &services),
+        (
+            "%NODE_PORTS%",
+            node_ports.filter(|it| it.contains('-')).unwrap_or(crate::NODE_PORTS),
+        ),
     ];
     variables.extend(REGISTRIES.map(|(placeholder, default)| (placeholder, repository.unwrap_or(default))));
     let mut objects = Vec::new();
@@ -134,15 +145,27 @@ mod tests {
         spec.image_repository = Some("images.example:5000/mirror/".to_owned());
         (spec.pod_cidr, spec.service_cidr) = ("172.20.0.0/16".parse().unwrap(), "172.21.0.0/20".parse().unwrap());
         let text = rendered(&spec);
-        assert_eq!(text.matches("images.example:5000/mirror/").count(), 5);
+        assert_eq!(text.matches("images.example:5000/mirror/").count(), 6);
         assert!(text.contains("172.20.0.0/16") && text.contains(r#""clusterIP":"172.21.0.10""#));
         spec.pod_network = false;
-        assert!(!rendered(&spec).contains("flannel"));
+        assert!(!rendered(&spec).contains("flannel") && !rendered(&spec).contains("kube-router"));
+        spec.pod_network = true;
         for (name, _) in OPTIONAL {
             assert!(rendered(&spec).contains(name));
             spec.disabled_addons.insert(name.to_owned());
             assert!(!rendered(&spec).contains(name));
         }
+    }
+
+    #[test]
+    fn an_earlier_cluster_enforces_policies_only_on_request() {
+        let old: Spec = serde_json::from_str(r#"{"disabled_addons": ["coredns"]}"#).unwrap();
+        let enforces = |changes: &str| {
+            let changes: kubernetes_api::Changes = serde_json::from_str(changes).unwrap();
+            rendered(&changes.apply(&old).unwrap()).contains("kube-router")
+        };
+        assert!(!enforces("{}") && !enforces(r#"{"disabled_addons": []}"#));
+        assert!(enforces(r#"{"enabled_addons": ["network-policy"]}"#));
     }
 
     #[test]

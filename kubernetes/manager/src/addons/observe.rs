@@ -1,9 +1,9 @@
 //! Finds the nodes and add-ons that are not ready, and the causes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Node, NodeCondition, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams};
@@ -15,7 +15,7 @@ use crate::plan::observed::Agent;
 use crate::state::{Operation, State};
 
 /// Labels an add-on's Deployment and pods with its name.
-const ADD_ON: &str = "mesoraft/add-on";
+pub(super) const ADD_ON: &str = "mesoraft/add-on";
 /// The framework's annotation and condition on a Node.
 const AGENT: &str = "mesoraft/agent";
 const MESOS_READY: &str = "MesosReady";
@@ -38,7 +38,13 @@ enum Problem {
 
 #[derive(Clone, Default)]
 pub(crate) struct Nodes {
+    /// Otherwise only the wanted number is known.
+    pub(crate) are_listed: bool,
     pub(crate) counts: NodeCounts,
+    /// The agents that have a Node and are not registered.
+    pub(crate) absent: BTreeSet<String>,
+    /// The Nodes whose role is outdated, and whether each has a member.
+    pub(crate) mislabeled: Vec<(String, bool)>,
     /// Without the nodes that no operation waits for.
     pub(crate) awaited: NodeCounts,
     pub(crate) waits: Vec<Wait>,
@@ -58,12 +64,46 @@ fn exit_of(node: &Node) -> Option<ProgramExit> {
     serde_json::from_str(node.annotations().get(ProgramExit::ANNOTATION)?).ok()
 }
 
-/// `agents` are those that should be nodes, by id.
+/// The names of the Nodes whose agents are not registered, by agent. One that has left the cluster has other attributes.
+fn absent(nodes: &BTreeMap<&String, &Node>, spec: &Spec, agents: &BTreeMap<String, Agent>) -> BTreeMap<String, String> {
+    let is_selected = |node: &Node| {
+        spec.attributes
+            .iter()
+            .all(|(key, value)| node.labels().get(key) == Some(value))
+    };
+    let absent = nodes
+        .iter()
+        .filter(|(id, node)| !agents.contains_key(**id) && is_selected(node));
+    absent.map(|(id, node)| ((*id).clone(), node.name_any())).collect()
+}
+
+async fn node_waits(client: &Client, mut problems: Vec<(Problem, &String)>) -> Result<Vec<Wait>> {
+    problems.sort();
+    let (mut waits, omitted) = (Vec::new(), problems.len().saturating_sub(NODE_WAITS_MAX));
+    for (problem, hostname) in problems.into_iter().take(NODE_WAITS_MAX) {
+        let reason = match problem {
+            Problem::Upgrading(reason) | Problem::Unready(reason) | Problem::NoExecutor(reason) => reason,
+            Problem::NoNetwork(node) => format!("no pod network yet: {}", flannel_problem(client, &node).await?),
+            Problem::Unregistered => "the framework has not created its Node yet".to_owned(),
+        };
+        waits.push(Wait::new(format!("node {hostname}"), reason));
+    }
+    if omitted > 0 {
+        waits.push(Wait::new(
+            "further nodes",
+            format!("{omitted} not ready; see kubectl describe nodes"),
+        ));
+    }
+    Ok(waits)
+}
+
+/// `agents` are the registered ones, by id.
 pub(crate) async fn observe(
     client: &Client,
     spec: &Spec,
     state: &State,
     agents: &BTreeMap<String, Agent>,
+    gone: &BTreeSet<String>,
 ) -> Result<Nodes> {
     let (version, generation, mut awaited) = (state.node_version, state.node_generation, NodeCounts::default());
     let nodes = Api::<Node>::all(client.clone())
@@ -74,13 +114,15 @@ pub(crate) async fn observe(
         .iter()
         .filter_map(|node| Some((node.annotations().get(AGENT)?, node)))
         .collect();
+    let absent = absent(&nodes, spec, agents);
+    let agents = BTreeMap::from_iter(agents.iter().filter(|(_, it)| it.should_be_node()));
     let mut counts = NodeCounts {
         wanted: agents.len(),
         ..NodeCounts::default()
     };
     let (mut problems, mut queued, mut broken, mut is_proven) = (Vec::new(), 0, None, false);
-    for (id, agent) in agents {
-        let (node, hostname) = (nodes.get(id).copied(), &agent.hostname);
+    for (id, agent) in &agents {
+        let (node, hostname) = (nodes.get(*id).copied(), &agent.hostname);
         let has_generation = node.is_some_and(|node| generation_of(node) == generation);
         let is_current = has_generation && node.and_then(kubelet_version) == Some(version);
         counts.current += usize::from(is_current);
@@ -103,23 +145,13 @@ pub(crate) async fn observe(
         }
         problems.extend(problem.map(|problem| (problem, hostname)));
     }
+    for (id, name) in absent.iter().filter(|(id, _)| !gone.contains(*id)) {
+        counts.wanted += 1;
+        let reason = format!("its agent is unreachable; start it, or run `mesoraft agents gone {id}`");
+        problems.push((Problem::Unready(reason), name));
+    }
     counts.ready = counts.wanted - problems.len();
-    problems.sort();
-    let (mut waits, omitted) = (Vec::new(), problems.len().saturating_sub(NODE_WAITS_MAX));
-    for (problem, hostname) in problems.into_iter().take(NODE_WAITS_MAX) {
-        let reason = match problem {
-            Problem::Upgrading(reason) | Problem::Unready(reason) | Problem::NoExecutor(reason) => reason,
-            Problem::NoNetwork(node) => format!("no pod network yet: {}", flannel_problem(client, &node).await?),
-            Problem::Unregistered => "the framework has not created its Node yet".to_owned(),
-        };
-        waits.push(Wait::new(format!("node {hostname}"), reason));
-    }
-    if omitted > 0 {
-        waits.push(Wait::new(
-            "further nodes",
-            format!("{omitted} not ready; see kubectl describe nodes"),
-        ));
-    }
+    let mut waits = node_waits(client, problems).await?;
     if queued > 0 {
         let reason = format!("{queued} queued; the next is replaced when all new nodes are ready");
         waits.push(Wait::new("the replacement of nodes", reason));
@@ -134,6 +166,7 @@ pub(crate) async fn observe(
     }
     if counts.ready > 0 {
         waits.extend(add_on_waits(client).await?);
+        waits.extend(policy_wait(client, spec).await?);
     }
     for wait in &mut waits {
         wait.reason = wait.reason.chars().take(REASON_CHARS_MAX).collect();
@@ -143,6 +176,9 @@ pub(crate) async fn observe(
         (counts.current, awaited.current) = (0, 0);
     }
     Ok(Nodes {
+        are_listed: true,
+        absent: absent.into_keys().collect(),
+        mislabeled: super::member_labels::outdated(&nodes, state),
         counts,
         awaited,
         waits,
@@ -248,6 +284,33 @@ async fn add_on_waits(client: &Client) -> Result<Vec<Wait>> {
         }
     }
     Ok(waits)
+}
+
+/// A node without a ready pod of the add-on enforces no new policy.
+async fn policy_wait(client: &Client, spec: &Spec) -> Result<Option<Wait>> {
+    let name = Spec::NETWORK_POLICY;
+    if !spec.has_addon(name) {
+        return Ok(None);
+    }
+    let set = Api::<DaemonSet>::namespaced(client.clone(), "kube-system")
+        .get_opt(name)
+        .await
+        .map_err(concise)?;
+    if set
+        .and_then(|it| it.status)
+        .is_some_and(|it| it.number_ready == it.desired_number_scheduled)
+    {
+        return Ok(None);
+    }
+    let own = cached().labels(&format!("{ADD_ON}={name}"));
+    let pods = Api::<Pod>::namespaced(client.clone(), "kube-system")
+        .list(&own)
+        .await
+        .map_err(concise)?;
+    let reason = pods
+        .iter()
+        .find_map(|pod| Some(format!("pod {} {}", pod.name_any(), pod_problem(pod)?)));
+    Ok(reason.map(|it| Wait::new(format!("add-on {name}"), it)))
 }
 
 async fn explain(client: &Client, add_on: &str, pod: Option<&Pod>) -> Result<String> {

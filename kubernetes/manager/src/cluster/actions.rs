@@ -51,7 +51,8 @@ impl Performer<'_> {
             Action::Fetch { agent, .. } | Action::Store { agent, .. } => {
                 format!("the copy of the record on {}", host(agent))
             }
-            Action::AddLearner(ip) => format!("a new etcd member at {ip}"),
+            Action::AddLearner(address) => format!("a new etcd member at {}", address.ip),
+            Action::UpdatePeer(id, address) => format!("the address {} for etcd member {id:x}", address.ip),
             Action::Promote(id) => format!("the promotion of etcd member {id:x}"),
             Action::Remove(id) => format!("the removal of etcd member {id:x}"),
             Action::TearDownNodes => "the teardown of the nodes' framework".to_owned(),
@@ -122,7 +123,8 @@ impl Performer<'_> {
             Action::Stop { agent, task } => {
                 accepted(scheduler.shutdown(task.as_str().into(), agent.as_str().into()).await)
             }
-            Action::AddLearner(ip) => etcd.add_learner(membership()?, *ip).await,
+            Action::AddLearner(address) => etcd.add_learner(membership()?, *address).await,
+            Action::UpdatePeer(id, address) => etcd.update_peer(membership()?, *id, *address).await,
             Action::Promote(id) => etcd.promote(membership()?, *id).await,
             Action::Remove(id) => etcd.remove(membership()?, *id).await,
             Action::Compact(revision) => etcd.compact(membership()?, *revision).await,

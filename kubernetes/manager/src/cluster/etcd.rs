@@ -1,6 +1,6 @@
 //! etcd's membership and maintenance calls, through its JSON gateway.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use super::clients::Clients;
+use crate::peer_address::PeerAddress;
 use crate::plan::observed::{Database, Membership, Peer};
 use crate::record::Record;
 use crate::state::{Member, State};
 
-pub(super) const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A compaction or defragmentation goes on after it, and its member counts as unhealthy while it is blocked.
@@ -35,21 +35,18 @@ pub(crate) fn member_id(name: &str) -> Option<u64> {
     name.strip_prefix(NAME_PREFIX)?.parse().ok()
 }
 
-pub(super) fn peer_url(ip: Ipv4Addr) -> String {
-    format!("https://{ip}:{PEER_PORT}")
-}
-
 /// The gateway writes 64-bit numbers as strings, and omits zeros.
 fn number(value: &Value) -> Option<u64> {
     value.as_str()?.parse().ok()
 }
 
-fn peer(listed: &Value) -> Option<Peer> {
-    let address: SocketAddrV4 = listed["peerURLs"][0].as_str()?.strip_prefix("https://")?.parse().ok()?;
+fn peer(listed: &Value, state: &State) -> Option<Peer> {
+    let address = PeerAddress::parse(listed["peerURLs"][0].as_str()?.strip_prefix("https://")?)?;
     Some(Peer {
         id: number(&listed["ID"])?,
         member: listed["name"].as_str().and_then(member_id),
-        ip: *address.ip(),
+        ip: state.locate(address),
+        listed: address,
         is_learner: listed["isLearner"] == true,
         is_healthy: false,
         database: None,
@@ -106,13 +103,13 @@ impl Etcd {
             .with_context(|| format!("etcd at {ip} did not respond within {limit:?}"))?
     }
 
-    async fn list(&self, ip: Ipv4Addr) -> Result<Membership> {
+    async fn list(&self, ip: Ipv4Addr, state: &State) -> Result<Membership> {
         let reply = self
             .call(ip, "cluster/member/list", json!({"linearizable": true}), PROBE_TIMEOUT)
             .await?;
         let peers = reply["members"]
             .as_array()
-            .and_then(|members| members.iter().map(peer).collect());
+            .and_then(|members| members.iter().map(|it| peer(it, state)).collect());
         Ok(Membership(peers.context("invalid member list")?))
     }
 
@@ -125,8 +122,8 @@ impl Etcd {
     }
 
     /// After a restore, an etcd of the abandoned cluster may still listen at a member's address.
-    async fn list_as(&self, member: &Member) -> Result<Membership> {
-        let membership = self.list(member.ip).await?;
+    async fn list_as(&self, member: &Member, state: &State) -> Result<Membership> {
+        let membership = self.list(member.ip, state).await?;
         ensure!(
             membership
                 .at(member.ip)
@@ -138,19 +135,22 @@ impl Etcd {
 
     /// Fails without a quorum.
     pub(crate) async fn membership(&self, state: &State) -> Result<Membership> {
-        let attempts: Vec<_> = state.active().map(|member| self.list_as(member).boxed()).collect();
+        let attempts: Vec<_> = state
+            .active()
+            .map(|member| self.list_as(member, state).boxed())
+            .collect();
         ensure!(!attempts.is_empty(), "there are no members");
         let (mut membership, _) = select_ok(attempts).await?;
-        join_all(membership.0.iter_mut().map(|peer| self.probe(peer))).await;
+        join_all(membership.0.iter_mut().map(|peer| self.probe(peer, state))).await;
         Ok(membership)
     }
 
-    async fn probe(&self, peer: &mut Peer) {
+    async fn probe(&self, peer: &mut Peer, state: &State) {
         if peer.is_learner {
             peer.is_healthy = peer.member.is_some() && self.leader(peer.ip).await.is_ok();
             return;
         }
-        let (list, status) = tokio::join!(self.list(peer.ip), self.status(peer.ip));
+        let (list, status) = tokio::join!(self.list(peer.ip, state), self.status(peer.ip));
         let is_member = list.is_ok_and(|list| list.at(peer.ip).is_some_and(|own| own.id == peer.id));
         // The status needs the database, which a defragmentation locks.
         peer.database = status.ok().filter(|_| is_member).and_then(|status| database(&status));
@@ -164,8 +164,8 @@ impl Etcd {
             .context("no member is healthy")
     }
 
-    pub(super) async fn add_learner(&self, membership: &Membership, ip: Ipv4Addr) -> Result<()> {
-        let body = json!({"peerURLs": [peer_url(ip)], "isLearner": true});
+    pub(super) async fn add_learner(&self, membership: &Membership, address: PeerAddress) -> Result<()> {
+        let body = json!({"peerURLs": [address.url()], "isLearner": true});
         let added = self
             .call(
                 Self::healthy_voter(membership, None)?.ip,
@@ -180,6 +180,14 @@ impl Etcd {
             }
             added => added.map(drop),
         }
+    }
+
+    pub(super) async fn update_peer(&self, membership: &Membership, id: u64, address: PeerAddress) -> Result<()> {
+        let body = json!({"ID": id.to_string(), "peerURLs": [address.url()]});
+        let ip = Self::healthy_voter(membership, None)?.ip;
+        self.call(ip, "cluster/member/update", body, CALL_TIMEOUT)
+            .await
+            .map(drop)
     }
 
     pub(super) async fn promote(&self, membership: &Membership, id: u64) -> Result<()> {

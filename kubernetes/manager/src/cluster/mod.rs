@@ -156,7 +156,9 @@ impl Driver {
         plan.waits.splice(..0, self.failures.clone());
         plan.waits.extend(self.framework_wait(record, &observed).await?);
         plan.waits.extend(findings.nodes.waits);
-        let status = status::full(&next, &observed, &plan, shared.backups.of(&record.uid));
+        let mut status = status::full(&next, &observed, &plan, shared.backups.of(&record.uid));
+        status.details.are_nodes_unknown = !findings.nodes.are_listed;
+        status.details.warnings.extend(findings.unserved);
         if !self.leadership.replace(record, &next, Some(status)).await? {
             return Ok(Duration::ZERO);
         }
@@ -197,6 +199,8 @@ impl Driver {
         if next.api_names.union(&names).count() > API_NAMES_MAX {
             next.api_names.clear();
         }
+        let since = |name: &String| (name.clone(), *record.unserved_names.get(name).unwrap_or(&observed.now));
+        next.unserved_names = next.api_names.difference(&names).map(since).collect();
         next.api_names.extend(names);
         next.key_id = self.shared.keys.id();
         next.nodes_teardowns += u32::from(self.are_nodes_torn_down(record, observed).await?);

@@ -14,7 +14,6 @@ use super::task::{expects_copy, limit_factor, parse_id, revision};
 use crate::fleet::Fleet;
 use crate::plan::observed::{Observed, Task};
 use crate::record::Record;
-use crate::sizing::Size;
 use crate::state::{Component, Member};
 
 /// If a machine fails together with the leading master, the masters wait ten minutes for its agent. The manager waits only as
@@ -72,11 +71,12 @@ impl Driver {
             ..Observed::default()
         };
         let is_missing = |id: &String| !observed.agents.contains_key(id) && !self.recovering.contains_key(id);
-        let members = record.state.members.iter();
-        let missing = members.filter(|member| is_missing(&member.agent));
-        let probes: Vec<_> = missing
-            .map(|member| (AGENT_PROBE.into(), Some(member.agent.as_str().into())))
-            .collect();
+        let gone = self.subscription.inbox.lock().await.gone.clone();
+        let of_members = record.state.members.iter().map(|member| &member.agent);
+        let missing = of_members
+            .chain(self.workloads.absent.difference(&gone))
+            .filter(|id| is_missing(id));
+        let probes = Vec::from_iter(missing.map(|id| (AGENT_PROBE.into(), Some(id.as_str().into()))));
         if !probes.is_empty() {
             super::accepted(self.subscription.scheduler.reconcile(probes).await)?;
         }
@@ -107,13 +107,7 @@ impl Driver {
             let Some((component, member, found)) = parse_id(&task.id).filter(|_| is_live && is_reachable) else {
                 continue;
             };
-            let size = record.state.members.iter().find(|it| it.id == member).map(|it| it.size);
-            let wanted = revision(
-                &self.shared.config,
-                record,
-                size.unwrap_or(Size::of(&record.spec)),
-                component,
-            )?;
+            let wanted = revision(&self.shared.config, record, member, component)?;
             // A task of 0.4.0 is restarted once, to get an executor that keeps a copy, or a framework that needs no write.
             let is_of_0_4 = matches!(component, Component::Etcd | Component::Framework)
                 && !expects_copy(&task.id)

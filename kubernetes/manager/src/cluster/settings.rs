@@ -1,21 +1,23 @@
 //! The flags, keys and kubeconfigs of each component. They are kubeadm's, except where a comment gives a reason.
 
 use std::fmt::Display;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::Result;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
-use super::etcd::{CLIENT_PORT, member_name, peer_url};
+use super::etcd::{CLIENT_PORT, member_name};
 use super::task::Blueprint;
 use crate::component::protocol::{Data, Origin, Settings, VOLUME};
+use crate::peer_address::PEER_PORT;
 use crate::pki::{API_NAME, Identity, Keyring};
 use crate::plan::observed::Membership;
 use crate::record::Record;
 use crate::state::{Component, Member, Role};
 use crate::validate::{KUBE_PROXY, KUBELET};
-use crate::{API_PORT, Config};
+use crate::{API_PORT, Config, overrides};
 
 const PRIVATE_ROOT: &str = "/run/mesoraft-kubernetes";
 /// Where the node executor forwards to the API servers.
@@ -38,6 +40,7 @@ pub(super) fn settings(blueprint: &Blueprint<'_>, task: &str, etcd: Option<&Memb
         record,
         keys: record.keyring(),
         member,
+        component,
         settings: Settings {
             checksums: blueprint
                 .downloads()?
@@ -69,12 +72,28 @@ struct Builder<'a> {
     record: &'a Record,
     keys: Keyring<'a>,
     member: &'a Member,
+    component: Component,
     settings: Settings,
 }
 
 impl Builder<'_> {
     fn flag(&mut self, name: &str, value: impl Display) {
+        debug_assert!(
+            overrides::has_rule(self.component, name),
+            "an operator's --{name} needs a rule"
+        );
         self.settings.arguments.push(format!("--{name}={value}"));
+    }
+
+    fn operator_values(&self, name: &str) -> Vec<&str> {
+        overrides::values(&self.record.spec, self.component.name(), name)
+    }
+
+    fn operator_lists(&self, name: &str, item: &str) -> bool {
+        self.operator_values(name)
+            .iter()
+            .flat_map(|it| it.split(','))
+            .any(|it| it == item)
     }
 
     /// A flag that names a private file. Returns its path.
@@ -113,13 +132,13 @@ impl Builder<'_> {
         let (name, trust) = (member_name(id), self.keys.trust(|it| &it.etcd));
         let others = membership.iter().flat_map(|it| &it.0).filter(|peer| peer.ip != ip);
         let peers = others
-            .map(|peer| (peer.member.unwrap_or(peer.id), peer.ip))
-            .chain([(id, ip)]);
+            .map(|peer| (peer.member.unwrap_or(peer.id), peer.listed))
+            .chain([(id, self.member.peer_address())]);
         let peers: Vec<_> = peers
-            .map(|(id, ip)| format!("{}={}", member_name(id), peer_url(ip)))
+            .map(|(id, address)| format!("{}={}", member_name(id), address.url()))
             .collect();
         self.flag("name", &name);
-        self.flag("initial-advertise-peer-urls", peer_url(ip));
+        self.flag("initial-advertise-peer-urls", self.member.peer_address().url());
         self.flag("initial-cluster", peers.join(","));
         // A restored cluster must not accept the members of the abandoned one.
         self.flag(
@@ -143,7 +162,7 @@ impl Builder<'_> {
             "initial-cluster-state",
             if role == Role::Seed { "new" } else { "existing" },
         );
-        self.flag("listen-peer-urls", peer_url(ip));
+        self.flag("listen-peer-urls", format!("https://{ip}:{PEER_PORT}"));
         self.flag("listen-client-urls", format!("https://{ip}:{CLIENT_PORT}"));
         self.flag("advertise-client-urls", format!("https://{ip}:{CLIENT_PORT}"));
         self.flag("listen-metrics-urls", "http://127.0.0.1:2381");
@@ -154,9 +173,19 @@ impl Builder<'_> {
         self.flag("snapshot-catchup-entries", size.log_entries());
         // Each batch blocks all requests, and the default of 1,000 revisions takes seconds if they are large.
         self.flag("compaction-batch-limit", 100);
-        let identity = trust
-            .issuer
-            .server(&name, &[&ip.to_string(), "127.0.0.1"], record.expires_at())?;
+        self.settings.routes = record.state.routes(id);
+        let former = record.state.stale_addresses(self.member).map(|it| it.ip);
+        let hosts = Vec::from_iter(
+            [ip, Ipv4Addr::LOCALHOST]
+                .into_iter()
+                .chain(former)
+                .map(|it| it.to_string()),
+        );
+        let identity = trust.issuer.server(
+            &name,
+            &Vec::from_iter(hosts.iter().map(String::as_str)),
+            record.expires_at(),
+        )?;
         for prefix in ["", "peer-"] {
             self.identity(&format!("{prefix}cert-file"), &format!("{prefix}key-file"), &identity);
             self.file(&format!("{prefix}trusted-ca-file"), &trust.bundle);
@@ -189,7 +218,12 @@ impl Builder<'_> {
         self.flag("advertise-address", &ip);
         self.flag("secure-port", API_PORT);
         self.flag("allow-privileged", true);
-        self.flag("authorization-mode", "Node,RBAC");
+        // The operator's modes are appended, and none may be given twice.
+        for mode in ["Node", "RBAC"] {
+            if !self.operator_lists("authorization-mode", mode) {
+                self.flag("authorization-mode", mode);
+            }
+        }
         self.flag("enable-admission-plugins", "NodeRestriction");
         self.limit_load();
         self.flag("enable-bootstrap-token-auth", true);
@@ -226,8 +260,7 @@ impl Builder<'_> {
         self.file("service-account-key-file", &public_keys);
         self.file("service-account-signing-key-file", &secrets.service_account_key);
 
-        // The agents' default ports start at 31000.
-        self.flag("service-node-port-range", "30000-30999");
+        self.flag("service-node-port-range", crate::NODE_PORTS);
         // kube-proxy is absent while this host's node is replaced.
         self.flag("enable-aggregator-routing", true);
         // The forwarders notice the shutdown before connections are refused, and watches do not delay it.
@@ -258,14 +291,9 @@ impl Builder<'_> {
         self.flag("max-mutating-requests-inflight", size.requests_in_flight() / 2);
         self.settings.restart_mb = Some(size.api_restart_mb());
         // The operator's file would replace this one, and the plugin does not start without its part.
-        let mut own = self
-            .record
-            .spec
-            .flags
-            .get(Component::ApiServer.name())
-            .into_iter()
-            .flatten();
-        if own.any(|flag| flag.contains(ADMISSION_CONFIG) || flag.contains("EventRateLimit")) {
+        if !self.operator_values(ADMISSION_CONFIG).is_empty()
+            || self.operator_lists("disable-admission-plugins", "EventRateLimit")
+        {
             return;
         }
         let limit = |kind, qps: u64| json!({"type": kind, "qps": qps, "burst": 100 * qps});
@@ -323,10 +351,27 @@ impl Builder<'_> {
 
     fn scheduler(&mut self) -> Result<()> {
         let kubeconfig = self.controller(Component::Scheduler, 10259)?;
-        self.file(
-            "config",
-            &SCHEDULER_CONFIG.replace("/etc/kubernetes/scheduler.conf", &kubeconfig),
-        );
+        let mut config: Value = serde_saphyr::from_str(SCHEDULER_CONFIG)?;
+        config["clientConnection"]["kubeconfig"] = kubeconfig.into();
+        // It ignores these flags if it has a file, but still rejects invalid values.
+        for (flag, field) in [
+            ("profiling", "enableProfiling"),
+            ("contention-profiling", "enableContentionProfiling"),
+        ] {
+            if let Some(value) = self.operator_values(flag).last() {
+                config[field] = overrides::is_true(value).into();
+            }
+        }
+        for (flag, field) in [
+            ("kube-api-qps", "qps"),
+            ("kube-api-burst", "burst"),
+            ("kube-api-content-type", "contentType"),
+        ] {
+            if let Some(value) = self.operator_values(flag).last() {
+                config["clientConnection"][field] = value.parse().unwrap_or(json!(value));
+            }
+        }
+        self.file("config", &config.to_string());
         Ok(())
     }
 

@@ -10,6 +10,8 @@ use crate::state::{Component, Member, Operation, Provenance, Role, Stage};
 
 /// How long a kill for memory is reported, unless the task is replaced earlier.
 const MEMORY_KILL_SECONDS: u64 = 24 * 3600;
+/// How long a manager's address has been unused when that is reported. A restart takes less.
+const UNSERVED_SECONDS: std::ops::Range<u64> = 60..7 * 24 * 3600;
 const GROW: &str = "raise --member_memory with `mesoraft kubernetes update`";
 
 pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: Option<Backups>) -> FullStatus {
@@ -24,6 +26,20 @@ pub(super) fn full(record: &Record, observed: &Observed, plan: &Plan, backups: O
     }
     details.warnings.extend(volume_warnings(record, observed));
     let warnings = &mut details.warnings;
+    for (conflict, _) in crate::overrides::conflicts(&record.spec) {
+        warnings.push(format!(
+            "a setting from an earlier release is kept, but is no longer accepted: {conflict}"
+        ));
+    }
+    for (host, since) in &record.unserved_names {
+        if UNSERVED_SECONDS.contains(&observed.now.saturating_sub(*since)) {
+            warnings.push(format!(
+                "no manager runs at {host}, so kubeconfigs fail at that address; start it, or run `mesoraft kubernetes \
+                 kubeconfig {} --merge`",
+                record.spec.name
+            ));
+        }
+    }
     let rollback = record.state.rollback.as_ref();
     warnings.extend(rollback.map(|reason| format!("the last update was rolled back, because {reason}")));
     let error = backups.as_ref().and_then(|it| it.error.as_ref());

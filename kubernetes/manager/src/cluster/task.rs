@@ -14,10 +14,11 @@ use crate::Config;
 use crate::component::protocol::{BACKUP, ETCDUTL};
 use crate::component::{KILL_GRACE, STOP_GRACE};
 use crate::fleet::{amount, rounded};
+use crate::peer_address::Routes;
 use crate::plan::observed::Agent;
 use crate::record::Record;
 use crate::sizing::{QuotaShare, Size};
-use crate::state::{Component, Member, Role};
+use crate::state::{Component, Member, Role, State};
 use crate::validate::{KUBE_PROXY, KUBELET};
 
 /// The smallest member. A task that only reads the volume fits into the share of any etcd.
@@ -73,8 +74,25 @@ pub(crate) fn inputs(spec: &Spec, size: Size, component: Component) -> Value {
     ])
 }
 
+/// What a task depends on once addresses have changed. Until then, it keeps the revision that 0.5.0 gave it.
+pub(crate) fn address_inputs(state: &State, member: u64, component: Component) -> Option<(u32, Routes)> {
+    let changes = state.active().find(|it| it.id == member)?.address_changes;
+    let routes = if component == Component::Etcd {
+        state.routes(member)
+    } else {
+        Routes::new()
+    };
+    (changes > 0 || !routes.is_empty()).then_some((changes, routes))
+}
+
 /// A hash of what can change about a component. A task with another one is restarted.
-pub(super) fn revision(config: &Config, record: &Record, size: Size, component: Component) -> Result<String> {
+pub(super) fn revision(config: &Config, record: &Record, member: u64, component: Component) -> Result<String> {
+    let size = record
+        .state
+        .members
+        .iter()
+        .find(|it| it.id == member)
+        .map_or(Size::of(&record.spec), |it| it.size);
     let keys = record.keyring();
     let (etcd, front_proxy) = (keys.trust(|it| &it.etcd), keys.trust(|it| &it.front_proxy));
     let (kubernetes, accounts) = (keys.trust(|it| &it.kubernetes), &keys.signer.service_account_key);
@@ -97,12 +115,15 @@ pub(super) fn revision(config: &Config, record: &Record, size: Size, component: 
             record.nodes_teardowns
         ]),
     };
-    let all = json!([
+    let mut all = json!([
         own,
         inputs(&record.spec, size, component),
         record.release(record.state.version)?.files.get(component.name()),
         record.state.issued_at,
     ]);
+    if let Some(addresses) = address_inputs(&record.state, member, component) {
+        all = json!([all, addresses]);
+    }
     Ok(format!("{:.8x}", Sha256::digest(all.to_string())))
 }
 
@@ -182,7 +203,7 @@ impl Blueprint<'_> {
             component,
         } = *self;
         let (revision, factor) = (
-            revision(config, record, member.size, component)?,
+            revision(config, record, member.id, component)?,
             member.limit_factor(component),
         );
         let mut id = format!("{component}.{}.{revision}.{:08x}.c", member.id, rand::random::<u32>());

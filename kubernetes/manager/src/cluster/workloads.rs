@@ -1,7 +1,7 @@
 //! The Kubernetes side of a cluster: its first objects, and the state of its nodes. It runs beside the planner, so that a slow API
 //! server cannot delay its own repair.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::clients::Clients;
 use crate::addons::{Nodes, Object};
 use crate::pki::ADMINS;
-use crate::plan::observed::{Agent, Availability, Observed};
+use crate::plan::observed::{Agent, Observed};
 use crate::record::Record;
 use crate::state::{Component, State};
 use crate::{API_PORT, addons};
@@ -25,6 +25,7 @@ use crate::{API_PORT, addons};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Each refresh lists all Nodes.
 const INTERVAL_PER_NODE: Duration = Duration::from_millis(30);
+const UNSERVED_INTERVAL: Duration = Duration::from_secs(15);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -58,6 +59,9 @@ pub(super) struct Findings {
     pub(super) is_provisioned: bool,
     pub(super) nodes: Nodes,
     pub(super) are_objects_rotated: bool,
+    /// Warnings about objects that nothing serves.
+    pub(super) unserved: Vec<String>,
+    unserved_at: Option<Instant>,
     has_addons: bool,
 }
 
@@ -68,6 +72,8 @@ pub(super) struct Workloads {
     findings: Findings,
     running: JoinSet<Findings>,
     next_at: Instant,
+    /// The agents that had a Node at the last listing, and were not registered.
+    pub(super) absent: BTreeSet<String>,
 }
 
 impl Workloads {
@@ -88,13 +94,33 @@ impl Workloads {
             },
             running: JoinSet::new(),
             next_at: Instant::now(),
+            absent: BTreeSet::new(),
         }
     }
 
     /// Returns the latest findings, and starts to refresh them.
     pub(super) fn poll(&mut self, record: &Record, observed: &Observed) -> Result<Findings> {
+        let mut findings = self.refresh(record, observed)?;
+        if findings.nodes.are_listed {
+            self.absent.clone_from(&findings.nodes.absent);
+        } else {
+            let registered = observed
+                .agents
+                .iter()
+                .filter(|(_, it)| it.should_be_node())
+                .map(|(id, _)| id);
+            findings.nodes.counts.wanted =
+                BTreeSet::from_iter(registered.chain(self.absent.difference(&observed.gone))).len();
+        }
+        Ok(findings)
+    }
+
+    fn refresh(&mut self, record: &Record, observed: &Observed) -> Result<Findings> {
         if self.inputs != inputs(record) {
-            *self = Workloads::new(record, self.base_url.clone());
+            *self = Workloads {
+                absent: std::mem::take(&mut self.absent),
+                ..Workloads::new(record, self.base_url.clone())
+            };
         }
         if let Some(findings) = self.running.try_join_next() {
             self.findings = findings?;
@@ -116,17 +142,16 @@ impl Workloads {
         if is_current && self.running.is_empty() && Instant::now() >= self.next_at {
             self.next_at =
                 Instant::now() + INTERVAL + INTERVAL_PER_NODE * self.findings.nodes.counts.wanted.try_into()?;
-            let agents = observed.agents.iter().filter(|(_, agent)| {
-                agent.is_selected && matches!(agent.availability, Availability::Active | Availability::Disconnected)
-            });
             let mut refresh = Refresh {
                 clients: Arc::clone(&self.clients),
                 ip: member.ip,
                 record: record.clone(),
                 base_url: self.base_url.clone(),
-                agents: agents.map(|(id, agent)| (id.clone(), agent.clone())).collect(),
+                agents: observed.agents.clone(),
+                gone: observed.gone.clone(),
                 findings: Findings {
                     nodes: Nodes::default(),
+                    unserved: self.findings.unserved.clone(),
                     ..self.findings
                 },
             };
@@ -151,6 +176,7 @@ struct Refresh {
     record: Record,
     base_url: String,
     agents: BTreeMap<String, Agent>,
+    gone: BTreeSet<String>,
     findings: Findings,
 }
 
@@ -182,9 +208,12 @@ impl Refresh {
                 .flatten();
             self.findings.has_addons = applied.is_ok();
         }
-        self.findings.nodes = timeout(OBSERVE_TIMEOUT, addons::observe(&client, spec, state, &self.agents))
-            .await
-            .context("cannot list the nodes")??;
+        self.findings.nodes = timeout(
+            OBSERVE_TIMEOUT,
+            addons::observe(&client, spec, state, &self.agents, &self.gone),
+        )
+        .await
+        .context("cannot list the nodes")??;
         applied?;
         if let Some(rotation) = state
             .rotation
@@ -193,7 +222,19 @@ impl Refresh {
             super::rotation::migrate(&client, &self.record, rotation).await?;
             self.findings.are_objects_rotated = true;
         }
-        Ok(())
+        if self
+            .findings
+            .unserved_at
+            .is_none_or(|at| at.elapsed() >= UNSERVED_INTERVAL)
+        {
+            self.findings.unserved_at = Some(Instant::now());
+            self.findings.unserved = timeout(OBSERVE_TIMEOUT, addons::unserved(&client, spec)).await??;
+        }
+        timeout(
+            APPLY_TIMEOUT,
+            addons::label_members(&client, &self.findings.nodes.mislabeled),
+        )
+        .await?
     }
 }
 

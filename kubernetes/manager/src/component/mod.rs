@@ -5,6 +5,7 @@
 
 mod files;
 mod memory;
+mod peer_proxy;
 pub(crate) mod protocol;
 mod supervisor;
 mod volume;

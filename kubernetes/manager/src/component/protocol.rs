@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::peer_address::Routes;
 use crate::store::keys::Key;
 
 /// Names in the sandbox.
@@ -33,6 +34,9 @@ pub(crate) struct Settings {
     /// The `user` of a kubeconfig, for `health_url`.
     #[serde(default)]
     pub(crate) health_user: Option<serde_json::Value>,
+    /// Only for etcd. An executor of 0.5.0 ignores them.
+    #[serde(default)]
+    pub(crate) routes: Routes,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

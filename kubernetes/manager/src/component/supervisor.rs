@@ -71,7 +71,8 @@ impl Supervisor {
             spawn_blocking(move || files::prepare(&settings).map(|()| settings)),
         )
         .await;
-        let settings = prepared.context("cannot prepare its files and data")???;
+        let mut settings = prepared.context("cannot prepare its files and data")???;
+        let _proxy = super::peer_proxy::start(&mut settings).await?;
         let probe = Probe::new(&settings)?;
         let mut needs_data = settings
             .data

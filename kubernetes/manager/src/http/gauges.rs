@@ -14,7 +14,7 @@ const GAUGES: [Gauge; 14] = [
     ("members_wanted", |it| Some(it.status.wanted_members as u64)),
     ("members_healthy", |it| Some(it.status.healthy_members() as u64)),
     ("nodes_wanted", |it| Some(it.status.nodes.wanted as u64)),
-    ("nodes_ready", |it| Some(it.status.nodes.ready as u64)),
+    ("nodes_ready", |it| Some(it.node_counts()?.ready as u64)),
     ("waits", |it| Some(it.status.waits.len() as u64)),
     ("certificates_expire_seconds", |it| Some(it.status.certificates_expire)),
     ("etcd_size_bytes", |it| largest(it, |it| it.size_mb << 20)),

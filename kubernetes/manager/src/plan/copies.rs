@@ -66,7 +66,11 @@ fn has_copy(record: &Record, observed: &Observed, agent: &str) -> bool {
 fn is_allowed(record: &Record, observed: &Observed, action: &Action) -> bool {
     match action {
         Action::Configure(member, _) => record.is_committed() && has_copy(record, observed, &member.agent),
-        Action::AddLearner(_) | Action::Promote(_) | Action::Remove(_) | Action::Release(_) => record.is_committed(),
+        Action::AddLearner(_)
+        | Action::UpdatePeer(..)
+        | Action::Promote(_)
+        | Action::Remove(_)
+        | Action::Release(_) => record.is_committed(),
         // A volume that is left behind has to say that its member was retired, or its cluster deleted.
         Action::Stop { agent, task } => {
             let Some(user) = observed.volume_user(agent).filter(|it| it.id == *task && !it.is_silent) else {

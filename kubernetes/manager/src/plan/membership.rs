@@ -30,28 +30,26 @@ impl Planner<'_> {
         }
     }
 
-    /// Follows a volume to its agent's new id, and finds the members and volumes that the record lacks.
+    /// Finds the members and volumes that the record lacks.
     fn adopt(&mut self) {
         let observed = self.observed;
         for (id, agent) in observed.agents.iter().filter(|(_, agent)| agent.has_volume) {
             let members = &mut self.state.members;
-            let has_moved =
-                |member: &&mut Member| member.ip == agent.ip && !observed.agents.contains_key(&member.agent);
-            members
-                .iter_mut()
-                .filter(has_moved)
-                .for_each(|member| member.agent.clone_from(id));
             let peer = observed.etcd.as_ref().and_then(|etcd| etcd.at(agent.ip));
             if let Some(Peer {
                 member: Some(found),
                 is_learner: false,
+                listed,
                 ..
             }) = peer
                 && members.iter().all(|member| member.id != *found)
             {
-                members.retain(|member| member.ip != agent.ip);
+                members.retain(|member| member.ip != agent.ip && member.agent != *id);
                 let adopted = self.member(*found, id, agent, Role::Voter);
-                self.state.members.push(adopted);
+                self.state.members.push(Member {
+                    port_zeros: listed.zeros,
+                    ..adopted
+                });
                 self.state.last_member_id = self.state.last_member_id.max(*found);
             }
             if self.state.provenance(id).is_none() {
@@ -73,7 +71,7 @@ impl Planner<'_> {
             }
             return;
         };
-        if self.state.stopping.is_some() {
+        if self.state.stopping.is_some() || self.outdated_peer().is_some() {
             return;
         }
         let has_volume = |member: &Member| observed.agents.get(&member.agent).is_some_and(|agent| agent.has_volume);
@@ -94,7 +92,7 @@ impl Planner<'_> {
             return;
         };
         match observed.peer(&next) {
-            None => self.actions.push(Action::AddLearner(next.ip)),
+            None => self.actions.push(Action::AddLearner(next.peer_address())),
             // etcd rejects this until the learner has caught up.
             Some(peer) if peer.is_healthy => self.actions.push(Action::Promote(peer.id)),
             Some(_) => {}

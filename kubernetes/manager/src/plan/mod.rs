@@ -3,6 +3,7 @@
 //! The caller stores the new state before it performs any action. Every action may be lost or repeated, so a manager can crash
 //! anywhere. A plan must never cost etcd its quorum, or release the volume of an etcd member.
 
+mod addresses;
 mod changes;
 mod copies;
 mod database;
@@ -22,6 +23,7 @@ use kubernetes_api::{Phase, Spec, Wait};
 
 pub(crate) use self::copies::decide;
 use self::observed::{Availability, Observed};
+use crate::peer_address::PeerAddress;
 use crate::state::{Component, Member, Operation, Provenance, Role, State};
 
 /// An etcd that has crashed this often in a row has unusable data, and is replaced.
@@ -56,7 +58,8 @@ pub(crate) enum Action {
         agent: String,
         task: String,
     },
-    AddLearner(Ipv4Addr),
+    AddLearner(PeerAddress),
+    UpdatePeer(u64, PeerAddress),
     Promote(u64),
     Remove(u64),
     /// Drops etcd's history before this revision.
@@ -91,8 +94,9 @@ fn plan(spec: &Spec, state: &State, observed: &Observed) -> Plan {
         planner.delete();
     } else if let Some(previous) = planner.roll_back() {
         restored = Some(previous);
-    } else {
+    } else if !planner.follow_machines() {
         planner.update_roles();
+        planner.update_peers();
         planner.relocate();
         planner.place();
         planner.change_membership();
@@ -167,6 +171,9 @@ impl Planner<'_> {
                     || (!agent.reserved.covers(member.size) && agent.shortage.is_some())
             }
         };
+        if member.role == Role::Joining && member.has_new_address {
+            return Some(Exit::Broken);
+        }
         let is_displaced = agent.ip != member.ip || member.provenance == Provenance::Unknown;
         if (is_broken || has_lost_data || is_displaced) && !observed.is_healthy(member, Component::Etcd) {
             return Some(Exit::Broken);

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use kubernetes_api::NodeCounts;
 
 use crate::component::protocol::{Report, VolumeReport};
+use crate::peer_address::PeerAddress;
 use crate::sizing::Size;
 use crate::state::{Component, Member, Role};
 
@@ -121,6 +122,12 @@ pub(crate) struct Agent {
     pub(crate) is_full: bool,
 }
 
+impl Agent {
+    pub(crate) fn should_be_node(&self) -> bool {
+        self.is_selected && matches!(self.availability, Availability::Active | Availability::Disconnected)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Availability {
     Active,
@@ -190,7 +197,10 @@ pub(crate) struct Peer {
     pub(crate) id: u64,
     /// `None` until it has first started.
     pub(crate) member: Option<u64>,
+    /// Where it is.
     pub(crate) ip: Ipv4Addr,
+    /// Where etcd believes it to be.
+    pub(crate) listed: PeerAddress,
     pub(crate) is_learner: bool,
     /// A voter has just served a linearizable read; a learner has a leader.
     pub(crate) is_healthy: bool,

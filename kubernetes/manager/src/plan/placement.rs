@@ -102,7 +102,10 @@ impl Planner<'_> {
         } else {
             Size::of(self.spec)
         };
-        Member::new(id, agent_id, agent, role, size)
+        Member {
+            port_zeros: self.state.unused_zeros(agent.ip),
+            ..Member::new(id, agent_id, agent, role, size)
+        }
     }
 }
 
@@ -119,6 +122,10 @@ impl Member {
             failing_since: None,
             is_moving: false,
             provenance: Provenance::Known,
+            port_zeros: 0,
+            address_changes: 0,
+            has_new_address: false,
+            has_data_of: None,
         }
     }
 }

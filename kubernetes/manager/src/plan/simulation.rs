@@ -1,5 +1,6 @@
 //! The planner against a model of agents, executors and etcd, under seeded faults. The model has none of etcd's own safety checks.
 
+mod addresses;
 mod changes;
 mod recovery;
 mod repairs;
@@ -13,7 +14,9 @@ use rand::{RngExt, SeedableRng};
 
 use super::observed::{Agent, Availability, Membership, Observed, Peer, Task};
 use super::{Action, Plan, plan};
+use crate::cluster::task::address_inputs;
 use crate::component::protocol::Report;
+use crate::peer_address::{PeerAddress, Routes};
 use crate::sizing::Size;
 use crate::state::{Component, Operation, Role, State};
 
@@ -34,6 +37,8 @@ struct Process {
     revision: (Version, u64),
     /// Its member's size, and its flags.
     settings: (Size, Option<Vec<String>>),
+    address: PeerAddress,
+    address_inputs: Option<(u32, Routes)>,
     /// The role that it was configured with.
     role: Option<Role>,
     is_started: bool,
@@ -122,8 +127,10 @@ impl World {
     /// Whether the quorum outlasts the shutdowns that are under way.
     fn keeps_quorum(&self) -> bool {
         self.is_majority(|peer| {
-            self.running(peer.member, Component::Etcd)
-                .is_some_and(|it| !it.is_stopping)
+            self.has_leader(peer)
+                && self
+                    .running(peer.member, Component::Etcd)
+                    .is_some_and(|it| !it.is_stopping)
         })
     }
 
@@ -142,16 +149,18 @@ impl World {
 
     fn crashes(&self, process: &Process) -> bool {
         let mut causes = process.settings.1.iter().flatten().chain([&process.task.agent]);
-        self.is_starved(process) || causes.any(|it| self.defects.contains(&(it.clone(), process.task.component)))
+        process.address.ip != self.machines[&process.task.agent].agent.ip
+            || self.is_starved(process)
+            || causes.any(|it| self.defects.contains(&(it.clone(), process.task.component)))
     }
 
     fn observe(&self) -> Observed {
         let runs = |member| self.running(member, Component::Etcd).is_some();
-        let has_quorum = self.is_majority(|peer| runs(peer.member));
+        let has_quorum = self.peers.iter().any(|peer| self.has_leader(peer));
         let is_found = self.state.active().any(|member| {
             self.peers
                 .iter()
-                .any(|peer| peer.member == Some(member.id) && !peer.is_learner && runs(peer.member))
+                .any(|peer| peer.member == Some(member.id) && !peer.is_learner && self.responds(peer))
         });
         let task = |process: &Process| {
             let Process {
@@ -182,14 +191,16 @@ impl World {
             };
             machine.is_listed.then(|| Task {
                 is_current: *revision == (self.state.version, self.state.issued_at)
-                    && process.settings == self.settings(task.member, task.component),
+                    && process.settings == self.settings(task.member, task.component)
+                    && process.address_inputs == address_inputs(&self.state, task.member, task.component),
                 report: machine.is_on.then_some(report),
                 ..task.clone()
             })
         };
         let listed = self.machines.iter().filter(|(_, machine)| machine.is_listed);
         let peers = self.peers.iter().map(|peer| Peer {
-            is_healthy: runs(peer.member),
+            ip: self.state.locate(peer.listed),
+            is_healthy: self.responds(peer),
             ..*peer
         });
         let nodes = NodeCounts {
@@ -302,6 +313,8 @@ impl World {
                     },
                     revision: (self.state.version, self.state.issued_at),
                     settings: self.settings(member.id, *component),
+                    address: member.peer_address(),
+                    address_inputs: address_inputs(&self.state, member.id, *component),
                     role: None,
                     is_started: false,
                     is_stopping: false,
@@ -323,12 +336,14 @@ impl World {
                     .unwrap()
                     .is_stopping = true;
             }
-            Action::AddLearner(ip) => {
-                assert!(self.peers.iter().all(|peer| peer.ip != *ip));
+            Action::UpdatePeer(id, address) => self.update_peer(*id, *address),
+            Action::AddLearner(address) => {
+                assert!(self.peers.iter().all(|peer| peer.listed != *address));
                 self.peers.push(Peer {
                     id: self.rng.random(),
                     member: None,
-                    ip: *ip,
+                    ip: address.ip,
+                    listed: *address,
                     is_learner: true,
                     is_healthy: false,
                     database: None,
@@ -381,6 +396,7 @@ impl World {
                     id,
                     member: None,
                     ip,
+                    listed: process.address,
                     is_learner: false,
                     is_healthy: false,
                     database: None,
@@ -389,7 +405,7 @@ impl World {
             let peer = self
                 .peers
                 .iter_mut()
-                .find(|peer| peer.ip == ip && peer.member.is_none());
+                .find(|peer| peer.listed == process.address && peer.member.is_none());
             if let Some(peer) = peer.filter(|_| process.role != Some(Role::Voter) && is_active) {
                 peer.member = Some(id);
                 machine.data.insert(id);
@@ -491,6 +507,7 @@ impl World {
                 (self.machines.len()..members).for_each(|_| self.add_machine());
                 self.update(|spec| spec.members = members);
             }
+            20 => self.change_some_addresses(),
             _ => self.repair(id),
         }
     }

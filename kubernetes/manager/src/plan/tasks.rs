@@ -63,7 +63,8 @@ impl<'a> Planner<'a> {
         };
         // A single member has no other way to be upgraded.
         let is_single = (self.spec.members, etcd.0.len(), agent.availability) == (1, 1, Availability::Active);
-        task.component != Component::Etcd || etcd.can_stop(agent.ip) || is_single
+        let member = self.state.active().find(|it| it.id == task.member);
+        task.component != Component::Etcd || etcd.can_stop(member.map_or(agent.ip, |it| it.ip)) || is_single
     }
 
     fn disrupt(&mut self, task: &Task) {
@@ -88,7 +89,9 @@ impl<'a> Planner<'a> {
             .observed
             .task(member, task.component)
             .is_none_or(|first| first.id != task.id);
-        let is_useless = (task.is_silent || task.reports(|it| !it.is_configured || it.is_stuck || it.crashes > 1))
+        let is_useless = (task.is_silent
+            || member.has_new_address
+            || task.reports(|it| !it.is_configured || it.is_stuck || it.crashes > 1))
             && !self.observed.is_healthy(member, task.component);
         // A learner's flags list the members, so they are wrong if it started before its turn or the members have changed.
         let cannot_join = member.role == Role::Joining
@@ -174,6 +177,7 @@ impl<'a> Planner<'a> {
             Component::Etcd if member.role == Role::Joining && observed.peer(member).is_none() => {
                 Some("members join one at a time, while all others are healthy")
             }
+            Component::Etcd if member.has_new_address => self.outdated_peer().map(|_| "etcd has its former address"),
             Component::Etcd => None,
             _ if member.role != Role::Voter || !observed.is_healthy(member, Component::Etcd) => {
                 Some("etcd is not healthy")

@@ -2,7 +2,7 @@
 
 use kubernetes_api::{Phase, Wait};
 
-use super::observed::{Agent, Availability, Observed};
+use super::observed::{Availability, Observed};
 use super::{Action, Plan};
 use crate::record::{Record, Verification};
 use crate::state::{Component, Member, Operation};
@@ -99,21 +99,14 @@ fn inspect(observed: &Observed) -> (Vec<Action>, Vec<Wait>) {
     (actions, waits)
 }
 
-/// Follows a volume to its agent's new id.
-fn home<'a>(member: &Member, observed: &'a Observed) -> Option<(&'a String, &'a Agent)> {
-    let moved = || {
-        observed
-            .agents
-            .iter()
-            .find(|(_, it)| it.has_volume && it.ip == member.ip)
-    };
-    observed.agents.get_key_value(&member.agent).or_else(moved)
-}
-
 /// No copy is newer than the record. A member without one, as 0.4.0 has left it, confirms it by what it runs.
 fn confirms(member: &Member, observed: &Observed) -> bool {
     let runs = |component| observed.task(member, component).is_some_and(|it| it.report.is_some());
-    home(member, observed).is_some_and(|(id, _)| observed.is_read(id))
+    let has_new_agent = observed
+        .volumes()
+        .any(|(_, it)| it.member == Some(member.id) && it.generation > 0);
+    observed.is_read(&member.agent)
+        || has_new_agent
         || (Component::ALL.into_iter().all(runs) && observed.tasks.iter().all(|task| task.is_current))
 }
 

@@ -45,6 +45,7 @@ impl Record {
     fn durable_part(&self) -> Record {
         let mut part = Record {
             committed: 0,
+            unserved_names: [].into(),
             ..self.clone()
         };
         let state = &mut part.state;

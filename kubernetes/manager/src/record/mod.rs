@@ -4,7 +4,7 @@
 mod changes;
 mod generations;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -20,7 +20,8 @@ use crate::state::{Operation, State};
 use crate::store::keys::{Key, Keys};
 
 /// The first byte of an encoded record. It keeps an older manager from leading, which would drop keys and settings.
-const FORMAT: u8 = 3;
+const FORMAT: u8 = 4;
+const FORMAT_OF_0_5: u8 = 3;
 const FORMAT_OF_0_3: u8 = 1;
 
 /// Not `Debug`: it holds private keys.
@@ -47,6 +48,9 @@ pub(crate) struct Record {
     /// The managers' hosts and `--api_host`, for the API servers' certificates.
     #[serde(default)]
     pub(crate) api_names: BTreeSet<String>,
+    /// Those at which no manager runs, and since when.
+    #[serde(default)]
+    pub(crate) unserved_names: BTreeMap<String, u64>,
     /// They replace `secrets` at the end of the rotation.
     #[serde(default)]
     pub(crate) next_secrets: Option<Secrets>,
@@ -102,6 +106,7 @@ impl Record {
             state: State::new(release.version, crate::now()),
             control_plane_role: control_plane_role(&spec),
             api_names: BTreeSet::new(),
+            unserved_names: BTreeMap::new(),
             next_secrets: None,
             restored_keys: Vec::new(),
             has_former_quota: false,
@@ -124,7 +129,9 @@ impl Record {
     }
 
     pub(crate) fn encode(&self, keys: &Keys) -> Result<Vec<u8>> {
-        Ok([vec![FORMAT], keys.encrypt(&serde_json::to_vec(self)?)?].concat())
+        let needs_0_6 = self.spec.network_policies || !self.state.former_addresses.is_empty();
+        let format = if needs_0_6 { FORMAT } else { FORMAT_OF_0_5 };
+        Ok([vec![format], keys.encrypt(&serde_json::to_vec(self)?)?].concat())
     }
 
     pub(crate) fn decode(bytes: &[u8], keys: &Keys) -> Result<Record> {

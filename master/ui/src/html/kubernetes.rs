@@ -29,7 +29,9 @@ fn cluster(full: &FullStatus) -> Markup {
         _ => "warn",
     };
     let (nodes, members) = (
-        cluster.nodes,
+        full.node_counts().map_or("unknown".to_owned(), |it| {
+            format!("{} of {} ready", it.ready, it.wanted)
+        }),
         format!("{} of {} healthy", cluster.healthy_members(), cluster.wanted_members),
     );
     html! {
@@ -41,7 +43,7 @@ fn cluster(full: &FullStatus) -> Markup {
         dl.card.facts {
             (fact("Version", cluster.version.to_string()))
             (fact("Members", tasks(&cluster.control_plane_framework, members)))
-            (fact("Nodes", tasks(&cluster.nodes_framework, format!("{} of {} ready", nodes.ready, nodes.wanted))))
+            (fact("Nodes", tasks(&cluster.nodes_framework, nodes)))
             @if let Some(step) = &details.progress { (fact("Step", prose(step))) }
             (fact("Roles", prose(&cluster.roles.join(", "))))
             (fact("Agents", html! { @if cluster.attributes.is_empty() { "all" } @else { (parts::pairs(cluster.attributes.iter())) } }))

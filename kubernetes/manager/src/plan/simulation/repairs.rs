@@ -16,7 +16,7 @@ fn no_plan_costs_the_quorum_and_every_cluster_heals_and_is_deleted_completely() 
         let mut world = World::new(seed, members, seed as usize / 3 % 3);
         for _ in 0..FAULTY_STEPS {
             if world.rng.random_bool(0.1) {
-                world.inject_fault(0..20);
+                world.inject_fault(if seed % 2 == 0 { 0..20 } else { 0..21 });
             }
             world.step(0.1);
         }

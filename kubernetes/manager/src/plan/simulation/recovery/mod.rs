@@ -29,6 +29,9 @@ enum Bug {
     DropsRestoredKeys,
     ReleasesUnknownVolumes,
     AwaitsFullAgent,
+    /// As in 0.5.0.
+    AcceptsAnyFlag,
+    DropsRoutes,
 }
 
 struct Site {
@@ -61,6 +64,12 @@ fn release(version: Version) -> Release {
         files: [].into(),
         sources: [].into(),
     }
+}
+
+/// Those of an API server, whose operator may have given it another file.
+fn effective_keys(record: &Record) -> Vec<String> {
+    let file = crate::overrides::values(&record.spec, "kube-apiserver", "encryption-provider-config").pop();
+    file.map_or_else(|| key_names(record), |it| vec![it.to_owned()])
 }
 
 fn key_names(record: &Record) -> Vec<String> {
@@ -105,7 +114,7 @@ impl Site {
     }
 
     fn observe(&self, record: &Record) -> Observed {
-        let (mut observed, keys) = (self.world.observe(), key_names(record));
+        let (mut observed, keys) = (self.world.observe(), effective_keys(record));
         for task in &mut observed.tasks {
             task.is_current &= self.keys.get(&task.id).is_none_or(|it| *it == keys);
             let keeps_copy = task.component == Component::Etcd && self.bug != Some(Bug::TrustsRestoredRecord);
@@ -230,7 +239,7 @@ impl Site {
             .iter()
             .filter(|it| it.task.component == Component::ApiServer)
         {
-            self.keys.insert(process.task.id.clone(), key_names(record));
+            self.keys.insert(process.task.id.clone(), effective_keys(record));
         }
         Ok(())
     }
@@ -252,6 +261,11 @@ impl Site {
         self.world.run_processes();
         self.use_secrets(&record)?;
         match self.bug {
+            Some(Bug::DropsRoutes) => record
+                .state
+                .members
+                .iter_mut()
+                .for_each(|it| it.has_new_address = false),
             Some(Bug::NeverAdopts) => self.fetched = None,
             Some(Bug::DropsRestoredKeys) => record.restored_keys.clear(),
             Some(Bug::ReleasesUnknownVolumes) => record

@@ -13,6 +13,8 @@ const EVENTS: usize = 14;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Command {
     Update,
+    /// An update of a flag that the manager sets too.
+    Override,
     Upgrade,
     Rotate,
     ReplaceMember,
@@ -61,6 +63,22 @@ impl Site {
                     .spec
                     .flags
                     .insert(Component::Scheduler.to_string(), vec![observed.now.to_string()]);
+                crate::update::begin(&mut record.state, &stored.spec, &record.spec, &observed);
+            }
+            Command::Override => {
+                let flags = [
+                    "--encryption-provider-config=own",
+                    "--encryption_provider_config=own",
+                    "--max-requests-inflight=9",
+                ];
+                let flag = flags[self.world.rng.random_range(0..flags.len())];
+                record
+                    .spec
+                    .flags
+                    .insert(Component::ApiServer.to_string(), vec![flag.to_owned()]);
+                if self.bug != Some(Bug::AcceptsAnyFlag) {
+                    crate::overrides::check(&record.spec, Some(&stored)).map_err(Error::rejected)?;
+                }
                 crate::update::begin(&mut record.state, &stored.spec, &record.spec, &observed);
             }
             Command::Upgrade if record.state.operation.is_none() => {
@@ -198,7 +216,7 @@ impl Site {
             }
             let (is_verified, kind) = (
                 self.record.as_ref().is_some_and(|it| it.verification.is_none()),
-                self.world.rng.random_range(0..26),
+                self.world.rng.random_range(0..29),
             );
             let command = match kind {
                 0..9 => [
@@ -216,6 +234,7 @@ impl Site {
                     self.lose_majority();
                     Rebuild
                 }
+                26 => Command::Override,
                 10..13 if event == EVENTS - 3 => Delete,
                 _ => {
                     self.disturb(kind, &history)?;
@@ -254,7 +273,8 @@ impl Site {
                     self.store(&agent, copy);
                 }
             }
-            22.. => self.world.inject_fault(0..10),
+            27.. => self.world.change_some_addresses(),
+            22..=26 => self.world.inject_fault(0..10),
             _ => self.repair_all(),
         }
         Ok(())
@@ -382,6 +402,27 @@ fn a_backup_of_the_cluster_that_is_newer_than_the_restored_record_brings_its_key
 }
 
 #[test]
+fn members_are_found_by_their_data_when_agent_ids_and_addresses_change_together() {
+    let (mut site, _) = after(&[], None).unwrap();
+    let expected = Vec::from_iter(site.world.voters().into_iter().map(|it| format!("new-{it}")));
+    site.world.change_addresses(&site.ids(), true);
+    site.repair_all();
+    site.world.machines = site
+        .world
+        .machines
+        .into_iter()
+        .map(|(id, it)| (format!("new-{id}"), it))
+        .collect();
+    site.copies = site
+        .copies
+        .into_iter()
+        .map(|(id, it)| (format!("new-{id}"), it))
+        .collect();
+    assert_eq!(site.settle(), Ok(true), "{:?}", site.plan);
+    assert_eq!(site.world.voters(), expected);
+}
+
+#[test]
 fn an_unknown_volume_stays_until_the_operator_gives_it_up() {
     let (mut site, _) = after(&[], None).unwrap();
     site.add_stranger();
@@ -424,6 +465,8 @@ fn each_check_of_the_recoveries_finds_an_injected_bug() {
     assert_eq!(restored.err(), Some("a Secret is unreadable"));
     for (bug, symptom) in [
         (Bug::NeverAdopts, "no pod can run"),
+        (Bug::DropsRoutes, "no pod can run"),
+        (Bug::AcceptsAnyFlag, "a Secret is unreadable"),
         (Bug::AwaitsFullAgent, "no pod can run"),
         (Bug::ReleasesUnknownVolumes, "an unknown volume is destroyed"),
     ] {
