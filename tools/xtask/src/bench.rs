@@ -206,6 +206,16 @@ const BENCHES: &[Bench] = &[
         quick: &["--trials=2", "--pods=50", "--agents=5"],
     },
     Bench {
+        name: "pod-faults",
+        package: "bench",
+        program: "bench-pod-faults",
+        what: "20 new pods in a managed cluster: without a fault, with the leading master killed, and with a machine lost",
+        needs: packages::NODES,
+        prepare: || kube::build_addons().and_then(|_| kube::build_mirror()).map(drop),
+        without: None,
+        quick: &["--trials=1", "--losses=1"],
+    },
+    Bench {
         name: "extender",
         package: "bench",
         program: "bench-extender",
