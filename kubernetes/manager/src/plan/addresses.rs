@@ -10,6 +10,8 @@ use super::{Action, Planner};
 use crate::state::{Component, Member, Role};
 
 const FORMER_ADDRESSES_MAX: usize = 32;
+/// A missing member whose address another has taken gets one from this reserved range, which no host has.
+const FIRST_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
 
 impl Planner<'_> {
     /// Returns whether a member has changed, which outdates the observations.
@@ -72,11 +74,18 @@ impl Planner<'_> {
             let holds = |other: &&Member| other.id != member.id && moves.get(&other.id).unwrap_or(&other.ip) == ip;
             Some((member, members.iter().find(holds)?))
         }) {
+            let is_missing =
+                !observed.agents.contains_key(&holder.agent) && !observed.is_healthy(holder, Component::Etcd);
+            let is_unused = |ip: &Ipv4Addr| members.iter().all(|it| moves.get(&it.id).unwrap_or(&it.ip) != ip);
+            if is_missing && let Some(placeholder) = (FIRST_PLACEHOLDER..Ipv4Addr::BROADCAST).find(is_unused) {
+                moves.insert(holder.id, placeholder);
+                continue;
+            }
             moves.remove(&member.id);
             self.wait(
                 format!("the new address of the member on {}", member.hostname),
                 format!(
-                    "the member on {} still has it; start that machine, or give this one another address",
+                    "the member on {} has it until its agent moves or is unreachable",
                     holder.hostname
                 ),
             );

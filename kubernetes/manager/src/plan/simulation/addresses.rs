@@ -97,16 +97,12 @@ fn any_number_of_members_follows_its_machines_without_being_replaced() {
 }
 
 #[test]
-fn a_member_does_not_take_the_address_of_one_that_is_missing() {
+fn a_member_takes_the_address_of_one_that_is_missing() {
     let mut world = World::new(0, 3, 0);
     world.settle();
     world.change_addresses(&["0", "1"].map(str::to_owned), true);
     world.repair("0");
-    assert!(
-        world.settle().waits[0]
-            .reason
-            .starts_with("the member on 1 still has it")
-    );
+    assert_eq!(world.settle().phase, Phase::Degraded);
     world.repair("1");
     assert_eq!(world.settle().phase, Phase::Ready);
 }
