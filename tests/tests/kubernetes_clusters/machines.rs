@@ -60,7 +60,7 @@ fn list_nodes_from(member: &Machine) -> Result<String> {
     ))
 }
 
-fn return_from_an_outage_with_a_new_address(fleet: &mut Fleet) -> Result<()> {
+fn return_with_a_new_address(fleet: &mut Fleet, outage: Duration) -> Result<()> {
     fleet.masters.iter_mut().try_for_each(Node::kill9)?;
     let nodes = list_nodes_from(&fleet.machines[0])?;
     ensure!(
@@ -68,7 +68,7 @@ fn return_from_an_outage_with_a_new_address(fleet: &mut Fleet) -> Result<()> {
         "{nodes}"
     );
     fleet.machines[0].power_off()?;
-    std::thread::sleep(OUTAGE);
+    std::thread::sleep(outage);
     fleet.masters.iter_mut().try_for_each(Node::start)?;
     eventually_says("unknown", || fleet.mesoraft("kubernetes list"))?;
     fleet.machines[0].set_ip("10.213.0.21");
@@ -76,20 +76,21 @@ fn return_from_an_outage_with_a_new_address(fleet: &mut Fleet) -> Result<()> {
     eventually_says("1/1 healthy", || fleet.mesoraft("kubernetes status prod"))
 }
 
+fn moves(api: &Api, app: &str) -> Result<()> {
+    eventually(&format!("{app} runs on the other node"), || {
+        ensure!(
+            api.pods(app)?
+                .iter()
+                .any(|it| is_ready(it) && it["spec"]["nodeName"] == "agent-1")
+        );
+        Ok(())
+    })
+}
+
 fn lose_a_node(fleet: &mut Fleet, api: &Api, before: &[Value]) -> Result<()> {
-    let moves = |app| {
-        eventually(&format!("{app} runs on the other node"), || {
-            let pods = api.pods(app)?;
-            ensure!(
-                pods.iter()
-                    .any(|it| is_ready(it) && it["spec"]["nodeName"] == "agent-1")
-            );
-            Ok(())
-        })
-    };
     let lost_at = Instant::now();
     fleet.machines[1].power_off()?;
-    moves("web")?;
+    moves(api, "web")?;
     println!("the pod was replaced after {:.0?}", lost_at.elapsed());
     let node = api.get("/api/v1/nodes/agent-2")?;
     let remedy = format!(
@@ -102,13 +103,10 @@ fn lose_a_node(fleet: &mut Fleet, api: &Api, before: &[Value]) -> Result<()> {
     let staying = [api.pods("patient")?, api.pods("store")?].concat();
     ensure!(uids(&staying) == uids(&before[1..]), "{staying:?}");
     fleet.mesoraft(&remedy)?;
-    moves("store")?;
     eventually_says("1/1 ready", || fleet.mesoraft("kubernetes status prod"))
 }
 
-#[test]
-#[ignore = "needs root, Go and containerd"]
-fn an_outage_and_a_new_address_evict_nothing_and_a_dead_node_is_counted_and_vacated() -> Result<()> {
+fn move_the_member_and_lose_a_node(outage: Duration) -> Result<(Fleet, Api)> {
     let mut fleet = Fleet::start(1, 2)?;
     let api = fleet.create(
         "prod",
@@ -124,7 +122,7 @@ fn an_outage_and_a_new_address_evict_nothing_and_a_dead_node_is_counted_and_vaca
     let toleration = json!({"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 20});
     assert_eq!(pods[0]["spec"]["tolerations"][1], toleration);
 
-    return_from_an_outage_with_a_new_address(&mut fleet)?;
+    return_with_a_new_address(&mut fleet, outage)?;
     // This takes both kubelets, and the pod network between their current addresses.
     let mut probe = deployment("probe", 1, "24Mi");
     probe["kind"] = json!("DaemonSet");
@@ -139,7 +137,20 @@ fn an_outage_and_a_new_address_evict_nothing_and_a_dead_node_is_counted_and_vaca
     }
     ensure!(uids(&ready_pods(&api)?) == uids(&pods) && processes.into_iter().all(cluster_tests::processes::is_alive));
 
-    lose_a_node(&mut fleet, &api, &pods)?;
+    lose_a_node(&mut fleet, &api, &pods).map(|()| (fleet, api))
+}
+
+#[test]
+#[ignore = "needs root, Go and containerd"]
+fn a_member_follows_its_machine_and_a_dead_node_is_counted_and_vacated() -> Result<()> {
+    move_the_member_and_lose_a_node(Duration::ZERO)?.0.passed()
+}
+
+#[test]
+#[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
+fn soak_a_long_outage_evicts_nothing_and_an_update_changes_taints_and_labels() -> Result<()> {
+    let (fleet, api) = move_the_member_and_lose_a_node(OUTAGE)?;
+    moves(&api, "store")?;
     operate(
         &fleet,
         "update prod --flag=kubelet=--register-with-taints=other=b:PreferNoSchedule --remove_flag=kubelet=--node-labels",

@@ -27,6 +27,7 @@ const SHARDS: [&[&str]; 6] = [
     &[
         "kubernetes_clusters::addons::",
         "kubernetes_clusters::failures::",
+        "kubernetes_clusters::machines::",
         "kubernetes_clusters::rejections::",
         "kubernetes_clusters::second_year::",
     ],
