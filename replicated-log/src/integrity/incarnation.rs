@@ -1,8 +1,11 @@
 //! Makes a new directory the only valid one of its member. `docs/internals/repair.md` has the argument.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -17,6 +20,33 @@ pub(crate) type Incarnation = LogPosition;
 
 /// Time for a reply that needs no disk.
 pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The incarnations of the processes that have joined in the current term. A late copy of a request must not supersede
+/// the directory that its own process has created meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct Admissions(Mutex<BTreeMap<NodeId, Admission>>);
+
+#[derive(Debug)]
+struct Admission {
+    term: u64,
+    run: Option<u64>,
+    incarnation: Arc<OnceCell<Incarnation>>,
+}
+
+impl Admissions {
+    pub(crate) fn of(&self, member: NodeId, run: Option<u64>, term: u64) -> Arc<OnceCell<Incarnation>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|id, it| it.term == term && (*id != member || (run.is_some() && it.run == run)));
+        all.entry(member)
+            .or_insert(Admission {
+                term,
+                run,
+                incarnation: Arc::default(),
+            })
+            .incarnation
+            .clone()
+    }
+}
 
 /// The run of the process that responds as this member at its address, if one does.
 pub(crate) async fn run_at(context: &Context, member: NodeId, address: &str) -> Option<u64> {

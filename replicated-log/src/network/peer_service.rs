@@ -27,12 +27,14 @@ use crate::versions::Support;
 pub(super) struct PeerService {
     context: Context,
     snapshots: SnapshotReceiver,
+    admissions: incarnation::Admissions,
 }
 
 impl PeerService {
     pub(super) fn new(context: Context) -> Self {
         PeerService {
             snapshots: SnapshotReceiver::new(context.clone()),
+            admissions: incarnation::Admissions::default(),
             context,
         }
     }
@@ -266,7 +268,12 @@ impl Peer for PeerService {
         let cluster = cluster.ok_or_else(|| Status::unavailable("this replica is not in a cluster yet"))?;
         let incarnation = match is_voter {
             true => None,
-            false => Some(wire::incarnation(self.admit_directory(node_id, run).await?)),
+            false => {
+                let issued = self.admissions.of(node_id, run, self.context.status.peek().term);
+                Some(wire::incarnation(
+                    *issued.get_or_try_init(|| self.admit_directory(node_id, run)).await?,
+                ))
+            }
         };
         Ok(Response::new(proto::AdmitReply {
             incarnation,
