@@ -78,7 +78,12 @@ fn judge(facts: &Facts<'_>) -> Finding {
             }
         } else if is_due(&report) && !dead.contains(report.agent) {
             findings.look();
-            if !seen.contains_key(report.uuid) {
+            // A simulated agent denies an unknown task once for each question, with a new uuid.
+            let is_repeated = || {
+                report.state == "TASK_DROPPED"
+                    && updates(facts).any(|it| (it.task, it.state) == (report.task, report.state))
+            };
+            if !seen.contains_key(report.uuid) && !is_repeated() {
                 let what = format!("{} never reached its framework, which was subscribed", named(&report));
                 findings.violated(what, [report.line]);
             }
