@@ -111,7 +111,17 @@ impl Planner<'_> {
         let intact = reports
             .iter()
             .filter(|it| !it.has_lost_data && (it.crashes == 0 || is_starved(it)));
+        let is_present = |it: &Member| {
+            self.observed
+                .agents
+                .get(&it.agent)
+                .is_some_and(|agent| agent.has_volume)
+        };
+        let is_moving = self.state.voters().any(|it| it.has_new_address)
+            && self.state.voters().all(is_present)
+            && reports.iter().all(|it| it.crashes == 0 && !it.has_lost_data);
         let remedy = match intact.count() > voters / 2 {
+            _ if is_moving => "they are restarting at new addresses, which needs mesoraft 0.6.0 on their agents",
             false => "if they are lost for good, run `mesoraft kubernetes rebuild` with a survivor, or `restore`",
             true if reports.iter().any(|it| is_starved(it)) => {
                 "they ran out of memory, and get more if they cannot start"
