@@ -4,11 +4,12 @@
 //! host of its own). Its death closes its port and its connections at once; messages that it had not looked at are lost.
 
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::MasterList;
 use libprocess::{Limits, Links, Server};
 use seams::Seams;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
@@ -46,6 +47,8 @@ pub(super) struct Host {
     numbers: Range<usize>,
     /// Its port, once known; it keeps it. 0 until then.
     port: u16,
+    /// See [`Fleet::start_with_identities`].
+    identity: Option<(Ipv4Addr, MasterList)>,
     state: State,
 }
 
@@ -66,10 +69,11 @@ struct Running {
 }
 
 impl Host {
-    pub(super) fn new(numbers: Range<usize>, port: u16) -> Self {
+    pub(super) fn new(numbers: Range<usize>, port: u16, identity: Option<(Ipv4Addr, MasterList)>) -> Self {
         Host {
             numbers,
             port,
+            identity,
             state: State::Down(None),
         }
     }
@@ -83,16 +87,20 @@ impl Host {
         let (mailbox, mails) = mpsc::channel(MAILBOX_MAX);
         let (controls, commands) = mpsc::channel(CONTROLS_MAX);
         let service = Arc::new(ShardService::new(self.numbers.len(), mailbox.clone()));
-        let listen = SocketAddr::from((config.listen_ip.unwrap_or(config.ip), self.port));
-        let server = bind(common, listen, &service).await?;
+        let (ip, listening, admission) = match &self.identity {
+            Some((ip, own)) => (*ip, own.seams(), Admission::new(own.credential())),
+            None => (config.ip, common.seams.clone(), common.admission.clone()),
+        };
+        let listen = SocketAddr::from((config.listen_ip.unwrap_or(ip), self.port));
+        let server = bind(&listening, listen, &service).await?;
         self.port = server.local_addr().port();
-        let address = SocketAddrV4::new(config.ip, self.port);
+        let address = SocketAddrV4::new(ip, self.port);
         let memory = memory
             .take()
             .unwrap_or_else(|| Memory::fresh(config, self.numbers.clone(), address, &common.seams));
         let (exited_sender, exited) = mpsc::channel(EXITED_MAX);
         let links = Links::new(common.seams.clone(), address, exited_sender);
-        let shard = Shard::new(common, memory, links);
+        let shard = Shard::new(common, memory, links, admission);
         let mut leader = common.leader.clone();
         // A host that comes back has to learn who leads although nothing has changed.
         leader.mark_changed();
@@ -139,11 +147,11 @@ impl Host {
     }
 }
 
-async fn bind(common: &Common, listen: SocketAddr, service: &Arc<ShardService>) -> io::Result<Server> {
+async fn bind(seams: &Seams, listen: SocketAddr, service: &Arc<ShardService>) -> io::Result<Server> {
     let mut tries = 0;
     loop {
         let service = Arc::clone(service);
-        let started = Server::start(common.seams.clone(), listen, Limits::default(), service).await;
+        let started = Server::start(seams.clone(), listen, Limits::default(), service).await;
         tries += 1;
         match started {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && listen.port() != 0 && tries < BIND_TRIES => {

@@ -157,7 +157,7 @@ impl Fleet {
 
     /// Like [`Fleet::start`], with the credential of `admission`.
     pub(crate) async fn start_as(config: FleetConfig, seams: Seams, admission: Admission) -> io::Result<Fleet> {
-        Self::start_hosts(config, seams, admission, None).await
+        Self::start_hosts(config, seams, admission, None, Vec::new()).await
     }
 
     /// Like [`Fleet::start`]. Each custom executor that a framework launches is simulated by a result of `new_executor`.
@@ -170,7 +170,20 @@ impl Fleet {
         new_executor: fn() -> Box<dyn HollowExecutor>,
     ) -> io::Result<Fleet> {
         let admission = Admission::new(config.masters.credential());
-        Self::start_hosts(config, seams, admission, Some(new_executor)).await
+        Self::start_hosts(config, seams, admission, Some(new_executor), Vec::new()).await
+    }
+
+    /// Like [`Fleet::start`]. Each host has its own address, and the credential and the listening network of its own list.
+    ///
+    /// # Errors
+    /// Those of binding a port.
+    pub async fn start_with_identities(
+        config: FleetConfig,
+        seams: Seams,
+        identities: Vec<(Ipv4Addr, MasterList)>,
+    ) -> io::Result<Fleet> {
+        let admission = Admission::new(config.masters.credential());
+        Self::start_hosts(config, seams, admission, None, identities).await
     }
 
     async fn start_hosts(
@@ -178,6 +191,7 @@ impl Fleet {
         seams: Seams,
         admission: Admission,
         new_executor: Option<NewExecutor>,
+        identities: Vec<(Ipv4Addr, MasterList)>,
     ) -> io::Result<Fleet> {
         let (suspicion, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let (leader_sender, leader) = watch::channel(None);
@@ -194,7 +208,11 @@ impl Fleet {
         let mut first = 0;
         while first < common.config.agents {
             let count = common.config.agents_per_port.max(1).min(common.config.agents - first);
-            let mut host = Host::new(first..first + count, (common.config.ports)());
+            let mut host = Host::new(
+                first..first + count,
+                (common.config.ports)(),
+                identities.get(hosts.len()).cloned(),
+            );
             host.start(&common).await?;
             hosts.push(Mutex::new(host));
             first += count;

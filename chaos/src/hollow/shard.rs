@@ -188,7 +188,7 @@ pub(super) enum Control {
 }
 
 impl Shard {
-    pub(super) fn new(common: &Common, memory: Memory, links: Links) -> Self {
+    pub(super) fn new(common: &Common, memory: Memory, links: Links, admission: Admission) -> Self {
         let config = &common.config;
         let now = Instant::now();
         let pace = config.pace.max(1);
@@ -203,7 +203,7 @@ impl Shard {
             counts: Arc::clone(&common.counts),
             suspicion: common.suspicion.clone(),
             links,
-            admission: common.admission.clone(),
+            admission,
             authenticating: BTreeMap::new(),
             agents: memory.agents,
             task_duration: config.task_duration,

@@ -23,7 +23,8 @@ impl Meter {
         Meter::start([std::process::id()])
     }
 
-    fn start(processes: impl IntoIterator<Item = u32>) -> Result<Meter> {
+    /// Of these processes.
+    pub fn start(processes: impl IntoIterator<Item = u32>) -> Result<Meter> {
         let read = |process: u32| processor_time(process).map(|time| (process, time));
         processes.into_iter().map(read).collect::<Result<_>>().map(Meter)
     }

@@ -205,7 +205,8 @@ pub fn come_back(fleet: &Fleet, agents: u64, fault: impl FnOnce() -> Result<()>)
     Ok((first, killed.elapsed()))
 }
 
-fn resources(text: &str) -> Result<Resources> {
+/// Parses them as an agent's flag.
+pub fn resources(text: &str) -> Result<Resources> {
     Resources::parse_flag(text, "*").map_err(|error| anyhow::anyhow!("{text}: {error}"))
 }
 

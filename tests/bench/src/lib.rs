@@ -13,6 +13,7 @@ pub mod etcd;
 pub mod failover;
 pub mod filling;
 pub mod fleet;
+pub mod joining;
 pub mod load;
 pub mod machine;
 pub mod masters;

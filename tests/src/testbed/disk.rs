@@ -15,14 +15,14 @@ use fuser::{BackgroundSession, Config, ReplyEmpty};
 use super::passthrough::Passthrough;
 
 /// Mounted until it is dropped, by when no process may use it.
-pub(super) struct Disk {
+pub struct Disk {
     syncs: Arc<Syncs>,
     _session: BackgroundSession,
 }
 
 impl Disk {
     /// Mounts it over a folder, which is created.
-    pub(super) fn mount(folder: &Path) -> Result<Disk> {
+    pub fn mount(folder: &Path) -> Result<Disk> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let syncs = Arc::<Syncs>::default();
         let files = Passthrough::new(folder, Arc::clone(&syncs))?;
@@ -37,7 +37,8 @@ impl Disk {
         Ok(disk)
     }
 
-    pub(super) fn set_sync_time(&self, time: Duration) {
+    /// Also for the syncs that have begun.
+    pub fn set_sync_time(&self, time: Duration) {
         self.syncs.change(|queue| queue.time = time);
     }
 }

@@ -16,7 +16,7 @@ use anyhow::{Result, anyhow};
 use local_cluster::network::{self, Network};
 pub use local_cluster::network::{Link, Namespace};
 
-use self::disk::Disk;
+pub use self::disk::Disk;
 pub use self::stalls::Stalls;
 
 /// The sync time of a disk that hangs.

@@ -216,6 +216,20 @@ const BENCHES: &[Bench] = &[
         quick: &["--trials=1", "--losses=1"],
     },
     Bench {
+        name: "fleet",
+        package: "bench",
+        program: "bench-fleet",
+        what: "a secured cluster whose 5,000 agents have their own connections, beside Apache's master and under overload",
+        needs: &[],
+        prepare: || {
+            clients::install_python()
+                .and_then(|_| clients::apache::install())
+                .map(drop)
+        },
+        without: None,
+        quick: &["--agents=200", "--frameworks=50", "--seconds=2"],
+    },
+    Bench {
         name: "extender",
         package: "bench",
         program: "bench-extender",

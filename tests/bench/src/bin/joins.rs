@@ -3,23 +3,18 @@
 //! Each agent is a task of this process that makes the calls of `mesoraft join`, on its own TLS connections. It starts no agent,
 //! and its key is of the kind that is quick to generate; `bench-reregister` measures registrations.
 
-use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use bench::joining::{FIRST_ADDRESS, join};
 use bench::spread::show;
 use bench::table::{Table, verdict};
 use bench::{machine, secured};
 use clap::Parser;
-use client::{Encoding, MasterList, Operator};
 use cluster_tests::site::Site;
-use enrollment::{Admission, Call, Denial, Join, JoinToken, Pems, Role, Trust};
-use seams::Seams;
+use enrollment::JoinToken;
 use tls::pki::{Authority, online};
 use tokio::task::JoinSet;
-
-const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 1);
-const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How fast agents join, and how fast a revocation takes effect
 #[derive(Debug, Parser)]
@@ -28,32 +23,6 @@ struct Arguments {
     /// Number of agents
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     agents: u32,
-}
-
-async fn join(token: JoinToken, seams: Seams, address: Ipv4Addr, request: String) -> Result<()> {
-    let connect = || {
-        anyhow::Ok(
-            Operator::new(
-                &token.masters.join(",").parse::<MasterList>()?,
-                Encoding::Json,
-                seams.clone(),
-            )
-            .with_limit(TIMEOUT),
-        )
-    };
-    connect()?.enrollment::<Trust>(&Call::Trust).await??;
-    let (masters, mut join) = (connect()?, Join::default());
-    masters.enrollment::<Trust>(&Call::Trust).await??;
-    (join.secret, join.address) = (token.secret, Some(address));
-    join.requests = vec![(Role::Agent, Pems::new(request, String::new()))];
-    loop {
-        match masters.enrollment::<Admission>(&Call::Join(join.clone())).await? {
-            Err(Denial::RateLimited) => {
-                tokio::time::sleep(Duration::from_millis(500 + seams.random_u64() % 2500)).await
-            }
-            admission => return Ok(admission.map(drop)?),
-        }
-    }
 }
 
 fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
@@ -96,7 +65,11 @@ fn main() -> Result<()> {
             let joins = (FIRST_ADDRESS.to_bits()..)
                 .zip(requests)
                 .map(|(bits, request)| join(token.clone(), seams.clone(), bits.into(), request));
-            JoinSet::from_iter(joins).join_all().await.into_iter().collect()
+            JoinSet::from_iter(joins)
+                .join_all()
+                .await
+                .into_iter()
+                .try_for_each(|it| it.map(drop))
         })
     })?;
     ensure!(site.run("mesoraft identities list | grep -c agent@127.255")? == agents.to_string());

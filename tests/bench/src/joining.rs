@@ -1,0 +1,40 @@
+//! The calls of `mesoraft join` for a simulated agent.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::Result;
+use client::{Encoding, MasterList, Operator};
+use enrollment::{Admission, Call, Denial, Join, JoinToken, Pems, Role, Trust};
+use seams::Seams;
+
+/// The agents' loopback addresses count up from here.
+pub const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 1);
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// `request` is for the agent's certificate.
+pub async fn join(token: JoinToken, seams: Seams, address: Ipv4Addr, request: String) -> Result<Admission> {
+    let connect = || {
+        anyhow::Ok(
+            Operator::new(
+                &token.masters.join(",").parse::<MasterList>()?,
+                Encoding::Json,
+                seams.clone(),
+            )
+            .with_limit(TIMEOUT),
+        )
+    };
+    connect()?.enrollment::<Trust>(&Call::Trust).await??;
+    let (masters, mut join) = (connect()?, Join::default());
+    masters.enrollment::<Trust>(&Call::Trust).await??;
+    (join.secret, join.address) = (token.secret, Some(address));
+    join.requests = vec![(Role::Agent, Pems::new(request, String::new()))];
+    loop {
+        match masters.enrollment::<Admission>(&Call::Join(join.clone())).await? {
+            Err(Denial::RateLimited) => {
+                tokio::time::sleep(Duration::from_millis(500 + seams.random_u64() % 2500)).await
+            }
+            admission => return Ok(admission?),
+        }
+    }
+}
