@@ -50,7 +50,7 @@ impl Member {
 }
 
 impl State {
-    /// For a spelling of this address that no member has given up.
+    /// For a spelling of this address that no member has had before.
     pub(crate) fn unused_zeros(&self, ip: Ipv4Addr) -> usize {
         let former = self.former_addresses.iter().filter(|(it, _)| it.ip == ip);
         former.map(|(it, _)| it.zeros + 1).max().unwrap_or(0)

@@ -48,7 +48,7 @@ pub(crate) struct State {
     pub(crate) avoided: BTreeMap<String, u64>,
     #[serde(default)]
     pub(crate) compaction: Compaction,
-    /// The addresses that members have given up, each with the member's id. The oldest is first.
+    /// The previous addresses of members, each with the member's id. The oldest is first.
     #[serde(default)]
     pub(crate) former_addresses: Vec<(PeerAddress, u64)>,
 }
