@@ -51,7 +51,11 @@ pub fn wait_for_spares(cluster: &mut Cluster, addresses: usize) -> Result<()> {
 
 /// The seams for one kind of port with the certificates in a folder; plain ones without a folder.
 pub fn seams(folder: Option<&str>, port: Authority) -> Result<Seams> {
-    let real = Seams::real();
+    over(Seams::real(), folder, port)
+}
+
+/// The same over another network.
+pub fn over(real: Seams, folder: Option<&str>, port: Authority) -> Result<Seams> {
     let Some(folder) = folder.map(Path::new) else {
         return Ok(real);
     };

@@ -1,11 +1,14 @@
 //! `bench-fleet`: the cluster that people deploy, in which each agent has its own connections and identity.
 
+mod agents;
+mod allocation;
+mod cgroup;
 mod framework;
 mod overload;
+mod port;
 mod system;
 mod work;
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -17,15 +20,13 @@ use crate::overload::Load;
 use crate::system::{Kind, System};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// Its port, and a connection to and from each master.
-const FILES_PER_AGENT: usize = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum Part {
     Launches,
-    Allocation,
     Overload,
     Failover,
+    Allocation,
 }
 
 /// A secured cluster beside Apache's master, and under overload; needs root
@@ -44,8 +45,8 @@ struct Arguments {
     /// The masters to measure
     #[arg(long, value_delimiter = ',', default_value = "apache,single,secured")]
     systems: Vec<Kind>,
-    /// The parts to run; the last two need the secured cluster
-    #[arg(long, value_delimiter = ',', default_value = "launches,allocation,overload,failover")]
+    /// The parts to run; overload and failover need the secured cluster
+    #[arg(long, value_delimiter = ',', default_value = "launches,overload,failover,allocation")]
     only: Vec<Part>,
     /// The kinds of overload
     #[arg(
@@ -54,9 +55,9 @@ struct Arguments {
         default_value = "none,launches,reconciliation,state,passwords,reconnections,crashes"
     )]
     loads: Vec<Load>,
-    /// Directories of three cgroups with your limits, one for each secured master
-    #[arg(long, value_delimiter = ',')]
-    cgroups: Vec<PathBuf>,
+    /// CPUs that a cgroup allows each secured master
+    #[arg(long)]
+    cpus: Option<f64>,
 }
 
 async fn until(what: &str, mut condition: impl FnMut() -> bool) -> Result<()> {
@@ -68,10 +69,20 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) -> Result<()> {
     Ok(())
 }
 
+/// Prints a row at once, because its table follows minutes later.
+fn shown<R: AsRef<[String]>>(row: R) -> R {
+    println!("{}", row.as_ref().join(", "));
+    row
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
+    if std::env::var_os(agents::CHILD_VARIABLE).is_some() {
+        return agents::serve().await;
+    }
     let arguments = Arguments::parse();
-    let files = (arguments.agents * FILES_PER_AGENT + arguments.frameworks * 3) as u64;
+    // The leader needs most: two for each connected agent or framework, and some that are being replaced.
+    let files = 3 * (arguments.agents + arguments.frameworks) as u64;
     ensure!(
         cluster_tests::processes::raise_open_files()? > files,
         "this needs {files} open files; raise the limit, or lower --agents"
@@ -86,24 +97,28 @@ async fn main() -> Result<()> {
         "frameworks",
         "offers/s",
         "leader's CPU a second",
+        "an offer",
         "MiB",
         "freed to offered, ms",
     ]);
     for kind in &arguments.systems {
         let system = System::start(*kind, &arguments).await?;
-        if has(Part::Allocation) {
-            for frameworks in [arguments.frameworks / 10, arguments.frameworks] {
-                allocation.row(work::allocation(&system, frameworks, length).await?);
-            }
-        }
         if has(Part::Launches) {
-            launches.row(work::launches(&system, length).await?);
+            launches.row(shown(work::launches(&system, length).await?));
         }
         if *kind == Kind::Secured && has(Part::Overload) {
             overload::run(&system, &arguments.loads, length).await?;
         }
         if *kind == Kind::Secured && has(Part::Failover) {
             work::failover(&system).await?;
+        }
+        if has(Part::Allocation) {
+            // Last, because removing a framework takes a message to every agent.
+            let mut frameworks = allocation::Frameworks::new(&system).await?;
+            for count in [arguments.frameworks / 10, arguments.frameworks] {
+                frameworks.grow_to(count).await?;
+                allocation.row(shown(frameworks.measure(length).await?));
+            }
         }
     }
     launches.print("tasks launched, reported and acknowledged");

@@ -15,6 +15,7 @@ use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use crate::agents::Request;
 use crate::framework::{Board, Framework, SMALL};
 use crate::system::System;
 use crate::work::{fill, launcher, tear_down};
@@ -45,7 +46,7 @@ async fn read(operator: &Operator) -> Result<()> {
 
 /// Returns the number of requests, tasks or agents that were served.
 async fn apply(load: Load, system: &System, resident: &Launcher, length: Duration) -> Result<u64> {
-    let (fleet, end, served) = (&system.fleet, Instant::now() + length, Arc::<AtomicU64>::default());
+    let (agents, end, served) = (&system.agents, Instant::now() + length, Arc::<AtomicU64>::default());
     match load {
         Load::None => sleep(length).await,
         Load::Launches => {
@@ -76,17 +77,13 @@ async fn apply(load: Load, system: &System, resident: &Launcher, length: Duratio
             sleep(length).await;
         }
         Load::Reconnections => {
-            try_join_all((0..fleet.hosts()).map(async |host| {
-                fleet.kill(host).await?;
-                fleet.restart(host).await
-            }))
-            .await?;
-            system.agents_register().await?;
-            return Ok(fleet.hosts() as u64);
+            let before = agents.counts()?.reregistrations;
+            agents.request(Request::Restart)?;
+            return agents.reregister(before).await.map(|()| agents.count);
         }
         Load::Crashes => {
             let (counts, tasks) = (resident.counts(), resident.counts().running.load(Ordering::Relaxed));
-            fleet.finish_all_tasks().await;
+            agents.request(Request::FinishTasks)?;
             crate::until("the tasks end", || counts.ended.load(Ordering::Relaxed) >= tasks).await?;
             return Ok(tasks);
         }
@@ -121,7 +118,7 @@ async fn probe(system: &System, quiet: &Framework, is_over: impl Fn() -> bool) -
         times[0].record(began.elapsed());
         times[1].record(quiet.kill(&task).await?);
         let began = Instant::now();
-        is_named |= String::from_utf8_lossy(&status.output().await?.stdout).contains("heavy load");
+        is_named |= String::from_utf8_lossy(&status.output().await?.stderr).contains("heavy load");
         times[2].record(began.elapsed());
         sleep(PROBE_PAUSE).await;
     }
@@ -183,8 +180,7 @@ pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Re
                 (system.metric("raft/term").await? - term).to_string(),
                 system.metric("master/slave_unreachable_completed").await?.to_string(),
             ]);
-            println!("{}", row.join(", "));
-            table.row(row);
+            table.row(crate::shown(row));
         }
         anyhow::Ok(())
     };

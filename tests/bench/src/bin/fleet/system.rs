@@ -2,14 +2,13 @@
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bench::cost::Meter;
-use bench::fleet::resources;
-use bench::joining::{FIRST_ADDRESS, join};
+use bench::joining::{FIRST_ADDRESS, FromAddress, join};
 use bench::secured;
-use chaos::hollow::{Fleet, FleetConfig};
 use client::{Encoding, MasterList, Operator};
 use cluster_tests::framework::{client, python};
 use cluster_tests::site::Site;
@@ -17,13 +16,18 @@ use cluster_tests::testbed::Disk;
 use credentials::Credential;
 use enrollment::JoinToken;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use seams::Seams;
 use serde_json::Value;
 use tls::pki::{Authority, online};
 
-use crate::{Arguments, until};
+use crate::Arguments;
+use crate::agents::{Agents, Counts, Plan};
+use crate::cgroup::Cgroup;
 
 const SYNC_TIME: Duration = Duration::from_millis(2);
-const JOINS_AT_ONCE: usize = 32;
+const JOINS_AT_ONCE: usize = 256;
+/// The leader limits the joins from one address.
+const JOIN_SOURCES: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -37,38 +41,43 @@ pub(crate) enum Kind {
 
 pub(crate) struct System {
     pub(crate) kind: Kind,
-    pub(crate) fleet: Fleet,
+    pub(crate) agents: Agents,
     pub(crate) operator: Operator,
     pub(crate) site: Site,
     /// Dropped after the masters.
     _disks: Vec<Disk>,
+    _cgroups: Vec<Cgroup>,
 }
 
-fn with_identity(masters: &MasterList, folder: &Path) -> Result<MasterList> {
+pub(crate) fn master_list(addresses: &str, identity: Option<&Path>) -> Result<MasterList> {
+    let masters: MasterList = addresses.parse()?;
+    let Some(folder) = identity else { return Ok(masters) };
     let network = secured::seams(folder.to_str(), Authority::Api)?.network;
     Ok(masters
-        .clone()
         .with_network(network)
         .with_credential(Some(Credential::read(&folder.join("credential"))?)))
 }
 
-fn masters(site: &Site, kind: Kind, principal: &str) -> Result<MasterList> {
-    let addresses = [1, 2, 3].map(|number| format!("{}.{number}:5050", site.network));
-    match kind {
-        Kind::Secured => with_identity(&addresses.join(",").parse()?, &site.path(principal)),
-        _ => Ok(addresses[0].parse()?),
-    }
+fn addresses(site: &Site, kind: Kind) -> String {
+    let count = if kind == Kind::Secured { 3 } else { 1 };
+    Vec::from_iter((1..=count).map(|number| format!("{}.{number}:5050", site.network))).join(",")
 }
 
-fn install(site: &Site, cgroups: &[PathBuf]) -> Result<Vec<Disk>> {
+fn identity(site: &Site, kind: Kind, principal: &str) -> Option<PathBuf> {
+    (kind == Kind::Secured).then(|| site.path(principal))
+}
+
+fn masters(site: &Site, kind: Kind, principal: &str) -> Result<MasterList> {
+    master_list(&addresses(site, kind), identity(site, kind, principal).as_deref())
+}
+
+fn install(site: &Site, cgroups: &[Cgroup]) -> Result<Vec<Disk>> {
     let mut disks = Vec::new();
     for number in 1..=3 {
         let disk = Disk::mount(&site.path(&format!("{number}/var/lib")))?;
         disk.set_sync_time(SYNC_TIME);
         disks.push(disk);
-        let enter = cgroups
-            .get(number - 1)
-            .map(|it| format!("echo $$ >'{}/cgroup.procs'", it.display()));
+        let enter = cgroups.get(number - 1).map(Cgroup::enter);
         let command = if number == 1 { "init" } else { "join $(token master)" };
         site.run(&format!(
             "{}\non {number} {command} --agent=false",
@@ -80,16 +89,26 @@ fn install(site: &Site, cgroups: &[PathBuf]) -> Result<Vec<Disk>> {
 }
 
 /// Their keys are of the kind that is quick to generate.
-async fn enroll(site: &Site, masters: &MasterList, count: usize) -> Result<Vec<(Ipv4Addr, MasterList)>> {
+async fn enroll(site: &Site, count: usize) -> Result<Vec<Option<(Ipv4Addr, PathBuf)>>> {
     let token = JoinToken::parse(&site.run("token agent")?).map_err(|error| anyhow!(error))?;
+    let source = |number: u32| {
+        let network = Arc::new(FromAddress((FIRST_ADDRESS.to_bits() + number).into()));
+        secured::over(
+            Seams::real().with_network(network),
+            site.path("admin").to_str(),
+            Authority::Api,
+        )
+    };
+    let sources = (0..JOIN_SOURCES).map(source).collect::<Result<Vec<_>>>()?;
     let enroll = async |ip: Ipv4Addr| {
+        let seams = sources[(ip.to_bits() % JOIN_SOURCES) as usize].clone();
         let (key, folder) = (online::new_key(Authority::Raft)?, site.path(&format!("agents/{ip}")));
-        let admission = join(token.clone(), masters.seams(), ip, online::request(&key)?).await?;
+        let admission = join(token.clone(), seams, ip, online::request(&key)?).await?;
         std::fs::create_dir_all(&folder)?;
         for (name, text) in admission.bundles[0].files().into_iter().chain([("key.pem", key)]) {
             std::fs::write(folder.join(name), text)?;
         }
-        Ok((ip, with_identity(masters, &folder)?))
+        Ok(Some((ip, folder)))
     };
     let joins = (FIRST_ADDRESS.to_bits()..).take(count).map(|bits| enroll(bits.into()));
     stream::iter(joins).buffer_unordered(JOINS_AT_ONCE).try_collect().await
@@ -115,42 +134,50 @@ fn start_unsecured(site: &Site, kind: Kind) -> Result<()> {
 
 impl System {
     pub(crate) async fn start(kind: Kind, arguments: &Arguments) -> Result<System> {
+        let limits = arguments
+            .cpus
+            .iter()
+            .flat_map(|cpus| (1..=3).map(|number| Cgroup::with_cpus(number, *cpus)));
+        let cgroups = limits.collect::<Result<Vec<_>>>()?;
         let (disks, site);
         site = Site::new()?;
         disks = match kind {
-            Kind::Secured => install(&site, &arguments.cgroups)?,
+            Kind::Secured => install(&site, &cgroups)?,
             _ => start_unsecured(&site, kind).map(|()| Vec::new())?,
         };
         let admin = masters(&site, kind, "admin")?;
-        let identities = match kind {
-            Kind::Secured => enroll(&site, &admin, arguments.agents).await?,
-            _ => Vec::new(),
-        };
-        let config = FleetConfig {
-            agents_per_port: 1,
-            starting_updates: false,
-            heeds_commands: true,
-            ..FleetConfig::new(
-                admin.clone(),
-                arguments.agents,
-                resources("cpus:64;mem:262144")?.to_proto(),
-            )
+        let plan = Plan {
+            masters: addresses(&site, kind),
+            operator: identity(&site, kind, "admin"),
+            agents: match kind {
+                Kind::Secured => enroll(&site, arguments.agents).await?,
+                _ => vec![None; arguments.agents],
+            },
         };
         let system = System {
             kind,
-            fleet: Fleet::start_with_identities(config, masters(&site, kind, "admin")?.seams(), identities).await?,
+            agents: Agents::start(&plan)?,
             operator: Operator::new(&admin, Encoding::Protobuf, admin.seams()).with_limit(crate::TIMEOUT),
             site,
             _disks: disks,
+            _cgroups: cgroups,
         };
-        system.agents_register().await.map(|()| system)
+        let all_registered = |now: Counts| now.registered == system.agents.count;
+        system.agents.until("the agents register", all_registered).await?;
+        system.settle().map(|()| system)
     }
 
-    pub(crate) async fn agents_register(&self) -> Result<()> {
-        until("the agents register", || {
-            self.fleet.counts().snapshot().registered == self.fleet.hosts() as u64
-        })
-        .await
+    /// Waits until the followers have their spare connections, as they do after some uptime.
+    pub(crate) fn settle(&self) -> Result<()> {
+        if self.kind != Kind::Secured {
+            return Ok(());
+        }
+        let script = format!(
+            "spares() {{ https $1:5050/metrics/snapshot -u $(login admin) | grep -oP 'spare_connections.:\\K\\d+'; }}
+            for n in 1 2 3; do eventually 'test $n = $(leader $n) || test $(spares $n) -ge {}'; done",
+            self.agents.count
+        );
+        self.site.run(&script).map(drop)
     }
 
     pub(crate) fn masters(&self, principal: &str) -> Result<MasterList> {

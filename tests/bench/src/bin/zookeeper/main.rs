@@ -4,13 +4,15 @@
 mod flood;
 mod measure;
 
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use bench::machine;
 use bench::spread::show;
 use bench::table::{Table, mebibytes, verdict};
 use clap::{Parser, ValueEnum};
+use cluster_tests::testbed::Disk;
 use cluster_tests::zookeeper::{self, Servers, System};
 
 use self::measure::Load;
@@ -48,6 +50,9 @@ struct Arguments {
     /// Runs of each flood
     #[arg(long, default_value_t = 3)]
     trials: usize,
+    /// Milliseconds that each sync takes, on a FUSE mount; needs root
+    #[arg(long)]
+    sync_millis: Option<u64>,
     /// Measure only the masters
     #[arg(long)]
     without_zookeeper: bool,
@@ -73,6 +78,11 @@ impl Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     machine::print_facts();
+    let folder = tempfile::tempdir()?;
+    let _disk = arguments
+        .sync_millis
+        .map(|millis| slow_disk(folder.path(), millis))
+        .transpose()?;
     let mut goals = Table::new(&["goal", "figure", "verdict"]);
     for part in &arguments.only {
         match part {
@@ -84,6 +94,14 @@ fn main() -> Result<()> {
     }
     goals.print("goals");
     Ok(())
+}
+
+/// The servers of both systems keep their data in the temporary directory.
+fn slow_disk(folder: &Path, sync_millis: u64) -> Result<Disk> {
+    let disk = Disk::mount(folder)?;
+    disk.set_sync_time(Duration::from_millis(sync_millis));
+    tempfile::env::override_temp_dir(folder).map_err(|other| anyhow!("{} is in use", other.display()))?;
+    Ok(disk)
 }
 
 fn throughput(arguments: &Arguments, goals: &mut Table) -> Result<()> {

@@ -48,7 +48,7 @@ impl Load {
     pub(crate) fn goal(self) -> f64 {
         match (self.writes, self.clients) {
             (false, _) => 1.0,
-            (true, 1) => 1.5,
+            (true, 1) => 1.0,
             (true, _) => 2.0,
         }
     }
