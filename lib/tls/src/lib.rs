@@ -21,6 +21,7 @@ mod spares;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod variables;
 
 use std::path::{Path, PathBuf};

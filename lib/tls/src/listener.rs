@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -24,6 +24,7 @@ use tracing::{debug, warn};
 use crate::peers::Peer;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
+use crate::threads::Threads;
 use crate::{Purpose, names};
 
 /// Longest time from a connection's arrival to the end of its handshake.
@@ -67,19 +68,18 @@ pub(crate) struct TlsListener {
     /// By their arrival. Dropping a sender ends its handshake.
     under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
     last_success: Instant,
-    threads: Option<Runtime>,
+    runtime: Handle,
+    _threads: Arc<Threads>,
     refused: RecurringBy<(IpAddr, String)>,
 }
 
 impl TlsListener {
-    pub(crate) fn new(below: Box<dyn Listener>, current: Arc<Current>, accepted: Arc<AtomicU64>) -> io::Result<Self> {
-        let threads = current.settings.handshake_threads.map(|count| {
-            Builder::new_multi_thread()
-                .worker_threads(count.get())
-                .thread_name("handshakes")
-                .enable_time()
-                .build()
-        });
+    pub(crate) fn new(
+        below: Box<dyn Listener>,
+        current: Arc<Current>,
+        accepted: Arc<AtomicU64>,
+        threads: Arc<Threads>,
+    ) -> io::Result<Self> {
         Ok(TlsListener {
             below,
             room: match current.settings.purpose {
@@ -91,7 +91,8 @@ impl TlsListener {
             handshakes: JoinSet::new(),
             under_way: BTreeMap::new(),
             last_success: Instant::now(),
-            threads: threads.transpose()?,
+            runtime: threads.handle()?.unwrap_or_else(Handle::current),
+            _threads: threads,
             refused: RecurringBy::default(),
         })
     }
@@ -139,12 +140,8 @@ impl TlsListener {
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
         let (current, accepted) = (self.current.clone(), self.accepted.clone());
-        let threads = self
-            .threads
-            .as_ref()
-            .map_or_else(Handle::current, |own| own.handle().clone());
         let opening = async move { (key, open(&current, &accepted, stream, peer.ip(), displaced).await) };
-        self.handshakes.spawn_on(opening, &threads);
+        self.handshakes.spawn_on(opening, &self.runtime);
     }
 
     fn report(&mut self, peer: SocketAddr, error: &io::Error) {
@@ -164,14 +161,6 @@ impl Listener for TlsListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.below.local_addr()
-    }
-}
-
-impl Drop for TlsListener {
-    fn drop(&mut self) {
-        if let Some(threads) = self.threads.take() {
-            threads.shutdown_background();
-        }
     }
 }
 

@@ -14,13 +14,16 @@ use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Network, SpareGuard, TlsStatistics};
 use tokio::time::{sleep, timeout};
 use tokio_openssl::SslStream;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::Purpose;
 use crate::listener::TlsListener;
 use crate::peer_names::{PeerNames, is_host_name};
 use crate::peers::{Peer, PeerCertificate};
 use crate::reload::Current;
 use crate::spares::Spares;
 use crate::stream::{Connection, explain_handshake, refusal};
+use crate::threads::Threads;
 use crate::{CertificateStatus, Error, NameCheck, Settings, names};
 
 /// How often, and of how many servers at once, an expiring certificate is fetched again.
@@ -53,6 +56,7 @@ impl TlsNetwork {
             current: current.clone(),
             initiated: AtomicU64::new(0),
             peer_names: PeerNames::default(),
+            threads: Arc::new(Threads::new(current.settings.handshake_threads)),
         });
         Ok(TlsNetwork {
             current,
@@ -117,7 +121,12 @@ impl Network for TlsNetwork {
                 return Err(io::Error::other("a port with TLS needs a certificate"));
             }
             let below = self.connector.below.listen(address).await?;
-            let listener = TlsListener::new(below, self.current.clone(), self.accepted.clone())?;
+            let listener = TlsListener::new(
+                below,
+                self.current.clone(),
+                self.accepted.clone(),
+                self.connector.threads.clone(),
+            )?;
             // Only masters report on their peers, and a fleet must not keep dialling them.
             if self.current.is_advertised() {
                 tokio::spawn(recheck_peers(Arc::downgrade(&self.connector)));
@@ -206,10 +215,21 @@ pub(crate) struct Connector {
     pub(crate) current: Arc<Current>,
     initiated: AtomicU64,
     peer_names: PeerNames,
+    threads: Arc<Threads>,
 }
 
 impl Connector {
-    pub(crate) async fn handshake(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
+    pub(crate) async fn handshake(self: &Arc<Self>, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
+        // The few connections between replicas must not wait behind a flood on their port.
+        let threads = self.threads.handle()?;
+        let Some(threads) = threads.filter(|_| self.current.settings.purpose == Purpose::Api) else {
+            return self.handshake_here(stream, address).await;
+        };
+        let (this, address) = (self.clone(), address.to_owned());
+        AbortOnDropHandle::new(threads.spawn(async move { this.handshake_here(stream, &address).await })).await?
+    }
+
+    async fn handshake_here(&self, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
         let settings = &self.current.settings;
         let host = seams::address::host(address).trim_matches(['[', ']']);
         let ip = host.parse::<IpAddr>().ok();

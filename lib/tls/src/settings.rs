@@ -84,7 +84,8 @@ pub struct Settings {
     pub tls_v1_2: bool,
     /// Whether TLS 1.3 is spoken.
     pub tls_v1_3: bool,
-    /// Threads of its own for the handshakes of each port, so that a rush of them delays no open connection.
+    /// Threads of its own for handshakes, so that a rush of them delays no open connection. Outgoing ones between replicas do not
+    /// use them.
     pub handshake_threads: Option<NonZeroUsize>,
 }
 
