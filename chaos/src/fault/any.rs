@@ -61,6 +61,7 @@ any_fault! {
     OldImage = "old-image", "a master starts from an earlier image of its disk";
     ForgottenProcess = "forgotten-process", "a master is replaced or the cluster restored, and an old process keeps running";
     OutdatedFlags = "outdated-flags", "a master starts with flags that its host had earlier";
+    Overload = "overload", "clients flood the leader with reconciliations, reads of /state or wrong passwords";
 }
 
 impl AnyFault {
@@ -71,6 +72,7 @@ impl AnyFault {
             F::Basic(kind) => kind,
             F::Partial(_) | F::IsolatedMasters | F::PauseAutopilot | F::Restore => FaultKind::PartitionClients,
             F::HoldVersion => FaultKind::Upgrade,
+            F::Overload => FaultKind::FrameworkKill,
             F::DamagedEntries | F::LatentDamage | F::FlippedMemory => FaultKind::Corrupt,
             F::UnmountedVolume | F::OldImage | F::OutdatedFlags => FaultKind::Wipe,
             F::HostOutage | F::ForgottenProcess | F::ReplaceAllMasters => FaultKind::ReplaceMember,

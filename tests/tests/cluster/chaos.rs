@@ -103,7 +103,11 @@ fn real_masters_lose_nothing_in_a_short_run() -> Result<()> {
 #[test]
 #[ignore = "long: cargo xtask soak"]
 fn soak_real_masters_lose_nothing_while_their_leader_is_killed_ten_times_and_more() -> Result<()> {
-    let output = checked_run(180, 10, &["--faults=kill,pause,partition,delay,loss,framework-kill"])?;
+    let output = checked_run(
+        180,
+        10,
+        &["--faults=kill,pause,partition,delay,loss,framework-kill,overload"],
+    )?;
     ensure!(output.contains(" calls acknowledged, "), "no progress line: {output}");
     Ok(())
 }

@@ -22,9 +22,10 @@ const KINDS_MAX: u64 = 6;
 /// Of a hundred faults, so many wait for a step of a mechanism, and twice as many if there are few.
 const TRIGGERED_PERCENT: u64 = 25;
 
-/// The kinds that were asked for; all if none was. The log is written by a thread, which a simulation does not have.
+/// The kinds that were asked for; all if none was. A simulation has no thread that writes the log, and its CPU time is free.
 pub(crate) fn kinds_or_all(asked: &[AnyFault]) -> Vec<AnyFault> {
-    let is_drawn = |kind: &AnyFault| *kind != Partial(Kind::StalledLog) && (asked.is_empty() || asked.contains(kind));
+    let is_simulated = |kind: &AnyFault| !matches!(kind, Partial(Kind::StalledLog) | AnyFault::Overload);
+    let is_drawn = |kind: &AnyFault| is_simulated(kind) && (asked.is_empty() || asked.contains(kind));
     AnyFault::all().filter(is_drawn).collect()
 }
 

@@ -64,6 +64,7 @@ pub(crate) fn obstacle(kind: AnyFault, around: &Surroundings, spares: usize) -> 
         F::Partial(_)
         | F::HostOutage
         | F::IsolatedMasters
+        | F::Overload
         | F::PauseAutopilot
         | F::UnmountedVolume
         | F::ReplaceAllMasters => None,

@@ -13,6 +13,7 @@ mod hook;
 mod kill;
 mod links;
 mod members;
+mod overload;
 mod partial;
 mod partition;
 mod pause;
@@ -170,6 +171,7 @@ pub(crate) async fn begin(kind: AnyFault, arena: &Arc<Arena>, dice: Dice) -> Res
         AnyFault::ReplaceAllMasters => members::replace_all(arena).await?,
         AnyFault::PauseAutopilot => autopilot::pause(arena, dice).await?,
         AnyFault::IsolatedMasters => partition::isolate_masters(arena, dice),
+        AnyFault::Overload => overload::begin(arena, dice)?,
         AnyFault::UnmountedVolume => damage::wipe(arena, true, dice).await?,
         _ => return Err(not_now(availability::ONLY_SIMULATED)),
     };
