@@ -7,14 +7,14 @@ use master_server::health::{self, Member, assess};
 use pages::terminal::{shown, table};
 use pages::text::duration;
 use proto::v1::TaskState;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
 use super::{began_with, members, split, upgrade, warnings};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Fleet {
     pub(super) agents_active: usize,
     pub(super) agents_inactive: usize,
@@ -33,6 +33,15 @@ pub(super) struct Fleet {
 
 impl Fleet {
     pub(super) async fn ask(operator: &Operator) -> Result<Fleet, Unseen> {
+        match operator.get("/state-counts").await {
+            Ok(body) => serde_json::from_slice(&body).map_err(|error| Unseen::Failed(error.to_string())),
+            // Releases up to 0.5.0 lack the endpoint, and a firewall rule can disable it.
+            Err(OperatorError::Refused { .. }) => Fleet::count_state(operator).await,
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn count_state(operator: &Operator) -> Result<Fleet, Unseen> {
         let state = operator.get_state().await?;
         let version = operator.get_version().await?.version;
         let agents = state.get_agents.unwrap_or_default();

@@ -46,11 +46,14 @@ pub enum Body {
 
 pub(crate) type Writing = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync;
 
+/// See [`HttpResponse::written_holding`].
+pub(crate) type Guard = Box<dyn Send + Sync>;
+
 /// What writes a [`Body::Written`].
 pub struct BodyWriter(pub(crate) BodySource);
 
 pub(crate) enum BodySource {
-    Function(Box<Writing>),
+    Function(Box<Writing>, Guard),
     /// A file and the number of bytes to send; see [`HttpResponse::download`].
     File(std::fs::File, usize),
 }
@@ -156,8 +159,18 @@ impl HttpResponse {
         content_type: &'static str,
         write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
+        HttpResponse::written_holding(content_type, (), write)
+    }
+
+    /// Like [`HttpResponse::written`]. `guard` is dropped once the body is written and compressed, or its reader turns out to be
+    /// slow. A permit in it thus limits the use of CPUs, and cannot be kept by a client that does not read.
+    pub fn written_holding(
+        content_type: &'static str,
+        guard: impl Send + Sync + 'static,
+        write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
         let mut response = HttpResponse::new(200).header("Content-Type", content_type);
-        response.body = Body::Written(BodyWriter(BodySource::Function(Box::new(write))));
+        response.body = Body::Written(BodyWriter(BodySource::Function(Box::new(write), Box::new(guard))));
         response
     }
 

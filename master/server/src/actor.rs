@@ -5,15 +5,17 @@
 //! replicated log, encoding of large answers in the readers' own futures.
 
 mod context;
-mod reports;
+mod lane;
+mod queue;
+mod turn;
 
-use std::iter::from_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Exited, Message, Token};
 use master_core::command::AnnounceLeader;
+use master_core::ids::FrameworkId;
 use master_core::machine::{Command, Outcome};
 use master_core::{Encoded, Timestamp};
 use proto::v1::MasterInfo;
@@ -24,6 +26,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 pub(crate) use self::context::Context;
+pub(crate) use self::lane::Lane;
 use crate::agreement;
 use crate::deadline::reached;
 use crate::health::service::PROGRESS_INTERVAL;
@@ -43,10 +46,6 @@ pub(crate) const MAILBOX: usize = 4_096;
 /// Inputs handled before applied batches and Raft state are looked at again.
 const INPUTS_PER_TURN: usize = 64;
 
-/// Queued reregistrations handled in a turn without other inputs, and in one with them, so that a busy leader cannot starve them.
-const REPORTS_PER_IDLE_TURN: usize = 64;
-const REPORTS_PER_BUSY_TURN: usize = 8;
-
 /// Pause before a refused announcement is proposed again: about as long as a hand-over takes.
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(10);
 
@@ -58,13 +57,15 @@ pub(crate) enum Input {
     /// A libprocess message to the actor `master`, or to one of its authentication sessions.
     Message(Message, Option<Token>),
     /// The connection of this event stream was closed by its framework.
-    StreamClosed(master_core::ids::FrameworkId, Uuid),
+    StreamClosed(FrameworkId, Uuid),
     /// A framework that read slowly has read on: this event stream has room again.
-    StreamHasRoom(master_core::ids::FrameworkId, Uuid),
+    StreamHasRoom(FrameworkId, Uuid),
+    /// This framework waits for further answers to its reconciliation.
+    Reconcile(FrameworkId),
     /// Somebody wants to know something of the soft state; see [`ask`].
     Read(Reader),
     /// The operator asks to remove a framework.
-    Teardown(master_core::ids::FrameworkId, crate::leadership::reply::Reply),
+    Teardown(FrameworkId, crate::leadership::reply::Reply),
     /// The operator changes quotas or weights.
     Change(Box<crate::leadership::settings::Change>),
     /// The operator reserves, unreserves, creates or destroys volumes.
@@ -72,7 +73,11 @@ pub(crate) enum Input {
 }
 
 /// Looks at the leadership; dropped unused when this replica does not lead.
-pub(crate) struct Reader(Box<dyn FnOnce(&mut Leadership) + Send>);
+pub(crate) struct Reader {
+    read: Box<dyn FnOnce(&mut Leadership) + Send>,
+    /// The framework whose earlier calls it must not overtake.
+    behind: Option<FrameworkId>,
+}
 
 impl std::fmt::Debug for Reader {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -85,12 +90,21 @@ pub(crate) async fn ask<T: Send + 'static>(
     context: &Context,
     read: impl FnOnce(&mut Leadership) -> T + Send + 'static,
 ) -> Option<T> {
+    ask_behind(context, None, read).await
+}
+
+/// Like [`ask`], after the calls that the framework has made so far.
+pub(crate) async fn ask_behind<T: Send + 'static>(
+    context: &Context,
+    behind: Option<FrameworkId>,
+    read: impl FnOnce(&mut Leadership) -> T + Send + 'static,
+) -> Option<T> {
     let (sender, answer) = oneshot::channel();
-    let reader = Reader(Box::new(|leadership| {
+    let read = Box::new(|leadership: &mut Leadership| {
         // Whoever asked may have gone away.
         sender.send(read(leadership)).ok();
-    }));
-    context.mailbox.send(Input::Read(reader)).await.ok()?;
+    });
+    context.mailbox.send(Input::Read(Reader { read, behind })).await.ok()?;
     answer.await.ok()
 }
 
@@ -144,13 +158,14 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
     raft_changed(&context, &mut state, &mut retired, &first);
     let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
     let mut completions = Vec::with_capacity(INPUTS_PER_TURN);
-    let mut reports = reports::Reports::default();
+    let mut queue = queue::Queue::default();
     let mut idle = pin!(sleep(PROGRESS_INTERVAL));
     loop {
         context.service.note_progress();
         if let State::Leading(leadership) = &mut state {
             leadership.end_turn();
         }
+        turn::prepare(&context, &mut state, &mut queue);
         let leading = match &state {
             State::Leading(leadership) => leadership.next_deadline(),
             State::Refused { again } => Some(*again),
@@ -209,17 +224,14 @@ pub(crate) async fn run(context: Arc<Context>, mut inbox: Inbox) {
                     leadership.exited(&exited);
                 }
             }
-            count = inbox.mailbox.recv_many(&mut inputs, INPUTS_PER_TURN), if !reports.is_full() => {
+            count = inbox.mailbox.recv_many(&mut inputs, MAILBOX), if !queue.is_full() => {
                 if count == 0 {
                     return;
                 }
-                let urgent = inputs.drain(..).filter_map(|(input, ticket)| reports.admit(input, ticket));
-                handle_all(&context, &mut state, urgent);
-                handle_all(&context, &mut state, from_fn(|| reports.pop()).take(REPORTS_PER_BUSY_TURN));
+                inputs.drain(..).for_each(|(input, ticket)| queue.push(input, ticket));
+                turn::run(&context, &mut state, &mut queue);
             }
-            () = tokio::task::yield_now(), if !reports.is_empty() => {
-                handle_all(&context, &mut state, from_fn(|| reports.pop()).take(REPORTS_PER_IDLE_TURN));
-            }
+            () = tokio::task::yield_now(), if queue.is_ready() => turn::run(&context, &mut state, &mut queue),
             () = &mut idle => idle.as_mut().reset(Instant::now() + PROGRESS_INTERVAL),
         }
     }
@@ -241,53 +253,6 @@ fn completed(context: &Arc<Context>, state: &mut State, retired: &mut Retired, c
         }
         _ => retired.completion(completion),
     }
-}
-
-fn handle_all(context: &Context, state: &mut State, inputs: impl Iterator<Item = (Input, Ticket)>) {
-    for (input, _ticket) in inputs {
-        handle(state, input);
-        context.service.note_progress();
-    }
-}
-
-fn handle(state: &mut State, input: Input) {
-    // A leadership that the log has refused may still go on. It keeps taking what cannot be redirected, which would be lost.
-    let has_no_caller = matches!(
-        input,
-        Input::Message(..) | Input::StreamClosed(..) | Input::StreamHasRoom(..)
-    );
-    let leading = match state {
-        State::Leading(leadership) if leadership.is_accepting() || has_no_caller => Some(leadership),
-        _ => None,
-    };
-    let Some(leadership) = leading else {
-        match input {
-            // They came in the moment in which leadership moved; the edge knows that already.
-            Input::Scheduler(call) => call.reply.ask_leader(),
-            Input::Teardown(_, reply) => reply.ask_leader(),
-            Input::Change(change) => change.reply.ask_leader(),
-            Input::Operation(operation) => operation.reply.ask_leader(),
-            // Agents repeat their messages to the next leader, readers are told by the dropped sender.
-            Input::Message(..) | Input::StreamClosed(..) | Input::StreamHasRoom(..) | Input::Read(_) => {}
-        }
-        return;
-    };
-    let _span = leadership.enter();
-    match input {
-        Input::Scheduler(call) => leadership.scheduler_call(call),
-        Input::Message(message, token) => leadership.receive(&message, token),
-        Input::StreamClosed(framework_id, stream) => {
-            leadership.framework_handler().stream_closed(&framework_id, stream)
-        }
-        Input::StreamHasRoom(framework_id, stream) => {
-            leadership.framework_handler().stream_has_room(&framework_id, stream)
-        }
-        Input::Read(Reader(read)) => read(leadership),
-        Input::Teardown(framework_id, reply) => leadership.operator_teardown(&framework_id, reply),
-        Input::Change(change) => leadership.change_settings(*change),
-        Input::Operation(operation) => leadership.operator_operation(*operation),
-    }
-    leadership.offering().note_requested_runs();
 }
 
 /// Waits, if this leadership may have ended since `batch` was proposed, until a quorum confirms it or it has ended: then the

@@ -32,6 +32,7 @@ mod mailbox;
 mod master;
 mod member_addresses;
 mod metrics;
+mod overload;
 mod producer;
 mod raising;
 mod rate_limits;

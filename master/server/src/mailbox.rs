@@ -3,10 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use libprocess::Upid;
 use metrics::Sample;
 use tokio::sync::{Mutex, MutexGuard, mpsc};
 
-use crate::actor::Input;
+use crate::actor::{Input, Lane};
+use crate::overload::{Limiter, Permit};
+
+/// Waiting messages of one driver, beyond which its connection is not read. Unlike other clients, it awaits no responses.
+const DRIVER_MESSAGES_MAX: usize = 1_024;
 
 /// The master is stopping.
 #[derive(Debug)]
@@ -14,11 +19,15 @@ pub(crate) struct Closed;
 
 /// Counts as waiting until it is dropped: from before there is room for an input until the actor is done with it.
 #[derive(Debug)]
-pub(crate) struct Ticket(Arc<AtomicUsize>);
+pub(crate) struct Ticket {
+    pub(crate) lane: Lane,
+    waiting: Arc<AtomicUsize>,
+    driver: Option<Permit<Upid>>,
+}
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -31,6 +40,7 @@ pub(crate) struct Mailbox {
     notices: Arc<AtomicUsize>,
     backlog: Arc<AtomicUsize>,
     long_read: Arc<Mutex<()>>,
+    drivers: Limiter<Upid>,
 }
 
 impl Mailbox {
@@ -43,20 +53,33 @@ impl Mailbox {
             notices: Arc::default(),
             backlog: Arc::default(),
             long_read: Arc::default(),
+            drivers: Limiter::new(DRIVER_MESSAGES_MAX),
         };
         (mailbox, receiver)
     }
 
     /// Waits while the mailbox is full. Cancel safety: the input is dropped and counts no more.
     pub(crate) async fn send(&self, input: Input) -> Result<(), Closed> {
+        let mut ticket = self.ticket(&input);
+        if let Lane::Driver(pid) = &ticket.lane {
+            ticket.driver = Some(Box::pin(self.drivers.acquire(pid.clone())).await);
+        }
+        self.sender.send((input, ticket)).await.map_err(|_| Closed)
+    }
+
+    /// For an input that the actor queues itself.
+    pub(crate) fn ticket(&self, input: &Input) -> Ticket {
         let waiting = match input {
             Input::Message(..) => &self.messages,
-            Input::StreamClosed(..) | Input::StreamHasRoom(..) => &self.notices,
+            Input::StreamClosed(..) | Input::StreamHasRoom(..) | Input::Reconcile(_) => &self.notices,
             _ => &self.requests,
         };
         waiting.fetch_add(1, Ordering::Relaxed);
-        let ticket = Ticket(Arc::clone(waiting));
-        self.sender.send((input, ticket)).await.map_err(|_| Closed)
+        Ticket {
+            lane: Lane::of(input),
+            waiting: Arc::clone(waiting),
+            driver: None,
+        }
     }
 
     /// Held while a read waits that keeps the actor busy for a while: with one at a time, calls never queue behind many.
@@ -90,7 +113,6 @@ impl Mailbox {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use libprocess::Upid;
 
     use super::*;
     use crate::leadership::fixture::status_update;
@@ -113,5 +135,23 @@ mod tests {
         drop(blocked);
         drop(receiver.recv().await);
         assert_eq!(waiting(), [0.0, 0.0, 5.0]);
+    }
+
+    #[tokio::test]
+    async fn a_driver_that_floods_is_the_only_one_to_wait() {
+        let (mailbox, mut receiver) = Mailbox::new(crate::actor::MAILBOX);
+        let is_taken = |port: u16| {
+            let mut call = status_update(
+                &"a".into(),
+                &Upid::parse(&format!("scheduler@127.0.0.1:{port}")).unwrap(),
+            );
+            call.name = "mesos.scheduler.Call".to_owned();
+            let sending = tokio::task::unconstrained(mailbox.send(Input::Message(call, None)));
+            sending.now_or_never().is_some()
+        };
+        assert!((0..DRIVER_MESSAGES_MAX).all(|_| is_taken(1)));
+        assert!(!is_taken(1) && is_taken(2));
+        drop(receiver.recv().await);
+        assert!(is_taken(1));
     }
 }

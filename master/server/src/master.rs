@@ -212,6 +212,7 @@ impl Master {
             metrics,
             completions: completions_sender,
             mailbox: mailbox_sender,
+            overload: crate::overload::Overload::new(seams.blocking),
             decoding: proto::limits::Budget::new(config.max_bodies_bytes),
             leader: watch::Sender::new(LeaderView::Unknown),
             last_leader: watch::Sender::new(None),

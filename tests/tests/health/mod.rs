@@ -7,6 +7,7 @@ mod conditions;
 mod damage;
 mod histories;
 mod links;
+mod overload;
 mod revocation;
 mod settings;
 mod subscriptions;

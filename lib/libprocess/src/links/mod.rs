@@ -42,6 +42,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most temporary connections at once: anybody can make a process answer to addresses of his choice.
 const TEMPORARIES_MAX: usize = 4096;
 
+/// A whole fleet authenticates at once, and each connection that is closed meanwhile costs another handshake.
+const PARKED_MAX: usize = 100_000;
+
 /// Most timed-out links that are remembered: a whole fleet can time out at once.
 const TIMEOUTS_MAX: usize = 100_000;
 
@@ -103,7 +106,7 @@ impl Links {
     pub fn new(seams: Seams, self_address: SocketAddrV4, exited: mpsc::Sender<Exited>) -> Self {
         let has_tls = seams.network.tls_statistics().is_some();
         let shared = Shared {
-            parked: Parked::new(if has_tls { TEMPORARIES_MAX } else { 0 }),
+            parked: Parked::new(if has_tls { PARKED_MAX } else { 0 }),
             seams,
             self_address,
             at_self: format!("@{self_address}"),

@@ -313,6 +313,7 @@ impl Connection {
     ) -> Next {
         let keep_alive = answer_to.keep_alive && !(is_last && self.control.is_stopping());
         let next = if keep_alive { Next::Continue } else { Next::Close };
+        let mut held = None;
         let body = match std::mem::replace(&mut response.body, Body::Empty) {
             Body::Empty => Bytes::new(),
             Body::Full(body) => body,
@@ -335,17 +336,20 @@ impl Connection {
                 let length = if answer_to.is_head { 0 } else { length };
                 return self.send_file(file, length, next).await;
             }
-            Body::Written(BodyWriter(BodySource::Function(writer))) => {
+            Body::Written(BodyWriter(BodySource::Function(writer, guard))) => {
                 // HTTP/1.0 knows no chunks, and HEAD asks for the length.
                 let may_chunk = !answer_to.is_old && !answer_to.is_head;
                 match written::begin(self.blocking, writer, may_chunk, answer_to.accepts_gzip).await {
-                    Ok(Begun::Whole(body)) => body,
+                    Ok(Begun::Whole(body)) => {
+                        held = Some(guard);
+                        body
+                    }
                     Ok(Begun::Long(chunks)) => {
                         if answer_to.accepts_gzip {
                             response = response.header("Content-Encoding", "gzip");
                         }
                         self.put_head(&response, Length::Chunked, keep_alive, &answer_to);
-                        return self.send_chunks(chunks, next).await;
+                        return self.send_chunks(chunks, guard, next).await;
                     }
                     Err(error) => {
                         let is_busy = error.kind() == std::io::ErrorKind::ResourceBusy;
@@ -356,6 +360,7 @@ impl Connection {
             }
         };
         let body = compressed(self.blocking, body, &mut response, &answer_to).await;
+        drop(held);
         self.put_head(&response, Length::Bytes(body.len()), keep_alive, &answer_to);
         if !answer_to.is_head {
             self.transport.put_body(body);

@@ -5,17 +5,20 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::pin::pin;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use seams::Blocking;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, timeout};
 use tracing::{error, info};
 
 use super::connection::{Connection, Next};
 use crate::codec::put_text;
-use crate::response::Writing;
+use crate::response::{Guard, Writing};
 
 /// Longest body that is sent with its length.
 const WHOLE_BYTES_MAX: usize = 4 << 20;
@@ -23,6 +26,9 @@ const WHOLE_BYTES_MAX: usize = 4 << 20;
 /// Bytes from which on a chunk is handed to the connection, and how many of them may wait there.
 const CHUNK_BYTES: usize = 256 * 1024;
 const CHUNKS_AHEAD: usize = 4;
+
+/// A reader is slow once its body has waited this long for it in total.
+const READER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A long body holds a blocking thread until it is read. Slow readers get half of tokio's 512, and the rest stays for the disk.
 static LONG_BODIES: Semaphore = Semaphore::const_new(256);
@@ -168,14 +174,23 @@ impl Connection {
     }
 
     /// Sends a long body behind its head. Dropping `chunks` ends its writer.
-    pub(super) async fn send_chunks(&mut self, mut chunks: Chunks, next: Next) -> Next {
+    pub(super) async fn send_chunks(&mut self, mut chunks: Chunks, guard: Guard, next: Next) -> Next {
+        let (mut guard, mut waited) = (Some(guard), Duration::ZERO);
         while !self.transport.is_broken {
             match chunks.recv().await {
                 Some(Some(chunk)) if chunk.is_empty() => {}
                 Some(Some(chunk)) => {
                     put_text(format_args!("{:x}\r\n", chunk.len()), &mut self.transport.output);
                     self.transport.put_body(chunk);
-                    self.transport.flush(self.limits.write_stall_timeout).await;
+                    {
+                        let (began, left) = (Instant::now(), READER_WAIT_MAX.saturating_sub(waited));
+                        let mut flush = pin!(self.transport.flush(self.limits.write_stall_timeout));
+                        if timeout(left, &mut flush).await.is_err() {
+                            drop(guard.take());
+                            flush.await;
+                        }
+                        waited += began.elapsed();
+                    }
                     self.transport.output.put_slice(b"\r\n");
                 }
                 Some(None) => {

@@ -85,3 +85,24 @@ async fn an_endless_body_is_written_only_while_somebody_reads() {
     assert_eq!(get(&port, "identity").await.status, 200);
     assert_eq!(bounded(end).await.unwrap(), io::ErrorKind::BrokenPipe);
 }
+
+#[tokio::test]
+async fn a_guard_is_held_while_the_body_is_written_but_not_for_a_client_that_does_not_read() {
+    let (port, (guard, mut released)) = (Port::start().await, oneshot::channel::<()>());
+    let (resume, resumed) = std::sync::mpsc::sync_channel::<()>(1);
+    let (began, has_begun) = oneshot::channel();
+    let resumed = std::sync::Mutex::new(resumed);
+    let endless = HttpResponse::written_holding("text/plain", guard, move |out| {
+        began.send(()).unwrap();
+        resumed.lock().unwrap().recv().unwrap();
+        lines(usize::MAX, out)
+    });
+    *port.recorder.prepared.lock().await = Some(endless);
+    let (unread, ()) = tokio::join!(get(&port, "identity"), async {
+        bounded(has_begun).await.unwrap();
+        assert_eq!(released.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        resume.send(()).unwrap();
+    });
+    assert!(bounded(released).await.is_err());
+    assert_eq!(unread.status, 200);
+}

@@ -1,5 +1,6 @@
 //! Lookups. All of them are cheap, all iterators are in id order unless they say otherwise.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::command::UuidBytes;
@@ -145,6 +146,16 @@ impl Registry {
     /// Live tasks of one framework.
     pub fn tasks_of_framework(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks.of_framework(framework_id)
+    }
+
+    /// The live task of a framework that follows this id, or its first.
+    pub fn next_task(&self, framework_id: &FrameworkId, after: Option<&TaskId>) -> Option<&Arc<Task>> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let tasks = self.tasks.frameworks().get(framework_id)?;
+        tasks
+            .range::<_, TaskId>((start, Bound::Unbounded))
+            .next()
+            .map(|(_, task)| task)
     }
 
     /// Live tasks on one agent, by framework.

@@ -49,6 +49,7 @@ pub(crate) struct Context {
     /// Failed proposals and confirmed reads; bounded by the proposals in flight.
     pub(crate) completions: mpsc::UnboundedSender<Completion>,
     pub(crate) mailbox: Mailbox,
+    pub(crate) overload: crate::overload::Overload,
     /// The memory of decoded requests.
     pub(crate) decoding: proto::limits::Budget,
     /// Who leads, for the HTTP edge.

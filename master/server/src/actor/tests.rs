@@ -108,7 +108,7 @@ async fn a_leadership_that_the_log_has_refused_still_takes_messages() {
     leadership.completion(Completion::Failed(id, ProposeError::NotLeader { leader: None }));
     assert!(!leadership.is_accepting());
     let mut state = State::Leading(Box::new(leadership));
-    handle(&mut state, Input::Message(status_update(&"a".into(), &agent.pid), None));
+    turn::handle(&mut state, Input::Message(status_update(&"a".into(), &agent.pid), None));
     assert!(!agent.ping().await, "an unknown agent is asked to reregister");
     master.shutdown(false).await;
 }

@@ -8,6 +8,7 @@ use authorization::{Action, Rights};
 use libprocess::{HttpRequest, HttpResponse};
 
 use crate::actor::Context;
+use crate::overload;
 
 /// Who makes a call.
 #[derive(Clone, Debug)]
@@ -26,6 +27,14 @@ impl Caller {
             audit: context.config.audit_log.begin(request, principal.as_deref()),
             principal,
             peer: request.peer,
+        }
+    }
+
+    /// Callers with the same one share their turns.
+    pub(super) fn identity(&self) -> overload::Caller {
+        overload::Caller {
+            principal: self.principal.clone(),
+            address: self.peer.ip(),
         }
     }
 

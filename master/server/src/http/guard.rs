@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 use super::caller::{Caller, forbidden};
 use super::files;
-use super::service::{Route, confirm_lead};
+use super::routes::Route;
+use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::audited;
 use crate::leadership::reply::Answer;

@@ -3,7 +3,7 @@
 use super::files::Endpoint as Files;
 use super::maintenance::Endpoint as Maintenance;
 use super::operations::Endpoint as Operation;
-use super::service::Route;
+use super::routes::Route;
 
 pub(super) fn describe(route: Route) -> &'static str {
     match route {
@@ -29,6 +29,7 @@ pub(super) fn describe(route: Route) -> &'static str {
         Route::System => "The host's load and memory.",
         Route::State => "Agents, frameworks, tasks and flags.",
         Route::StateSummary => "Agents and frameworks, with task counts.",
+        Route::StateCounts => "The numbers of agents, frameworks and tasks.",
         Route::Slaves => "Agents. Query: slave_id.",
         Route::Frameworks => "Frameworks and their tasks. Query: framework_id.",
         Route::Tasks => "Tasks, newest first. Query: framework_id, task_id, offset, limit, order=asc.",

@@ -11,7 +11,7 @@ use zookeeper_tree::Node;
 use super::answer::{Parameters, json};
 use super::caller::Caller;
 use super::limits;
-use super::service::confirm_lead;
+use super::state::confirm_lead;
 use super::zookeeper::child_path;
 use crate::Protection;
 use crate::actor::Context;

@@ -18,8 +18,8 @@ use proto::v1::master::{Call, call};
 use super::answer::{json, parameters};
 use super::caller::Caller;
 use super::limits;
-use super::service::current_state;
 use super::settings::change;
+use super::state::current_state;
 use crate::actor::Context;
 use crate::leadership::SoftState;
 use crate::leadership::reply::Answer;
@@ -133,7 +133,7 @@ pub(super) async fn endpoint(context: &Context, caller: &Caller, endpoint: Endpo
         return HttpResponse::method_not_allowed(endpoint.methods(), request.method).into();
     }
     if request.method == "GET" {
-        return match current_state(context).await {
+        return match current_state(context, caller).await {
             Ok(state) if endpoint == Endpoint::Schedule => {
                 json(&parameters(&request), &schedule(&state, &caller.rights))
             }

@@ -28,10 +28,12 @@ mod redirect;
 mod registry_json;
 mod reservations;
 mod roles;
+mod routes;
 mod scheduler;
 mod service;
 mod settings;
 mod snapshot;
+mod state;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -42,4 +44,5 @@ mod web;
 mod weights;
 pub(crate) mod zookeeper;
 
-pub(crate) use service::{Edge, firewall_warnings};
+pub(crate) use routes::firewall_warnings;
+pub(crate) use service::Edge;

@@ -12,7 +12,7 @@ use proto::v1::offer::{Operation, operation};
 use proto::v1::{self, Resource};
 
 use super::caller::{Caller, forbidden};
-use super::service::current_state;
+use super::state::current_state;
 use super::{guard, limits};
 use crate::actor::{Context, Input};
 use crate::leadership::operations::OperatorOperation;
@@ -167,7 +167,7 @@ pub(super) async fn endpoint(context: &Context, endpoint: Endpoint, request: Htt
         Ok(lease) => lease,
         Err(response) => return response.into(),
     };
-    let registry = match current_state(context).await {
+    let registry = match current_state(context, caller).await {
         Ok(state) => state.registry,
         Err(answer) => return answer,
     };

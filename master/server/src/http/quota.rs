@@ -19,8 +19,8 @@ use proto::v1::value::Scalar;
 use super::answer::{json, parameters};
 use super::caller::Caller;
 use super::limits;
-use super::service::current_state;
 use super::settings::change;
+use super::state::current_state;
 use crate::actor::Context;
 use crate::leadership::reply::Answer;
 
@@ -118,7 +118,7 @@ pub(super) async fn endpoint(context: &Context, caller: &Caller, path: &str, req
         Err(response) => return response.into(),
     };
     match request.method {
-        "GET" => match current_state(context).await {
+        "GET" => match current_state(context, caller).await {
             Ok(state) => json(&parameters(&request), &status(&state.registry, &caller.rights)).into(),
             Err(answer) => answer,
         },

@@ -263,6 +263,7 @@ pub(super) async fn status(
     warnings.extend(impaired_agents::warning(context));
     warnings.extend(starvation::warnings(context, rights));
     warnings.extend(context.rejected_subscriptions.warnings(rights));
+    warnings.extend(context.overload.usage.warnings(&published.registry, rights));
     warnings.extend(crate::agreement::warnings(context));
     warnings.extend(context.whitelist.warning());
     warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));

@@ -12,7 +12,7 @@ use zookeeper_tree::{Acl, Allowance, Import, ImportedNode, Node, NodeKind, Tree}
 use super::answer::{Parameters, encode, json, parameters};
 use super::caller::Caller;
 use super::limits;
-use super::service::confirm_lead;
+use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::leadership::reply::Answer;
 

@@ -234,6 +234,11 @@ impl Leadership {
         self.tenure.term()
     }
 
+    /// The framework that subscribed from there last.
+    pub(crate) fn framework_of_driver(&self, pid: &libprocess::Upid) -> Option<&master_core::ids::FrameworkId> {
+        self.frameworks.of_driver(pid)
+    }
+
     /// Marks what is logged until the result is dropped.
     pub(crate) fn enter(&self) -> tracing::span::EnteredSpan {
         self.span.clone().entered()

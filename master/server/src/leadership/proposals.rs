@@ -28,6 +28,11 @@ pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Confirmations that share a round while a fleet reregisters.
 const READS_PER_BURST_ROUND: usize = 192;
 
+/// Proposals in flight beyond which the log is congested, if a commit takes no time.
+const WINDOW: usize = 1_024;
+/// The part of a commit's round trip and sync that adds one proposal to that, so that slow links and disks lose no throughput.
+const TIME_PER_PROPOSAL: Duration = Duration::from_micros(20);
+
 /// What to do when the command has been applied, or will not be.
 #[derive(Debug)]
 pub(crate) enum Pending {
@@ -129,6 +134,12 @@ pub(super) fn too_large(error: &ProposeError) -> HttpResponse {
 }
 
 impl Leadership {
+    /// Whether more proposals are in flight than keep the log busy.
+    pub(crate) fn is_congested(&self) -> bool {
+        let excess = self.proposals.len().saturating_sub(WINDOW);
+        excess > 0 && TIME_PER_PROPOSAL.mul_f64(excess as f64) > self.context.log.shortest_step_time()
+    }
+
     /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
     /// [`Leadership::proposal_failed`].
     pub(super) fn propose(&mut self, kind: impl Into<CommandKind>, pending: Pending) {

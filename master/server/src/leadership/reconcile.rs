@@ -12,40 +12,56 @@ use master_core::ids::{AgentId, FrameworkId, TaskId};
 use proto::v1::scheduler::{Event, call, event};
 use proto::v1::{TaskState, TaskStatus};
 
+use super::Leadership;
 use super::handlers::FrameworkHandler;
 use super::reply::Reply;
-use super::state::frameworks::Question;
+use super::state::questions::Question;
 use super::stream::event;
 
+/// Answers after which other clients get their turn.
+const ANSWERS_PER_TURN: usize = 256;
+
+impl Leadership {
+    /// Each needs one call of [`FrameworkHandler::resume_reconciliation`].
+    pub(crate) fn take_deferred_reconciliations(&mut self) -> impl Iterator<Item = FrameworkId> + use<> {
+        self.frameworks.take_deferred().into_iter()
+    }
+}
+
 impl FrameworkHandler<'_> {
-    /// The lead is confirmed: sends one UPDATE per task, as far as the framework reads, then answers the call.
+    /// The lead is confirmed: begins to send one UPDATE per task, and answers the call.
     pub(super) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[call::reconcile::Task], reply: Reply) {
-        if tasks.is_empty() {
-            // What is left of the same question, asked before, is answered with it.
-            self.frameworks.drop_implicit_questions(framework_id);
-            let all = self.registry.tasks_of_framework(framework_id).map(|task| Question {
-                task_id: task.id.clone(),
-                agent_id: None,
-                is_implicit: true,
-            });
-            self.frameworks.ask(framework_id, all);
-        } else {
-            let named = tasks.iter().map(|task| Question {
-                task_id: TaskId::from(&task.task_id),
-                agent_id: task.agent_id.as_ref().map(AgentId::from),
-                is_implicit: false,
-            });
-            self.frameworks.ask(framework_id, named);
+        let named = tasks.iter().map(|task| Question {
+            task_id: TaskId::from(&task.task_id),
+            agent_id: task.agent_id.as_ref().map(AgentId::from),
+            is_implicit: false,
+        });
+        if let Some(questions) = self.frameworks.questions(framework_id) {
+            if tasks.is_empty() {
+                questions.ask_about_all();
+            } else if !questions.ask(named) {
+                tracing::warn!(%framework_id, "dropping reconciliation requests: too many wait for their responses");
+            }
         }
         self.answer_questions(framework_id);
         reply.send(HttpResponse::new(202));
     }
 
-    /// Answers what the framework has asked, as far as it reads.
+    pub(crate) fn resume_reconciliation(&mut self, framework_id: &FrameworkId) {
+        let questions = self.frameworks.questions(framework_id);
+        if questions.is_some_and(|it| std::mem::take(&mut it.is_deferred)) {
+            self.answer_questions(framework_id);
+        }
+    }
+
+    /// Answers what the framework has asked, as far as it reads and its turn lasts.
     pub(super) fn answer_questions(&mut self, framework_id: &FrameworkId) {
         // Looks at all agents, and is seldom needed.
         let mut awaited = None;
-        while let Some(question) = self.frameworks.next_question(framework_id) {
+        for _ in 0..ANSWERS_PER_TURN {
+            let Some(question) = self.frameworks.next_question(self.registry, framework_id) else {
+                return;
+            };
             let Some(mut status) = self.answer_question(framework_id, &question, &mut awaited) else {
                 continue;
             };
@@ -56,6 +72,7 @@ impl FrameworkHandler<'_> {
             };
             self.events().send_event(framework_id, &update);
         }
+        self.frameworks.defer_questions(framework_id);
     }
 
     pub(super) fn answer_question(

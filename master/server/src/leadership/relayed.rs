@@ -9,7 +9,8 @@ use proto::v1::task_status::Reason;
 use proto::v1::{TaskInfo, TaskState};
 
 use super::Leadership;
-use super::state::frameworks::{FrameworkConnection, Question};
+use super::state::frameworks::FrameworkConnection;
+use super::state::questions::Question;
 use super::stream::event;
 use crate::relay::{Attempt, KnownTask, Rank};
 

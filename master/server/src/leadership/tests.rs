@@ -415,13 +415,14 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
         while let Ok(record) = body.try_recv() {
             told.push(String::from_utf8(record_in(record).to_vec()).unwrap());
         }
-        if told.iter().any(|event| event.contains("unheard-of")) {
+        if told.len() > TASKS + 7 {
             break;
         }
         let notified = tokio::time::timeout(Duration::from_secs(10), room.notified()).await;
         notified.expect("the framework has read everything, and nobody was told");
         led.leadership.framework_handler().stream_has_room(&framework, id);
     }
+    assert!(told[7].contains("unheard-of"), "named tasks come first");
     let about = |name: &str| told.iter().filter(|event| event.contains(name)).count();
     for number in 0..TASKS {
         let name = format!("task-{number:02}");

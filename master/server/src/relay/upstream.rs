@@ -262,14 +262,18 @@ impl Upstream {
             (_, None) => return Err(NOT_LEADING.to_owned()),
             (Up::Call(relayed), _) => self.call(relayed).await?,
             (Up::Verify(known), Some((id, stream))) => {
-                let verified = actor::ask(&self.context, move |it| it.verify_tasks(&id, &stream, known.tasks));
+                let verified = actor::ask_behind(&self.context, Some(id.clone()), move |it| {
+                    it.verify_tasks(&id, &stream, known.tasks)
+                });
                 let tasks = verified.await.flatten().ok_or(NOT_LEADING)?;
                 if !tasks.is_empty() {
                     self.send(Down::Undecided(KnownTasks { tasks })).await?;
                 }
             }
             (Up::Deactivate(()), Some((id, stream))) => {
-                let deactivated = actor::ask(&self.context, move |it| it.deactivate_relayed(&id, &stream));
+                let deactivated = actor::ask_behind(&self.context, Some(id.clone()), move |it| {
+                    it.deactivate_relayed(&id, &stream)
+                });
                 deactivated.await.flatten().ok_or(NOT_LEADING)?;
             }
         }

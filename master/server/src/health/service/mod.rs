@@ -32,7 +32,7 @@ use self::agents::AgentProbes;
 use self::drivers::DriverProbes;
 use self::evidence::ClientPort;
 pub(super) use self::evidence::{Defect, Evidence, Voters};
-use self::persistence::Persistence;
+use self::persistence::{Load, Persistence};
 use self::ports::PortProbes;
 use crate::actor::Context;
 use crate::http::detours::Detours;
@@ -45,6 +45,8 @@ const TICK: Duration = Duration::from_millis(250);
 const ROUND_TICKS: u32 = 4;
 /// After so many without a response, a port, an agent or the actor has failed.
 const SILENT_TICKS: u32 = 12;
+/// Accepted in one tick, these show that clients get in.
+const ADMITTING_HANDSHAKES: u64 = 5;
 /// How often an idle actor calls [`Service::note_progress`].
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -148,6 +150,7 @@ struct Checks {
     warnings: Vec<String>,
     ports: PortProbes,
     ticks_without_progress: u32,
+    handshakes_accepted: u64,
     persistence: Persistence,
     defect: Option<Defect>,
 }
@@ -236,8 +239,18 @@ impl Checks {
                 None => tracing::info!(node_id, "this master is fit to lead again"),
             }
         }
+        let accepted = context
+            .seams
+            .network
+            .tls_statistics()
+            .map_or(0, |it| it.handshakes_accepted);
+        let handshakes = accepted.saturating_sub(std::mem::replace(&mut self.handshakes_accepted, accepted));
         // A simulation has no runtime for the log, and must not depend on its host.
-        let is_busy = || context.config.log_runtime.is_some() && load::is_busy();
+        let load = || match context.config.log_runtime.is_some() && load::is_busy() {
+            true if handshakes >= ADMITTING_HANDSHAKES => Load::Admitting,
+            true => Load::Busy,
+            false => Load::Idle,
+        };
         let leads = context.log.status().peek().is_leader();
         if PartialBug::HastyHandover.is_injected() && own.agents.is_poor() {
             let all = Vec::from_iter(voters.0.keys().copied());
@@ -248,7 +261,7 @@ impl Checks {
                 .defects(node_id)
                 .filter(|_| !PartialBug::LeaderStays.is_injected()),
         );
-        let has_to_exit = self.persistence.tick(leads, &defects, is_busy);
+        let has_to_exit = self.persistence.tick(leads, &defects, load);
         let ranked = |member| {
             let certainty = |defect| match leads && member == node_id && self.persistence.is_confirmed(defect) {
                 true => Certainty::Confirmed,

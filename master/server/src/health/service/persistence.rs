@@ -25,6 +25,15 @@ struct Age {
     idle_ticks: u32,
 }
 
+/// What the process is doing while it has a defect.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Load {
+    Idle,
+    Busy,
+    /// Busy with a fleet that connects. That ends by itself, and would begin again at the next leader.
+    Admitting,
+}
+
 #[derive(Default)]
 pub(super) struct Persistence {
     ages: BTreeMap<Defect, Age>,
@@ -38,7 +47,7 @@ pub(super) struct Persistence {
 
 impl Persistence {
     /// Returns whether this master has to exit: it is still stuck, and its connections keep telling clients that it leads.
-    pub(super) fn tick(&mut self, leads: bool, defects: &[Defect], is_busy: impl FnOnce() -> bool) -> bool {
+    pub(super) fn tick(&mut self, leads: bool, defects: &[Defect], load: impl FnOnce() -> Load) -> bool {
         self.suspicion_ticks = self.suspicion_ticks.saturating_sub(1);
         if self.leads != leads {
             let confirmed = self
@@ -53,11 +62,13 @@ impl Persistence {
         }
         let counting = Vec::from_iter(defects.iter().filter(|it| leads || self.suspected() == Some(**it)));
         self.ages.retain(|defect, _| counting.contains(&defect));
-        let is_idle = !counting.is_empty() && !is_busy();
+        let load = (!counting.is_empty()).then(load);
         for defect in counting {
             let age = self.ages.entry(*defect).or_default();
-            age.ticks = age.ticks.saturating_add(1);
-            age.idle_ticks = age.idle_ticks.saturating_add(u32::from(is_idle));
+            age.ticks = age
+                .ticks
+                .saturating_add(u32::from(load != Some(Load::Admitting) || *defect == Defect::Stuck));
+            age.idle_ticks = age.idle_ticks.saturating_add(u32::from(load == Some(Load::Idle)));
         }
         let lasting = self.suspected().filter(|it| !leads && self.is_confirmed(*it));
         if lasting.is_some() {
@@ -102,29 +113,38 @@ mod tests {
     use super::*;
 
     /// Leads until the defect is confirmed, and returns that tick.
-    fn lead(persistence: &mut Persistence, defect: Defect, is_busy: bool) -> Option<u32> {
-        (1..=240).find(|_| !persistence.tick(true, &[defect], || is_busy) && persistence.is_confirmed(defect))
+    fn lead(persistence: &mut Persistence, defect: Defect, load: Load) -> Option<u32> {
+        (1..=240).find(|_| !persistence.tick(true, &[defect], || load) && persistence.is_confirmed(defect))
     }
 
     /// Follows for a minute, and returns the tick of its exit.
     fn follow(persistence: &mut Persistence, defects: &[Defect]) -> Option<u32> {
-        (1..=240).find(|_| persistence.tick(false, defects, || false))
+        (1..=240).find(|_| persistence.tick(false, defects, || Load::Idle))
     }
 
     #[test]
     fn a_busy_leader_gets_more_time_and_any_progress_restarts_it() {
         let mut persistence = Persistence::default();
-        for (is_busy, ticks) in [(false, PERSISTENCE_TICKS), (true, BUSY_PERSISTENCE_TICKS)] {
-            assert_eq!(lead(&mut persistence, Defect::Stuck, is_busy), Some(ticks));
-            persistence.tick(true, &[], || is_busy);
+        for (load, ticks) in [(Load::Idle, PERSISTENCE_TICKS), (Load::Busy, BUSY_PERSISTENCE_TICKS)] {
+            assert_eq!(lead(&mut persistence, Defect::Stuck, load), Some(ticks));
+            persistence.tick(true, &[], || load);
         }
+    }
+
+    #[test]
+    fn a_leader_that_admits_a_fleet_stays_unless_it_is_stuck() {
+        let admitting = |defect| lead(&mut Persistence::default(), defect, Load::Admitting);
+        assert_eq!(
+            [Defect::Agents, Defect::Stuck].map(admitting),
+            [None, Some(BUSY_PERSISTENCE_TICKS)]
+        );
     }
 
     #[test]
     fn a_defect_that_ended_with_the_leadership_stays_suspected() {
         for (remaining, suspected) in [(Defect::Drivers, Some(Defect::Agents)), (Defect::Agents, None)] {
             let mut persistence = Persistence::default();
-            lead(&mut persistence, Defect::Agents, false);
+            lead(&mut persistence, Defect::Agents, Load::Idle);
             assert_eq!(follow(&mut persistence, &[remaining]), None);
             assert_eq!(persistence.suspected(), suspected);
         }
@@ -133,7 +153,7 @@ mod tests {
     #[test]
     fn a_suspicion_ends_once_the_successor_has_led_well_without_a_break() {
         let mut persistence = Persistence::default();
-        lead(&mut persistence, Defect::Agents, false);
+        lead(&mut persistence, Defect::Agents, Load::Idle);
         follow(&mut persistence, &[]);
         (1..2 * PROVING_TICKS).for_each(|tick| persistence.observe_leader(tick != PROVING_TICKS));
         assert!(persistence.suspected().is_some());
@@ -145,7 +165,7 @@ mod tests {
     fn only_a_stuck_member_that_has_handed_over_exits() {
         let mut persistence = Persistence::default();
         assert_eq!(follow(&mut persistence, &[Defect::Stuck]), None);
-        lead(&mut persistence, Defect::Stuck, false);
+        lead(&mut persistence, Defect::Stuck, Load::Idle);
         assert_eq!(follow(&mut persistence, &[Defect::Stuck]), Some(SETTLING_TICKS));
     }
 }

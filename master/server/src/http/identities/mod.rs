@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 pub(super) use self::limits::Limits;
 use super::answer::{Parameters, json_text};
 use super::caller::Caller;
-use super::service::confirm_lead;
+use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::authentication::Realm;
 use crate::identities::{Failure, with_issuer};

@@ -3,6 +3,7 @@
 //! Every object is written straight from the registry's records, never as a tree in memory.
 
 mod constraints_debug;
+mod counts;
 mod frameworks;
 mod list;
 mod resources;
@@ -29,7 +30,8 @@ use super::answer::{Parameters, encode, json, parameters};
 use super::caller::Caller;
 use super::guard;
 use super::roles::Roles;
-use super::service::{Route, current_state, local_state};
+use super::routes::Route;
+use super::state::{local_state, queued_state};
 use super::view::View;
 use super::{registry_json, version_info};
 use crate::actor::{Context, Input};
@@ -126,8 +128,12 @@ pub(super) async fn operator_teardown(context: &Context, caller: &Caller, framew
 
 /// Reads of the leader.
 pub(super) async fn read(context: &Context, caller: &Caller, route: Route, request: HttpRequest) -> Answer {
-    let state = match current_state(context).await {
-        Ok(state) => state,
+    let queue = match route {
+        Route::StateCounts => &context.overload.small_reads,
+        _ => &context.overload.large_reads,
+    };
+    let (state, turn) = match queued_state(context, queue, caller).await {
+        Ok(queued) => queued,
         Err(answer) => return answer,
     };
     let process = state::Process {
@@ -143,7 +149,7 @@ pub(super) async fn read(context: &Context, caller: &Caller, route: Route, reque
     } else {
         "application/json"
     };
-    HttpResponse::written(content_type, move |sink| {
+    HttpResponse::written_holding(content_type, turn, move |sink| {
         write_body(route, &View::seen_by(&state, &rights), &process, &parameters, sink)
     })
     .into()
@@ -165,6 +171,7 @@ fn write_body(
     match route {
         Route::State => state::State { view, process }.write(out),
         Route::StateSummary => out.value(&summary::Summary::new(view, &process.cluster)),
+        Route::StateCounts => out.value(&counts::Counts::new(view)),
         Route::Slaves => out.value(&slaves::Slaves { view, parameters }),
         Route::Frameworks => frameworks::Frameworks { view, parameters }.write(out),
         Route::Tasks => tasks::Tasks::new(view, parameters).write(out),

@@ -10,6 +10,8 @@ mod subscribe;
 mod validate;
 mod writer;
 
+use std::io;
+
 use authorization::Action;
 use libprocess::{HttpRequest, HttpResponse};
 use master_core::ids::FrameworkId;
@@ -20,12 +22,15 @@ use proto::v1::master::{Call, Response, call, response};
 use super::caller::{Caller, forbidden};
 use super::legacy::operator_teardown;
 use super::scheduler::{accepted, content_type, decode, not_acceptable};
-use super::service::current_state;
+use super::state::{current_state, queued_state};
 use super::view::View;
-use super::{answer, files, logging, maintenance, metrics, operations, quota, version_info, weights};
+use super::{files, logging, maintenance, metrics, operations, quota, version_info, weights};
 use crate::actor::Context;
 use crate::leadership::reply::Answer;
 use crate::leadership::stream::MediaType;
+
+/// A large response is compressed and sent in pieces of this size.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// Carries one call out.
 pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Caller) -> Answer {
@@ -59,7 +64,7 @@ pub(super) async fn call(context: &Context, request: HttpRequest, caller: &Calle
             };
             respond(media_type, &answer).into()
         }
-        call::Type::GetMaster => match master(context).await {
+        call::Type::GetMaster => match master(context, caller).await {
             Ok(answer) => respond(media_type, &answer).into(),
             Err(answer) => answer,
         },
@@ -178,7 +183,7 @@ fn small_answer(context: &Context, kind: call::Type) -> Option<Response> {
 
 /// GET_QUOTA, GET_WEIGHTS, GET_OPERATIONS and those of maintenance.
 async fn settings(context: &Context, caller: &Caller, kind: call::Type) -> Result<Response, Answer> {
-    let state = current_state(context).await?;
+    let state = current_state(context, caller).await?;
     let (registry, rights) = (&state.registry, &caller.rights);
     if kind == call::Type::GetMaintenanceStatus {
         let status = maintenance::status(&state, rights);
@@ -214,8 +219,8 @@ async fn settings(context: &Context, caller: &Caller, kind: call::Type) -> Resul
     })
 }
 
-async fn master(context: &Context) -> Result<Response, Answer> {
-    let state = current_state(context).await?;
+async fn master(context: &Context, caller: &Caller) -> Result<Response, Answer> {
+    let state = current_state(context, caller).await?;
     let get_master = response::GetMaster {
         master_info: Some(state.master_info),
         start_time: Some(context.started_at as f64 / 1e6),
@@ -228,18 +233,17 @@ async fn master(context: &Context) -> Result<Response, Answer> {
 }
 
 async fn read(context: &Context, caller: &Caller, kind: call::Type, media_type: MediaType) -> Answer {
-    let state = match current_state(context).await {
-        Ok(state) => state,
+    let (state, turn) = match queued_state(context, &context.overload.large_reads, caller).await {
+        Ok(queued) => queued,
         Err(answer) => return answer,
     };
     let rights = caller.rights.clone();
-    answer::encode(&context.seams, move || {
-        match reads::body(kind, media_type, &View::seen_by(&state, &rights)) {
-            Some(body) => HttpResponse::with_body(200, media_type.as_str(), body),
-            None => HttpResponse::status(501),
-        }
+    HttpResponse::written_holding(media_type.as_str(), turn, move |sink| {
+        let body = reads::body(kind, media_type, &View::seen_by(&state, &rights));
+        drop(state);
+        let body = body.ok_or_else(|| io::Error::other(format!("{kind:?} does not read the state")))?;
+        body.chunks(PIECE_BYTES).try_for_each(|piece| sink.write_all(piece))
     })
-    .await
     .into()
 }
 

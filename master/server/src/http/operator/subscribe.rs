@@ -25,7 +25,7 @@ use super::{event_message, reads, writer};
 use crate::actor::{self, Context};
 use crate::event_log::{EventLog, LoggedEvent};
 use crate::http::caller::Caller;
-use crate::http::service::confirm_lead;
+use crate::http::state::confirm_lead;
 use crate::http::view::View;
 use crate::leadership::StreamStart;
 use crate::leadership::reply::Answer;

@@ -45,7 +45,7 @@ use self::respond::View;
 use super::caller::Caller;
 use super::kubernetes;
 use super::proxy::Forwarder;
-use super::service::confirm_lead;
+use super::state::confirm_lead;
 use crate::actor::Context;
 use crate::leadership::reply::Answer;
 

@@ -2,31 +2,20 @@
 //!
 //! Invariant: questions are those of the current scheduler; they go with it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use libprocess::{PeerClosed, Upid};
-use master_core::ids::{AgentId, FrameworkId, TaskId};
+use master_core::Registry;
+use master_core::ids::FrameworkId;
 use master_core::registry::AcceptStep;
 use proto::v1::scheduler::OfferConstraints;
 use tokio::time::Instant;
 
+use super::questions::{Question, Questions};
 use crate::leadership::relayed::Relayed;
 use crate::leadership::subscriber::Subscriber;
-
-/// Questions that may wait for one framework: as many as the largest has tasks. It asks again what was not answered.
-const QUESTIONS_MAX: usize = 1_000_000;
-
-/// A task that a framework has asked about.
-#[derive(Debug)]
-pub(crate) struct Question {
-    pub(crate) task_id: TaskId,
-    /// Where the framework believes the task to be.
-    pub(crate) agent_id: Option<AgentId>,
-    /// It asked about all its tasks, and needs no answer for one that has ended meanwhile.
-    pub(crate) is_implicit: bool,
-}
 
 /// Soft state of one framework.
 #[derive(Debug, Default)]
@@ -41,8 +30,7 @@ pub(crate) struct FrameworkConnection {
     connected_at: Option<Instant>,
     suppressed_roles: BTreeSet<String>,
     offer_constraints: Option<OfferConstraints>,
-    /// Tasks that its scheduler asked about and has not heard of, because it has to read other events first.
-    questions: VecDeque<Question>,
+    questions: Questions,
     removing: bool,
     /// The HTTP connection or the tunnel of its scheduler.
     peer: Option<PeerClosed>,
@@ -118,6 +106,8 @@ pub(crate) struct Frameworks {
     rewritten: BTreeSet<FrameworkId>,
     /// The last step of a relayed ACCEPT that this leadership has proposed.
     accept_steps: BTreeMap<FrameworkId, AcceptStep>,
+    /// Frameworks whose questions were deferred in this turn of the actor.
+    deferred: Vec<FrameworkId>,
 }
 
 impl Frameworks {
@@ -202,7 +192,7 @@ impl Frameworks {
     /// Takes the framework's scheduler away.
     pub(crate) fn disconnect(&mut self, framework_id: &FrameworkId) -> Option<Subscriber> {
         let connection = self.by_id.get_mut(framework_id)?;
-        connection.questions.clear();
+        connection.questions = Questions::default();
         connection.is_locked_out |= connection.peer.take().is_some_and(|peer| peer.is_revoked());
         connection.removal_due = None;
         connection.subscriber.take()
@@ -301,32 +291,28 @@ impl Frameworks {
         self.change(framework_id, |it| it.suppressed_roles.retain(stays));
     }
 
-    /// Drops what is left of its last question about all its tasks.
-    pub(crate) fn drop_implicit_questions(&mut self, framework_id: &FrameworkId) {
-        self.change(framework_id, |it| it.questions.retain(|question| !question.is_implicit));
+    /// What its scheduler has asked.
+    pub(crate) fn questions(&mut self, framework_id: &FrameworkId) -> Option<&mut Questions> {
+        Some(&mut self.by_id.get_mut(framework_id)?.questions)
     }
 
-    /// Puts questions behind those that wait.
-    pub(crate) fn ask(&mut self, framework_id: &FrameworkId, questions: impl Iterator<Item = Question>) {
-        self.change(framework_id, |it| {
-            it.questions.extend(questions);
-            if it.questions.len() > QUESTIONS_MAX {
-                tracing::warn!(
-                    %framework_id,
-                    questions = it.questions.len(),
-                    limit = QUESTIONS_MAX,
-                    "dropping reconciliation requests from a framework that does not read the responses"
-                );
-                it.questions.truncate(QUESTIONS_MAX);
-            }
-        });
-    }
-
-    /// The oldest question, if the scheduler has room for its answer.
-    pub(crate) fn next_question(&mut self, framework_id: &FrameworkId) -> Option<Question> {
-        let connection = self.by_id.get_mut(framework_id)?;
+    /// The next question, if it is the framework's turn and its scheduler has room for the answer.
+    pub(crate) fn next_question(&mut self, registry: &Registry, framework_id: &FrameworkId) -> Option<Question> {
+        let connection = self
+            .by_id
+            .get_mut(framework_id)
+            .filter(|it| !it.questions.is_deferred)?;
         connection.subscriber.as_ref().filter(|it| it.has_room())?;
-        connection.questions.pop_front()
+        connection.questions.next(registry, framework_id)
+    }
+
+    pub(crate) fn defer_questions(&mut self, framework_id: &FrameworkId) {
+        self.change(framework_id, |it| it.questions.is_deferred = true);
+        self.deferred.push(framework_id.clone());
+    }
+
+    pub(crate) fn take_deferred(&mut self) -> Vec<FrameworkId> {
+        std::mem::take(&mut self.deferred)
     }
 
     fn change(&mut self, framework_id: &FrameworkId, change: impl FnOnce(&mut FrameworkConnection)) {

@@ -12,6 +12,7 @@ pub(super) mod offers;
 pub(super) mod outage;
 pub(super) mod proposals;
 pub(super) mod provider_reports;
+pub(super) mod questions;
 pub(super) mod remainders;
 pub(super) mod roll_call;
 pub(super) mod senders;

@@ -1,0 +1,101 @@
+//! Clients that send more than the leader can serve.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Result, anyhow, ensure};
+use cluster_tests::cluster::{Cluster, PATIENCE};
+use cluster_tests::http;
+use cluster_tests::subscriber::{Subscriber, framework_info};
+use cluster_tests::wait::wait_until;
+use serde_json::json;
+
+use super::{status, status_becomes, status_clears};
+
+/// Repeats `request` on this many threads until `check` has returned.
+fn flood(threads: usize, request: impl Fn() -> Result<()> + Sync, check: impl FnOnce() -> Result<()>) -> Result<()> {
+    let is_over = AtomicBool::new(false);
+    let client = || {
+        while !is_over.load(Ordering::Relaxed) {
+            request()?;
+        }
+        anyhow::Ok(())
+    };
+    std::thread::scope(|scope| {
+        let clients = Vec::from_iter((0..threads).map(|_| scope.spawn(client)));
+        let checked = check();
+        is_over.store(true, Ordering::Relaxed);
+        let mut outcomes = clients
+            .into_iter()
+            .map(|it| it.join().map_err(|_| anyhow!("a client panicked"))?);
+        outcomes.try_for_each(|outcome| outcome).and(checked)
+    })
+}
+
+#[test]
+fn status_names_the_sender_of_wrong_passwords_and_right_ones_still_work() -> Result<()> {
+    let credentials = tempfile::NamedTempFile::new()?;
+    std::fs::write(credentials.path(), "ops secret\n")?;
+    let cluster = Cluster::builder()
+        .own_timers()
+        .masters(1)
+        .master_flag(&format!("--credentials={}", credentials.path().display()))
+        .master_flag("--authenticate_http_frameworks")
+        .start()?;
+    let subscribe = |basic: &str| {
+        let headers = [("Authorization", basic)];
+        http::post_json(cluster.port(0), "/api/v1/scheduler", &json!({}), &headers).map(|it| it.status)
+    };
+    let wrong = || {
+        ensure!(subscribe("Basic b3BzOndyb25n")? == 401);
+        Ok(())
+    };
+    flood(4, wrong, || {
+        status_becomes(&cluster, &[0], 0, &["heavy load from 127.0.0.1: ", "wrong credential"])?;
+        ensure!(subscribe("Basic b3BzOnNlY3JldA==")? == 400);
+        Ok(())
+    })?;
+    status_clears(&cluster, &[0], "heavy load")?;
+    cluster.passed()
+}
+
+#[test]
+fn a_reconciliation_of_several_turns_is_answered_completely_and_in_order() -> Result<()> {
+    let cluster = Cluster::builder().own_timers().masters(1).start()?;
+    let framework = Subscriber::open(cluster.port(0), &framework_info("reconciler"))?;
+    let names = Vec::from_iter((0..1_000).map(|number| format!("task-{number}")));
+    let tasks = Vec::from_iter(names.iter().map(|name| json!({"task_id": {"value": name}})));
+    let call = json!({"type": "RECONCILE", "reconcile": {"tasks": tasks}});
+    ensure!(framework.call(call)?.status == 202);
+    let answered = || {
+        let ids = framework
+            .events()
+            .into_iter()
+            .map(|it| it["update"]["status"]["task_id"]["value"].clone());
+        Vec::from_iter(ids.filter_map(|id| id.as_str().map(str::to_owned)))
+    };
+    wait_until("each task has its update", PATIENCE, || {
+        Ok(answered().len() >= names.len())
+    })?;
+    ensure!(answered() == names);
+    cluster.passed()
+}
+
+#[test]
+fn status_counts_the_same_with_and_without_its_endpoint() -> Result<()> {
+    let rules = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/master/state-counts"]}}"#;
+    let mut fleets = BTreeSet::new();
+    for (flag, expected) in [("--cluster=open", 200), (rules, 403)] {
+        let mut cluster = Cluster::builder().masters(1).agents(1).master_flag(flag).start()?;
+        cluster.wait_for_agents(1)?;
+        let framework = Subscriber::open(cluster.port(0), &framework_info("counted"))?;
+        framework.framework_id()?;
+        ensure!(http::get(cluster.port(0), "/state-counts", PATIENCE)?.status == expected);
+        let report: serde_json::Value = serde_json::from_str(&status(&cluster, &[0], "json")?.1)?;
+        ensure!(report["fleet"]["agents_active"] == 1 && report["fleet"]["frameworks_connected"] == 1);
+        fleets.insert(report["fleet"].to_string());
+        cluster.passed()?;
+    }
+    ensure!(fleets.len() == 1, "{fleets:?}");
+    Ok(())
+}
