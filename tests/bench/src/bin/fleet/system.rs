@@ -44,8 +44,8 @@ pub(crate) struct System {
     pub(crate) agents: Agents,
     pub(crate) operator: Operator,
     pub(crate) site: Site,
+    disks: Vec<Disk>,
     /// Dropped after the masters.
-    _disks: Vec<Disk>,
     _cgroups: Vec<Cgroup>,
 }
 
@@ -132,6 +132,19 @@ fn start_unsecured(site: &Site, kind: Kind) -> Result<()> {
     .map(drop)
 }
 
+impl Drop for System {
+    /// The site cannot remove its folder while the disks are mounted.
+    fn drop(&mut self) {
+        if let Err(error) = self.site.run(&format!(
+            "for n in $(seq {}); do stop $n master; done",
+            self.disks.len()
+        )) {
+            eprintln!("cannot stop the masters: {error:#}");
+        }
+        self.disks.clear();
+    }
+}
+
 impl System {
     pub(crate) async fn start(kind: Kind, arguments: &Arguments) -> Result<System> {
         let limits = arguments
@@ -159,7 +172,7 @@ impl System {
             agents: Agents::start(&plan)?,
             operator: Operator::new(&admin, Encoding::Protobuf, admin.seams()).with_limit(crate::TIMEOUT),
             site,
-            _disks: disks,
+            disks,
             _cgroups: cgroups,
         };
         let all_registered = |now: Counts| now.registered == system.agents.count;
