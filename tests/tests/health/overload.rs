@@ -85,7 +85,7 @@ fn a_reconciliation_of_several_turns_is_answered_completely_and_in_order() -> Re
 fn status_counts_the_same_with_and_without_its_endpoint() -> Result<()> {
     let rules = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/master/state-counts"]}}"#;
     let mut fleets = BTreeSet::new();
-    for (flag, expected) in [("--cluster=open", 200), (rules, 403)] {
+    for (flag, expected) in [("--firewall_rules={}", 200), (rules, 403)] {
         let mut cluster = Cluster::builder().masters(1).agents(1).master_flag(flag).start()?;
         cluster.wait_for_agents(1)?;
         let framework = Subscriber::open(cluster.port(0), &framework_info("counted"))?;

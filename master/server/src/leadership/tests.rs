@@ -422,7 +422,8 @@ async fn questions_about_more_tasks_than_a_framework_reads_are_answered_as_it_re
         notified.expect("the framework has read everything, and nobody was told");
         led.leadership.framework_handler().stream_has_room(&framework, id);
     }
-    assert!(told[7].contains("unheard-of"), "named tasks come first");
+    let place = |name: &str| told.iter().position(|event| event.contains(name)).unwrap();
+    assert!(place("unheard-of") < place("task-07"), "named tasks come first");
     let about = |name: &str| told.iter().filter(|event| event.contains(name)).count();
     for number in 0..TASKS {
         let name = format!("task-{number:02}");
