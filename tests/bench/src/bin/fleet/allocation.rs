@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use bench::spread::{Spread, show};
 use bench::table::mebibytes;
+use client::OperatorError;
 use proto::v1::TaskInfo;
 use serde_json::json;
 use tokio::time::sleep;
@@ -43,11 +44,15 @@ async fn configure(system: &System, roles: &[String]) -> Result<()> {
         let reservation = json!({"type": "DYNAMIC", "role": role, "principal": "admin"});
         let cpu = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}, "reservations": [reservation]});
         let reserve = json!({"agent_id": {"value": agent.agent_info.id.unwrap_or_default().value}, "resources": [cpu]});
-        call(
-            system,
-            &json!({"type": "RESERVE_RESOURCES", "reserve_resources": reserve}),
-        )
-        .await?;
+        let (reserve, began) = (
+            json!({"type": "RESERVE_RESOURCES", "reserve_resources": reserve}),
+            Instant::now(),
+        );
+        // Apache's master rejects it while the agent is in an allocation run.
+        while let Err(error) = call(system, &reserve).await {
+            let is_conflict = matches!(error.downcast_ref(), Some(OperatorError::Refused { status: 409, .. }));
+            ensure!(is_conflict && began.elapsed() < crate::TIMEOUT, error);
+        }
     }
     Ok(())
 }

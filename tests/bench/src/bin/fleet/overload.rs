@@ -149,7 +149,8 @@ pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Re
         move || show((board.lock().running - before) as f64 / began.elapsed().as_secs_f64())
     };
     let measure = async {
-        sleep(RECOVERY).await;
+        // Until then, `status` names the framework that has filled the cluster.
+        sleep(2 * RECOVERY).await;
         for load in loads {
             let (term, meter) = (system.metric("raft/term").await?, system.meter().await?);
             let (began, during, is_over) = (Instant::now(), rate(), std::cell::Cell::new(false));
