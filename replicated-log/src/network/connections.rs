@@ -79,6 +79,9 @@ impl Connections {
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
+            // A read cancels its request to the slower voter, and the late response counts as an error. At 1,024 of them, h2
+            // would close the connection.
+            .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let close = self.stop.child_token();

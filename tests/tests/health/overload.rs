@@ -1,7 +1,7 @@
 //! Clients that send more than the leader can serve.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Result, anyhow, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE};
@@ -56,6 +56,24 @@ fn status_names_the_sender_of_wrong_passwords_and_right_ones_still_work() -> Res
         Ok(())
     })?;
     status_clears(&cluster, &[0], "heavy load")?;
+    cluster.passed()
+}
+
+/// Each read cancels a request to the slower follower.
+#[test]
+fn many_reads_close_no_connection_between_masters() -> Result<()> {
+    let mut cluster = Cluster::builder().own_timers().start()?;
+    let (port, reads) = (cluster.leader_port()?, AtomicUsize::new(0));
+    let read = || {
+        http::get(port, "/weights", PATIENCE)?;
+        reads.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    };
+    let are_enough = || Ok(reads.load(Ordering::Relaxed) >= 6_000);
+    flood(2, read, || wait_until("the reads are served", 5 * PATIENCE, are_enough))?;
+    for master in &cluster.masters {
+        ensure!(!master.log_text().contains("locally-reset streams reached limit"));
+    }
     cluster.passed()
 }
 
