@@ -6,7 +6,7 @@ use super::facts::AgentFacts;
 use super::filters::AgentFilters;
 use crate::ids::AgentId;
 use crate::resources::Resources;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// What one framework holds of an agent; every resource carries its allocation role.
 #[derive(Clone, Debug, Default)]
@@ -67,7 +67,7 @@ pub(super) struct Agent {
     /// Slots that cannot be offered what is available now; see [`Blocked`].
     pub(super) blocked: Blocked,
     /// The slots that have declined it in its present [round](super::rounds).
-    pub(super) declined_by: BTreeSet<u32>,
+    pub(super) declined_by: SlotSet,
     outline: Outline,
 }
 
@@ -84,7 +84,7 @@ impl Agent {
             has_gpus: false,
             filters: AgentFilters::default(),
             blocked: Blocked::default(),
-            declined_by: BTreeSet::new(),
+            declined_by: SlotSet::default(),
             outline: Outline::default(),
         };
         agent.recompute();
@@ -182,28 +182,55 @@ pub(super) fn exclusively(resources: &Resources) -> Resources {
     }
 }
 
-/// A set of slot numbers, one bit each, and whether it is known to hold every listed one. A slot is in it when it was found that it cannot be offered what the agent has; that
+/// Slot numbers, one bit each.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SlotSet(Vec<u64>);
+
+impl SlotSet {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+
+    pub(super) fn contains(&self, slot: u32) -> bool {
+        let word = self.0.get(slot as usize / 64);
+        word.is_some_and(|word| word >> (slot % 64) & 1 == 1)
+    }
+
+    pub(super) fn insert(&mut self, slot: u32) {
+        let word = slot as usize / 64;
+        if self.0.len() <= word {
+            self.0.resize(word + 1, 0);
+        }
+        self.0[word] |= 1 << (slot % 64);
+    }
+
+    fn remove(&mut self, slot: u32) {
+        if let Some(word) = self.0.get_mut(slot as usize / 64) {
+            *word &= !(1 << (slot % 64));
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// A set of slots, and whether it is known to hold every listed one. A slot is in it when it was found that it cannot be offered what the agent has; that
 /// stays true while the available resources only shrink, so each pair is looked at once, not in every run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocked {
-    bits: Vec<u64>,
+    slots: SlotSet,
     /// The listing (see `Allocator::listing`) all of whose slots are in the set.
     covers: Option<u64>,
 }
 
 impl Blocked {
     pub(super) fn contains(&self, slot: u32) -> bool {
-        self.bits
-            .get(slot as usize / 64)
-            .is_some_and(|word| word >> (slot % 64) & 1 == 1)
+        self.slots.contains(slot)
     }
 
     pub(super) fn insert(&mut self, slot: u32) {
-        let word = slot as usize / 64;
-        if self.bits.len() <= word {
-            self.bits.resize(word + 1, 0);
-        }
-        self.bits[word] |= 1 << (slot % 64);
+        self.slots.insert(slot);
     }
 
     /// Every slot listed at that time is in the set.
@@ -217,13 +244,11 @@ impl Blocked {
 
     pub(super) fn remove(&mut self, slot: u32) {
         self.covers = None;
-        if let Some(word) = self.bits.get_mut(slot as usize / 64) {
-            *word &= !(1 << (slot % 64));
-        }
+        self.slots.remove(slot);
     }
 
     pub(super) fn clear(&mut self) {
         self.covers = None;
-        self.bits.clear();
+        self.slots.clear();
     }
 }

@@ -43,13 +43,17 @@ impl Allocator {
             self.allocate_among(&candidates, run, None, &mut made);
             return made.allocations;
         }
-        let mut headroom = self.headroom_of_slots();
+        let mut headroom = self.headroom();
         if headroom.has_open_guarantees() {
             self.allocate_among(&candidates, run, Some((&mut headroom, Stage::Guarantees)), &mut made);
             random.shuffle(&mut candidates);
         }
+        let has_two_stages = !made.allocations.is_empty();
         self.allocate_among(&candidates, run, Some((&mut headroom, Stage::Rest)), &mut made);
-        merged(made.allocations)
+        match has_two_stages {
+            true => merged(made.allocations),
+            false => made.allocations,
+        }
     }
 
     /// One stage of a run.
@@ -129,7 +133,7 @@ impl Allocator {
             if agent.blocked.contains(slot) {
                 return ControlFlow::Continue(());
             }
-            if run == Run::Declined && agent.declined_by.contains(&slot) {
+            if run == Run::Declined && agent.declined_by.contains(slot) {
                 was_everybody_asked = false;
                 return ControlFlow::Continue(());
             }

@@ -99,7 +99,7 @@ impl Allocator {
         agents: impl IntoIterator<Item = &'a AgentId>,
     ) -> Vec<Explained> {
         self.expire_filters(now);
-        let headroom = (!self.quotas.is_empty()).then(|| self.headroom_of_slots());
+        let headroom = (!self.quotas.is_empty()).then(|| self.headroom());
         let inquiry = Inquiry {
             allocator: self,
             demand,

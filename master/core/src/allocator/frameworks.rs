@@ -107,6 +107,7 @@ impl Allocator {
             self.tree.remove_slot(slot, &self.names);
             self.slots[slot as usize] = None;
         }
+        self.quotas.touch_slots();
         if let Some(framework) = self.frameworks.get_mut(number) {
             framework.facts = None;
             framework.active = false;
@@ -200,6 +201,7 @@ impl Allocator {
     }
 
     fn ensure_subscribed_slots(&mut self, number: u32) {
+        self.quotas.touch_slots();
         let Some(facts) = self.facts_mut(number) else { return };
         let patterns = Arc::new(constraints::patterns_of(&facts.constraints));
         for role in facts.roles.clone() {
@@ -226,6 +228,7 @@ impl Allocator {
             role: role.clone(),
             patterns: Arc::default(),
         });
+        self.quotas.touch_slots();
         // The number may have been another client's before.
         self.reconsider(slot, true);
         Some(slot)
@@ -374,6 +377,7 @@ impl Allocator {
             self.reconsider(slot, true);
             self.tree.remove_slot(slot, &self.names);
             self.slots[slot as usize] = None;
+            self.quotas.touch_slots();
             if let Some(framework) = self.frameworks.get_mut(number) {
                 framework.slots.remove(&role);
             }

@@ -4,7 +4,8 @@ use super::facts::MinAllocatable;
 use super::quantities::{Names, Quantities};
 use super::quotas::RoleQuota;
 use crate::resources::Resources;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Which stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,11 +30,14 @@ impl Standing {
         guarantee.map_or(0, |(_, amount)| amount.saturating_sub(self.consumed.get(name)).max(0))
     }
 
+    /// What is held back for the role, by name index.
+    fn open(&self) -> impl Iterator<Item = (usize, i64)> {
+        let names = self.quota.guarantees.iter().map(|(name, _)| *name);
+        names.map(|name| (name, self.unsatisfied(name)))
+    }
+
     fn is_satisfied(&self) -> bool {
-        self.quota
-            .guarantees
-            .iter()
-            .all(|(name, _)| self.unsatisfied(*name) == 0)
+        self.open().all(|(_, amount)| amount == 0)
     }
 
     /// What the role may still be given; None: whatever there is.
@@ -43,16 +47,23 @@ impl Standing {
     }
 }
 
-/// What may still be given to whom.
+/// What may still be given to whom. Most runs make one offer, so it copies only the roles that it gives to.
 #[derive(Debug)]
 pub(super) struct Headroom {
     /// Unreserved and held by nobody, on all agents that are offered.
     available: Quantities,
     /// What is held back for guarantees that are not satisfied.
     required: Quantities,
-    roles: Vec<Standing>,
-    /// By slot; filled for runs only.
-    places: Vec<Place>,
+    /// Before the run.
+    roles: Arc<Vec<Standing>>,
+    changed: BTreeMap<u32, Standing>,
+    places: Arc<Places>,
+}
+
+/// Which quota applies to each slot.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Places {
+    by_slot: Vec<Place>,
     /// The roles that some slot has, `NO_QUOTA` included.
     present: BTreeSet<u32>,
     /// Some slot has a least offer of its own.
@@ -60,7 +71,7 @@ pub(super) struct Headroom {
 }
 
 /// Where a slot stands.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     /// Its top-level role among those that have quotas.
     role: u32,
@@ -71,21 +82,7 @@ struct Place {
 /// The place of roles without quota.
 const NO_QUOTA: u32 = u32::MAX;
 
-impl Headroom {
-    /// Before a run, without slots; `available` is what is unreserved and held by nobody.
-    pub(super) fn new(available: Quantities, roles: Vec<Standing>) -> Self {
-        let mut required = Quantities::default();
-        roles.iter().for_each(|role| required.add(&role.open()));
-        Headroom {
-            available,
-            required,
-            roles,
-            places: Vec::new(),
-            present: BTreeSet::new(),
-            has_own_least: false,
-        }
-    }
-
+impl Places {
     /// Adds the next slot: the place of its role among those with quotas, and whether it has a least offer of its own. None
     /// for a number that no slot has.
     pub(super) fn add_slot(&mut self, slot: Option<(Option<u32>, bool)>) {
@@ -95,7 +92,28 @@ impl Headroom {
             self.present.insert(role);
             self.has_own_least |= has_own_least;
         }
-        self.places.push(Place { role, has_own_least });
+        self.by_slot.push(Place { role, has_own_least });
+    }
+}
+
+impl Headroom {
+    /// Before a run; `available` is what is unreserved and held by nobody.
+    pub(super) fn new(available: Quantities, roles: Arc<Vec<Standing>>, places: Arc<Places>) -> Self {
+        let mut required = Quantities::default();
+        for (name, amount) in roles.iter().flat_map(Standing::open) {
+            required.increase(name, amount);
+        }
+        Headroom {
+            available,
+            required,
+            roles,
+            changed: BTreeMap::new(),
+            places,
+        }
+    }
+
+    fn standing(&self, role: u32) -> Option<&Standing> {
+        self.changed.get(&role).or_else(|| self.roles.get(role as usize))
     }
 
     /// What is free beyond what is held back, by name index; negative when there is less.
@@ -105,7 +123,7 @@ impl Headroom {
 
     /// Whether somebody could be given something in the first stage.
     pub(super) fn has_open_guarantees(&self) -> bool {
-        self.roles.iter().any(|role| !role.is_satisfied())
+        self.required.iter().any(|(_, amount)| amount > 0)
     }
 
     /// The most of `whole` that a run gives to the slot, in either stage.
@@ -119,13 +137,13 @@ impl Headroom {
 
     /// Whether it is the limit of its own role that bounds what the slot gets of a resource, and not guarantees of others.
     pub(super) fn is_bound_by_limit(&self, slot: u32, name: &str, names: &Names) -> bool {
-        let standing = self.roles.get(self.place(slot).role as usize);
+        let standing = self.standing(self.place(slot).role);
         let room = standing.zip(names.find(name)).and_then(|(role, name)| role.room(name));
         room.is_some() && room == self.bound(standing, name, Stage::Guarantees, names)
     }
 
     fn place(&self, slot: u32) -> Place {
-        let place = self.places.get(slot as usize).copied();
+        let place = self.places.by_slot.get(slot as usize).copied();
         place.unwrap_or(Place {
             role: NO_QUOTA,
             has_own_least: true,
@@ -134,11 +152,15 @@ impl Headroom {
 
     /// What of `whole` may be given to a slot of the role: as it is, cut, or nothing.
     fn cut(&self, role: u32, whole: &Resources, stage: Stage, names: &Names) -> Cut {
-        let standing = self.roles.get(role as usize);
+        let standing = self.standing(role);
         if stage == Stage::Guarantees && standing.is_none_or(Standing::is_satisfied) {
             return Cut::Nothing;
         }
-        if stage == Stage::Rest && self.is_unbound(standing) {
+        let fits = |name: &str| {
+            let bound = self.bound(standing, name, stage, names);
+            bound.is_none_or(|bound| whole.quantity(name) <= bound)
+        };
+        if stage == Stage::Rest && whole.iter().all(|entry| fits(entry.kind().name())) {
             return Cut::Whole;
         }
         let mut given = whole.filter(|entry| !(entry.is_scalar() && entry.kind().is_for_quota()));
@@ -173,33 +195,17 @@ impl Headroom {
         room.into_iter().chain(surplus).min()
     }
 
-    fn is_unbound(&self, standing: Option<&Standing>) -> bool {
-        standing.is_none_or(|role| role.quota.limits.is_empty()) && self.required.iter().all(|(_, amount)| amount == 0)
-    }
-
     fn give(&mut self, slot: u32, offer: &Resources, names: &mut Names) {
         let amount = names.quantities_where(offer, |entry| entry.kind().is_for_quota());
         self.available.subtract(&amount);
         let place = self.place(slot);
-        let Some(role) = self.roles.get_mut(place.role as usize) else {
+        let Some(before) = self.roles.get(place.role as usize) else {
             return;
         };
-        let open = role.open();
+        let role = self.changed.entry(place.role).or_insert_with(|| before.clone());
+        role.open().for_each(|(name, open)| self.required.increase(name, -open));
         role.consumed.add(&amount);
-        let still_open = role.open();
-        self.required.subtract(&open);
-        self.required.add(&still_open);
-    }
-}
-
-impl Standing {
-    /// What is held back for the role.
-    fn open(&self) -> Quantities {
-        let mut open = Quantities::default();
-        for (name, _) in &self.quota.guarantees {
-            open.increase(*name, self.unsatisfied(*name));
-        }
-        open
+        role.open().for_each(|(name, open)| self.required.increase(name, open));
     }
 }
 
@@ -218,8 +224,8 @@ pub(super) struct Cuts<'a> {
     headroom: &'a mut Headroom,
     stage: Stage,
     least: &'a MinAllocatable,
-    /// By role, then that of roles without quota; of what is available now.
-    known: Vec<Option<Known>>,
+    /// By role; of what is available now.
+    known: BTreeMap<u32, Known>,
 }
 
 #[derive(Clone, Debug)]
@@ -231,21 +237,19 @@ enum Known {
 
 impl<'a> Cuts<'a> {
     pub(super) fn new(headroom: &'a mut Headroom, stage: Stage, least: &'a MinAllocatable) -> Self {
-        let known = vec![None; headroom.roles.len() + 1];
         Cuts {
             headroom,
             stage,
             least,
-            known,
+            known: BTreeMap::new(),
         }
     }
 
     /// Whether no client at all can be given anything of what is available to everybody alike.
     pub(super) fn leave_nothing(&mut self, available: &Resources, names: &Names) -> bool {
-        let present: Vec<u32> = self.headroom.present.iter().copied().collect();
-        let mut is_too_little = |role| matches!(self.known(role, available, names), Known::TooLittle);
-        let is_nothing = present.into_iter().all(&mut is_too_little);
-        is_nothing && !self.headroom.has_own_least
+        let places = self.headroom.places.clone();
+        let is_too_little = |role: &u32| matches!(self.known(*role, available, names), Known::TooLittle);
+        !places.has_own_least && places.present.iter().all(is_too_little)
     }
 
     /// Whether the slot cannot be given anything of what is available to everybody alike.
@@ -266,14 +270,13 @@ impl<'a> Cuts<'a> {
     /// The slot is given an offer.
     pub(super) fn give(&mut self, slot: u32, offer: &Resources, names: &mut Names) {
         self.headroom.give(slot, offer, names);
-        self.known.fill(None);
+        self.known.clear();
     }
 
     fn known(&mut self, role: u32, available: &Resources, names: &Names) -> &Known {
-        let place = (role as usize).min(self.known.len() - 1);
         let (headroom, stage, least) = (&*self.headroom, self.stage, self.least);
-        self.known[place].get_or_insert_with(|| {
-            let standing = headroom.roles.get(role as usize);
+        self.known.entry(role).or_insert_with(|| {
+            let standing = headroom.standing(role);
             // Without looking at what can only be taken whole: cheap, and mostly all there is to say.
             let at_most = |name: &str| {
                 let bound = headroom.bound(standing, name, stage, names);

@@ -334,11 +334,8 @@ impl Allocator {
         let (Some(framework), Some(agent)) = (self.frameworks.number(framework), self.agents.number(agent)) else {
             return resources.clone();
         };
-        let held = self
-            .agents
-            .get_mut(agent)
-            .and_then(|agent| agent.held.get_mut(&framework));
-        let Some(held) = held else {
+        let agent = self.agents.get_mut(agent).inspect(|agent| self.rounds.note_use(agent));
+        let Some(held) = agent.and_then(|agent| agent.held.get_mut(&framework)) else {
             return resources.clone();
         };
         let missing = held.offered.take_available(resources);
@@ -388,6 +385,7 @@ impl Allocator {
         }
         self.uncount(number, framework);
         if let Some(agent) = self.agents.get_mut(number) {
+            self.rounds.note_use(agent);
             let less = self.names.quantities(&agent.total);
             agent.total.take_available(&consumed.unallocated());
             agent.total.add(&converted.unallocated());

@@ -5,7 +5,7 @@
 //! next run; without quotas nothing is counted at all.
 
 use super::agents::Agent;
-use super::headroom::{Headroom, Standing};
+use super::headroom::{Headroom, Places, Standing};
 use super::quantities::{Names, Quantities};
 use super::slab::Slab;
 use super::{Allocator, SlotOwner};
@@ -28,8 +28,8 @@ pub(super) struct RoleQuota {
 struct Part {
     /// Unreserved and held by nobody; nothing on an agent that is not offered.
     free: Quantities,
-    /// By the roles that have quotas.
-    consumed: BTreeMap<Arc<str>, Quantities>,
+    /// By the numbers of the roles that have quotas.
+    consumed: BTreeMap<u32, Quantities>,
 }
 
 /// All quotas and the sums they are compared with.
@@ -38,7 +38,13 @@ pub(super) struct Quotas {
     roles: BTreeMap<Arc<str>, RoleQuota>,
     /// By agent number; agents that are gone have empty ones.
     parts: Vec<Part>,
-    sum: Part,
+    /// The sum of their free resources.
+    free: Quantities,
+    /// The index of each role in `standings`, which has the sums of what they consume.
+    numbers: BTreeMap<Arc<str>, u32>,
+    standings: Arc<Vec<Standing>>,
+    /// `None` after a change of the slots or quotas.
+    places: Option<Arc<Places>>,
     /// Agents whose part is to be counted anew.
     touched: Vec<u32>,
     /// All are.
@@ -57,6 +63,11 @@ impl Quotas {
         }
     }
 
+    /// A slot was added or removed, or its framework has changed.
+    pub(super) fn touch_slots(&mut self) {
+        self.places = None;
+    }
+
     /// Whether resources can pass from one role to another without leaving a guarantee unsatisfied.
     pub(super) fn may_move(&self, from: &str, to: &str) -> bool {
         let from = top_level_role(from);
@@ -64,18 +75,21 @@ impl Quotas {
     }
 
     /// How the role stands, if it has a quota.
-    fn standing(&self, role: &str) -> Option<Standing> {
-        let consumed = self.sum.consumed.get(role).cloned();
-        Some(Standing {
-            quota: self.roles.get(role)?.clone(),
-            consumed: consumed.unwrap_or_default(),
-        })
+    fn standing(&self, role: &str) -> Option<&Standing> {
+        self.standings.get(*self.numbers.get(role)? as usize)
     }
 
     fn refresh(&mut self, agents: &Slab<AgentId, Agent>, names: &mut Names) {
         if std::mem::take(&mut self.stale) {
             self.parts.clear();
-            self.sum = Part::default();
+            self.free = Quantities::default();
+            self.numbers = self.roles.keys().cloned().zip(0..).collect();
+            let standings = self.roles.values().map(|quota| Standing {
+                quota: quota.clone(),
+                consumed: Quantities::default(),
+            });
+            self.standings = Arc::new(standings.collect());
+            self.touch_slots();
             self.touched.clear();
             self.touched.extend(agents.iter().map(|(_, number)| number));
         }
@@ -84,20 +98,28 @@ impl Quotas {
         for number in std::mem::take(&mut self.touched) {
             let part = agents
                 .get(number)
-                .map_or_else(Part::default, |agent| Part::of(agent, &self.roles, names));
-            self.sum.add(&part);
+                .map_or_else(Part::default, |agent| Part::of(agent, &self.numbers, names));
+            self.count(&part, Quantities::add);
             let place = number as usize;
             if self.parts.len() <= place {
                 self.parts.resize_with(place + 1, Part::default);
             }
             let former = std::mem::replace(&mut self.parts[place], part);
-            self.sum.subtract(&former);
+            self.count(&former, Quantities::subtract);
+        }
+    }
+
+    fn count(&mut self, part: &Part, change: fn(&mut Quantities, &Quantities)) {
+        change(&mut self.free, &part.free);
+        let standings = Arc::make_mut(&mut self.standings);
+        for (role, consumed) in &part.consumed {
+            change(&mut standings[*role as usize].consumed, consumed);
         }
     }
 }
 
 impl Part {
-    fn of(agent: &Agent, roles: &BTreeMap<Arc<str>, RoleQuota>, names: &mut Names) -> Part {
+    fn of(agent: &Agent, roles: &BTreeMap<Arc<str>, u32>, names: &mut Names) -> Part {
         let mut part = Part::default();
         if agent.active {
             part.free = names.quantities_where(&agent.available, |entry| entry.kind().is_for_quota());
@@ -109,27 +131,13 @@ impl Part {
             .filter(|entry| entry.kind().is_for_quota());
         let held = held.map(|entry| (entry, entry.kind().allocation_role()));
         for (entry, role) in reserved.chain(held) {
-            let quota = role.and_then(|role| roles.get_key_value(top_level_role(role)));
-            if let Some((role, _)) = quota.filter(|_| entry.scalar() > 0) {
-                let consumed = part.consumed.entry(role.clone()).or_default();
+            let quota = role.and_then(|role| roles.get(top_level_role(role)));
+            if let Some(role) = quota.filter(|_| entry.scalar() > 0) {
+                let consumed = part.consumed.entry(*role).or_default();
                 consumed.increase(names.index(entry.kind().name()), entry.scalar());
             }
         }
         part
-    }
-
-    fn add(&mut self, other: &Part) {
-        self.free.add(&other.free);
-        for (role, consumed) in &other.consumed {
-            self.consumed.entry(role.clone()).or_default().add(consumed);
-        }
-    }
-
-    fn subtract(&mut self, other: &Part) {
-        self.free.subtract(&other.free);
-        for (role, consumed) in &other.consumed {
-            self.consumed.entry(role.clone()).or_default().subtract(consumed);
-        }
     }
 }
 
@@ -174,7 +182,7 @@ impl Allocator {
         let counted = offer.filter(|entry| entry.is_scalar() && entry.kind().is_for_quota());
         let mut allowed = offer.clone();
         allowed.take_available(&counted);
-        allowed.add(&counted.shrunk_to(|name| standing.as_ref()?.room(self.names.find(name)?)));
+        allowed.add(&counted.shrunk_to(|name| standing?.room(self.names.find(name)?)));
         allowed
     }
 
@@ -185,7 +193,7 @@ impl Allocator {
         let standing = self.quotas.standing(top_level_role(role));
         let amount = self.names.quantities_where(offer, |entry| entry.kind().is_for_quota());
         amount.iter().any(|(name, amount)| {
-            let is_guaranteed = standing.as_ref().is_some_and(|role| {
+            let is_guaranteed = standing.is_some_and(|role| {
                 let mut guarantees = role.quota.guarantees.iter();
                 guarantees.any(|(of, guarantee)| *of == name && role.consumed.get(name) <= *guarantee)
             });
@@ -194,26 +202,24 @@ impl Allocator {
     }
 
     /// How things stand before a run.
-    pub(super) fn headroom_of_slots(&mut self) -> Headroom {
-        let mut headroom = self.headroom();
-        let numbers = self.quotas.roles.keys().zip(0..);
-        let numbers: BTreeMap<&str, u32> = numbers.map(|(role, number)| (&**role, number)).collect();
+    pub(super) fn headroom(&mut self) -> Headroom {
+        self.quotas.refresh(&self.agents, &mut self.names);
+        let places = self.quotas.places.take().unwrap_or_else(|| Arc::new(self.places()));
+        self.quotas.places = Some(places.clone());
+        Headroom::new(self.quotas.free.clone(), self.quotas.standings.clone(), places)
+    }
+
+    fn places(&self) -> Places {
+        let mut places = Places::default();
         for owner in &self.slots {
-            headroom.add_slot(owner.as_ref().map(|SlotOwner { framework, role, .. }| {
+            places.add_slot(owner.as_ref().map(|SlotOwner { framework, role, .. }| {
                 let framework = self.frameworks.get(*framework);
                 let facts = framework.and_then(|framework| framework.facts.as_ref());
                 let has_own_least = facts.is_some_and(|facts| facts.min_allocatable.contains_key(&**role));
-                (numbers.get(top_level_role(role)).copied(), has_own_least)
+                (self.quotas.numbers.get(top_level_role(role)).copied(), has_own_least)
             }));
         }
-        headroom
-    }
-
-    fn headroom(&mut self) -> Headroom {
-        self.quotas.refresh(&self.agents, &mut self.names);
-        let roles = self.quotas.roles.keys();
-        let roles = roles.filter_map(|role| self.quotas.standing(role)).collect();
-        Headroom::new(self.quotas.sum.free.clone(), roles)
+        places
     }
 
     /// What is free of a resource beyond what is held back for guarantees, negative when there is less.
@@ -229,20 +235,29 @@ impl Allocator {
             return Ok(());
         }
         self.quotas.refresh(&self.agents, &mut self.names);
+        if self
+            .quotas
+            .places
+            .as_ref()
+            .is_some_and(|places| **places != self.places())
+        {
+            return Err("the quotas of the slots are outdated".to_owned());
+        }
         let mut expected = Part::default();
-        for (_, number) in self.agents.iter() {
-            if let Some(agent) = self.agents.get(number) {
-                expected.add(&Part::of(agent, &self.quotas.roles, &mut self.names));
+        for agent in self.agents.iter().filter_map(|(_, number)| self.agents.get(number)) {
+            let part = Part::of(agent, &self.quotas.numbers, &mut self.names);
+            expected.free.add(&part.free);
+            for (role, consumed) in &part.consumed {
+                expected.consumed.entry(*role).or_default().add(consumed);
             }
         }
-        let sum = &self.quotas.sum;
-        if sum.free != expected.free {
-            return Err(format!("{:?} is counted as free, {:?} is", sum.free, expected.free));
+        let free = &self.quotas.free;
+        if *free != expected.free {
+            return Err(format!("{free:?} is counted as free, {:?} is", expected.free));
         }
-        for role in self.quotas.roles.keys() {
-            let nothing = Quantities::default();
-            let counted = sum.consumed.get(role).unwrap_or(&nothing);
-            let consumed = expected.consumed.get(role).unwrap_or(&nothing);
+        for (role, number) in &self.quotas.numbers {
+            let counted = &self.quotas.standings[*number as usize].consumed;
+            let consumed = &*expected.consumed.entry(*number).or_default();
             if counted != consumed {
                 return Err(format!(
                     "role '{role}': {counted:?} is counted for its quota, {consumed:?} is consumed"

@@ -43,7 +43,7 @@ impl Allocator {
         let (number, slot, usable) = self.usable_by(framework, role, agent)?;
         let cut = match self.quotas.is_empty() {
             true => Cut::Whole,
-            false => self.headroom_of_slots().largest_cut(slot, &usable, &self.names),
+            false => self.headroom().largest_cut(slot, &usable, &self.names),
         };
         let offer = match cut {
             Cut::Whole => usable,

@@ -11,6 +11,8 @@ use crate::ids::{AgentId, FrameworkId};
 
 /// Bounds the work in a large, idle fleet. A round that has begun is always finished, so the last framework gets offers too.
 const OFFERS_PER_SECOND: usize = 5_000;
+/// The bound halves, down to this, with each second in which no framework has used an offer of a round.
+const IDLE_OFFERS_PER_SECOND: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Run {
@@ -26,16 +28,27 @@ pub(super) struct Rounds {
     second: u64,
     /// The offers that the rounds of that second may need.
     planned: usize,
+    /// The seconds with rounds since a framework last used an offer of one.
+    idle_seconds: u32,
 }
 
 impl Rounds {
     fn begin(&mut self, now: u64, offers: usize) -> bool {
         if self.second != now / MICROS_PER_SECOND {
+            self.idle_seconds = self.idle_seconds.saturating_add(u32::from(self.planned > 0));
             (self.second, self.planned) = (now / MICROS_PER_SECOND, 0);
         }
-        let has_room = self.planned < OFFERS_PER_SECOND;
+        let bound = OFFERS_PER_SECOND.unbounded_shr(self.idle_seconds.saturating_sub(1));
+        let has_room = self.planned < bound.max(IDLE_OFFERS_PER_SECOND);
         self.planned = self.planned.saturating_add(offers);
         has_room
+    }
+
+    /// A framework uses resources that it was offered on this agent.
+    pub(super) fn note_use(&mut self, agent: &Agent) {
+        if !agent.declined_by.is_empty() {
+            self.idle_seconds = 0;
+        }
     }
 }
 

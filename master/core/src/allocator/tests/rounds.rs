@@ -47,6 +47,30 @@ fn in_a_large_fleet_some_agents_go_all_the_way() {
 }
 
 #[test]
+fn rounds_become_fewer_until_one_leads_to_a_launch() {
+    let mut allocator = crowded(100);
+    let complete_rounds = |allocator: &mut Allocator, second| {
+        let order = round(allocator, second * MICROS_PER_SECOND, None);
+        order.iter().filter(|id| **id == framework_id(0)).count()
+    };
+    let rounds = [0, 1, 2, 3, 4, 5].map(|second| complete_rounds(&mut allocator, second));
+    assert_eq!(rounds, [50, 50, 25, 13, 10, 10]);
+
+    let now = 6 * MICROS_PER_SECOND;
+    for offer in allocator.allocate(now, 0, None) {
+        decline(&mut allocator, now, &offer, None);
+        allocator.note_decline(now, &offer.framework_id, &offer.role, &offer.agent_id);
+    }
+    let offer = allocator.allocate_declined(now).remove(0);
+    assert!(
+        allocator
+            .allocated(&offer.framework_id, &offer.agent_id, &offer.resources)
+            .is_empty()
+    );
+    assert_eq!(complete_rounds(&mut allocator, 7), 50);
+}
+
+#[test]
 fn a_role_at_its_limit_gets_no_turn() {
     let mut allocator = cluster(1, &[&["a"], &["b"], &["c"]]);
     allocator.set_quota("b", &Amounts::new(), &amounts(&[("cpus", 0), ("mem", 0)]));
