@@ -1,8 +1,9 @@
 //! A port with TLS: hands a connection on when its handshake is done, so that strangers take none of the places behind it.
 //!
-//! Handshakes are bounded in number and in time, and none waits for another.
+//! Handshakes are bounded in number and in time, and none waits for a slow peer of another.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
@@ -11,23 +12,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use nix::sys::resource::{Resource, getrlimit};
 use recurring::RecurringBy;
 use seams::{BoxStream, Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_openssl::SslStream;
 use tracing::{debug, warn};
 
+use crate::admission::Admission;
 use crate::peers::Peer;
 use crate::reload::Current;
 use crate::stream::{Connection, explain_handshake, refusal};
 use crate::threads::Threads;
 use crate::{Purpose, names};
 
-/// Longest time from a connection's arrival to the end of its handshake.
+/// Longest time from a connection's arrival to the end of its handshake, without its wait for [`Admission`].
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a refused peer to close. Closing first, with unread input, would make the kernel throw the reason away.
 const LINGER: Duration = Duration::from_millis(500);
@@ -35,6 +38,9 @@ const LINGER: Duration = Duration::from_millis(500);
 const TLS_HANDSHAKE: u8 = 0x16;
 /// For whoever speaks plain HTTP where it is not accepted.
 const TLS_ONLY: &str = "This port speaks TLS only: use https://, --tls_dir or LIBPROCESS_SSL_ENABLED";
+
+/// Clients that wait for [`Admission`] take no place, up to this many and a quarter of the open file limit.
+const WAITING_MAX: usize = 16_384;
 
 /// How many handshakes a port has under way, and when the oldest gives way to a further one.
 #[derive(Debug)]
@@ -64,6 +70,9 @@ pub(crate) struct TlsListener {
     /// Counts completed handshakes.
     accepted: Arc<AtomicU64>,
     room: Room,
+    /// Only on a master's HTTP port.
+    admission: Option<Arc<Admission>>,
+    waiting_max: usize,
     handshakes: JoinSet<((Instant, SocketAddr), Opened)>,
     /// By their arrival. Dropping a sender ends its handshake.
     under_way: BTreeMap<(Instant, SocketAddr), oneshot::Sender<()>>,
@@ -80,8 +89,12 @@ impl TlsListener {
         accepted: Arc<AtomicU64>,
         threads: Arc<Threads>,
     ) -> io::Result<Self> {
+        let (settings, (open_files, _)) = (&current.settings, getrlimit(Resource::RLIMIT_NOFILE)?);
+        let permits = settings.handshake_threads.filter(|_| settings.purpose == Purpose::Api);
         Ok(TlsListener {
             below,
+            admission: permits.map(Admission::new),
+            waiting_max: usize::try_from(open_files / 4).map_or(WAITING_MAX, |it| it.min(WAITING_MAX)),
             room: match current.settings.purpose {
                 Purpose::Api => API_ROOM,
                 Purpose::Raft { .. } => RAFT_ROOM,
@@ -97,13 +110,17 @@ impl TlsListener {
         })
     }
 
+    fn places(&self) -> usize {
+        let waiting = self.admission.as_ref().map_or(0, |it| it.waiting());
+        self.room.places + waiting.min(self.waiting_max)
+    }
+
     async fn next(&mut self) -> io::Result<(BoxStream, SocketAddr)> {
         loop {
-            let oldest = self
-                .under_way
-                .keys()
-                .next()
-                .filter(|_| self.under_way.len() >= self.room.places);
+            let places = self.places();
+            let oldest = self.under_way.keys().next().filter(|_| self.under_way.len() >= places);
+            // One that had to give way counts until it has ended.
+            let may_accept = self.handshakes.len() <= self.under_way.len().max(places);
             // While some succeed, the others are slow because we are, and displacing them would throw work away.
             let free_at = oldest.map(|(arrived, _)| self.last_success.max(*arrived) + self.room.kept_for);
             let arrival = async {
@@ -126,21 +143,26 @@ impl TlsListener {
                         Err(error) => self.report(peer, &error),
                     }
                 }
-                // One that had to give way counts until it has ended.
-                accepted = arrival, if self.handshakes.len() <= self.room.places => self.begin(accepted?),
+                accepted = arrival, if may_accept => self.begin(accepted?, places),
             }
         }
     }
 
-    fn begin(&mut self, (stream, peer): (BoxStream, SocketAddr)) {
-        if self.under_way.len() >= self.room.places {
+    fn begin(&mut self, (stream, peer): (BoxStream, SocketAddr), places: usize) {
+        // There can be more if clients have stalled after their admission.
+        while self.under_way.len() >= places {
             self.under_way.pop_first();
         }
         let key = (Instant::now(), peer);
         let (place, displaced) = oneshot::channel();
         self.under_way.insert(key, place);
-        let (current, accepted) = (self.current.clone(), self.accepted.clone());
-        let opening = async move { (key, open(&current, &accepted, stream, peer.ip(), displaced).await) };
+        let (current, accepted, admission) = (self.current.clone(), self.accepted.clone(), self.admission.clone());
+        let opening = async move {
+            (
+                key,
+                open(&current, &accepted, admission, stream, peer.ip(), displaced).await,
+            )
+        };
         self.handshakes.spawn_on(opening, &self.runtime);
     }
 
@@ -167,26 +189,46 @@ impl Listener for TlsListener {
 async fn open(
     current: &Current,
     accepted: &AtomicU64,
+    admission: Option<Arc<Admission>>,
     mut stream: BoxStream,
     peer: IpAddr,
-    displaced: oneshot::Receiver<()>,
+    mut displaced: oneshot::Receiver<()>,
 ) -> Opened {
-    let mut ended = pin!(timeout(HANDSHAKE_TIMEOUT, displaced));
+    let mut deadline = Instant::now() + HANDSHAKE_TIMEOUT;
     let accepts_plain = current.settings.accepts_plain(peer);
     let first = tokio::select! {
         biased;
         first = stream.read_u8() => first,
         // A TLS client speaks at once. A plain agent may connect long before it has something to say.
-        _ = &mut ended => return Ok(accepts_plain.then_some(stream)),
+        _ = timeout_at(deadline, &mut displaced) => return Ok(accepts_plain.then_some(stream)),
     };
     let Ok(first) = first else { return Ok(None) };
-    let mut stream = Connection::new(Some(first), stream);
+    let mut stream = Connection::new(first, stream);
     if first != TLS_HANDSHAKE && accepts_plain {
         return Ok(Some(Box::new(stream)));
     }
+    let evicted = || refusal("too many handshakes are in progress, and this was the oldest");
+    let mut permit = None;
+    if let Some(admission) = admission.filter(|_| first == TLS_HANDSHAKE) {
+        let queued_at = Instant::now();
+        permit = tokio::select! {
+            biased;
+            _ = &mut displaced => return Err(evicted()),
+            // It has timed out and will retry. Serving it would keep the queue long for ever.
+            () = stream.closed() => return Ok(None),
+            permit = admission.acquire() => permit,
+        };
+        deadline += queued_at.elapsed();
+    }
     let opening = async {
         if first == TLS_HANDSHAKE {
-            let stream = handshake(current, stream, peer).await?;
+            let mut handshake = pin!(handshake(current, stream, peer));
+            // The permit lasts until the handshake first waits for its peer.
+            let step = poll_fn(|context| {
+                let _permit = permit.take();
+                handshake.as_mut().poll(context)
+            });
+            let stream = step.await?;
             accepted.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(stream));
         }
@@ -198,8 +240,8 @@ async fn open(
     };
     tokio::select! {
         biased;
-        ended = ended => Err(match ended {
-            Ok(_) => refusal("too many handshakes are in progress, and this was the oldest"),
+        ended = timeout_at(deadline, displaced) => Err(match ended {
+            Ok(_) => evicted(),
             Err(_) => refusal(format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")),
         }),
         opened = opening => opened,

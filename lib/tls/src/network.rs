@@ -221,8 +221,11 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) async fn handshake(self: &Arc<Self>, stream: BoxStream, address: &str) -> io::Result<BoxStream> {
         // The few connections between replicas must not wait behind a flood on their port.
-        let threads = self.threads.handle()?;
-        let Some(threads) = threads.filter(|_| self.current.settings.purpose == Purpose::Api) else {
+        let threads = match self.current.settings.purpose {
+            Purpose::Api => self.threads.handle()?,
+            Purpose::Raft { .. } => None,
+        };
+        let Some(threads) = threads else {
             return self.handshake_here(stream, address).await;
         };
         let (this, address) = (self.clone(), address.to_owned());

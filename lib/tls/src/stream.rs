@@ -8,23 +8,26 @@ use std::task::{Context, Poll};
 use openssl::ssl::{self, SslRef};
 use openssl::x509::X509VerifyResult;
 use seams::Stream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::context::reason;
 use crate::peers::Lease;
 
-/// A stream that gives back the byte which was read to tell TLS from plain text, and explains OpenSSL's errors.
+/// More than a client's first message, also with a post-quantum key.
+const AHEAD_MAX: usize = 4096;
+
+/// A stream that gives back what was read before its handshake, and explains OpenSSL's errors.
 pub(crate) struct Connection<S> {
-    first: Option<u8>,
+    ahead: Vec<u8>,
     stream: S,
     lease: Option<(Lease, Pin<Box<WaitForCancellationFutureOwned>>)>,
 }
 
 impl<S> Connection<S> {
-    pub(crate) fn new(first: Option<u8>, stream: S) -> Self {
+    pub(crate) fn new(first: u8, stream: S) -> Self {
         Connection {
-            first,
+            ahead: vec![first],
             stream,
             lease: None,
         }
@@ -34,7 +37,7 @@ impl<S> Connection<S> {
     pub(crate) fn leased(lease: Option<Lease>, stream: S) -> Self {
         let lease = lease.map(|lease| (lease.clone(), Box::pin((*lease).clone().cancelled_owned())));
         Connection {
-            first: None,
+            ahead: Vec::new(),
             stream,
             lease,
         }
@@ -55,11 +58,26 @@ impl<S> Connection<S> {
     }
 }
 
+impl<S: Stream> Connection<S> {
+    /// Returns when the peer has closed the connection. What it has sent can still be read.
+    pub(crate) async fn closed(&mut self) {
+        while let room @ 1.. = AHEAD_MAX - self.ahead.len() {
+            let mut stream = (&mut self.stream).take(room as u64);
+            if matches!(stream.read_buf(&mut self.ahead).await, Ok(0) | Err(_)) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
 impl<S: Stream> AsyncRead for Connection<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.check_lease(context)?;
-        if let Some(first) = self.first.take_if(|_| out.remaining() > 0) {
-            out.put_slice(&[first]);
+        if !self.ahead.is_empty() {
+            let length = self.ahead.len().min(out.remaining());
+            out.put_slice(&self.ahead[..length]);
+            self.ahead = self.ahead.split_off(length);
             return Poll::Ready(Ok(()));
         }
         // In TLS 1.3 a client learns only here that its certificate was refused.

@@ -1,5 +1,6 @@
 //! Two networks that speak to each other over loopback.
 
+mod admission;
 mod spares;
 
 use std::io;

@@ -1,0 +1,96 @@
+//! A master's port, whose handshakes take turns on their own threads.
+
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, try_join_all};
+use seams::{BoxStream, Listener};
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::stream::Connection;
+
+fn with_one_thread(pki: &Pki) -> Settings {
+    changed(&pki.api("a", "127.0.0.1"), |own| {
+        own.handshake_threads = Some(NonZeroUsize::MIN);
+    })
+}
+
+#[tokio::test]
+async fn a_burst_does_not_wait_for_clients_that_stall_or_leave() {
+    let pki = Pki::new();
+    let both = network(&with_one_thread(&pki));
+    let (address, mut stalled) = (echo(&both).await, Vec::new());
+    for number in 0..20 {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        stream.write_all(&[0x16, 3, 1]).await.unwrap();
+        stalled.extend((number % 2 == 0).then_some(stream));
+    }
+    let responses = try_join_all((0..20).map(|_| ask(&both, &address, "hello"))).await;
+    assert_eq!(responses.unwrap(), ["hello"; 20]);
+    for stream in stalled {
+        let error = stream.try_read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock, "it has timed out first");
+    }
+}
+
+#[tokio::test]
+async fn watching_for_the_end_of_a_connection_loses_no_bytes() {
+    for (length, is_noticed) in [(500, true), (10_000, false)] {
+        let (mut client, server) = tokio::io::duplex(length);
+        let (mut connection, sent) = (
+            Connection::new(0, server),
+            Vec::from_iter((0..=u8::MAX).cycle().take(length)),
+        );
+        client.write_all(&sent[1..]).await.unwrap();
+        assert!(connection.closed().now_or_never().is_none());
+        drop(client);
+        assert_eq!(connection.closed().now_or_never().is_some(), is_noticed);
+        let mut received = Vec::new();
+        connection.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, sent);
+    }
+}
+
+/// Records the name of each thread that reads from its connections.
+#[derive(Clone, Debug, Default)]
+struct Readers(Arc<Mutex<Vec<String>>>);
+
+struct Watched(Readers, tokio::io::ReadHalf<BoxStream>);
+
+impl AsyncRead for Watched {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let name = std::thread::current().name().unwrap().to_owned();
+        self.0.0.lock().unwrap().push(name);
+        Pin::new(&mut self.1).poll_read(context, out)
+    }
+}
+
+impl Network for Readers {
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        TokioNetwork.listen(address)
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            let (reader, writer) = tokio::io::split(TokioNetwork.connect(address).await?);
+            Ok(Box::new(tokio::io::join(Watched(self.clone(), reader), writer)) as BoxStream)
+        })
+    }
+}
+
+#[tokio::test]
+async fn an_outgoing_handshake_leaves_the_thread_of_its_caller() {
+    let (pki, readers) = (Pki::new(), Readers::default());
+    let settings = with_one_thread(&pki);
+    let (server, client) = (network(&settings), TlsNetwork::new(Arc::new(readers.clone()), settings));
+    client.unwrap().connect(&echo(&server).await).await.unwrap();
+    let mut names = readers.0.lock().unwrap().clone();
+    names.dedup();
+    assert_eq!(names, ["handshakes"]);
+}
