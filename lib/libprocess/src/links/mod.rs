@@ -39,7 +39,7 @@ const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest time to connect. The kernel alone would take two minutes to report a host that is gone.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most temporary connections at once: anybody can make a process answer to addresses of his choice.
+/// Most temporary connections at once, beside those of [`Links::expect_peers`]: anybody can make a process answer to addresses of his choice.
 const TEMPORARIES_MAX: usize = 4096;
 
 /// A whole fleet authenticates at once, and each connection that is closed meanwhile costs another handshake.
@@ -89,6 +89,7 @@ struct Shared {
 struct Table {
     links: BTreeMap<SocketAddrV4, Link>,
     temporaries: BTreeMap<Destination, Arc<Queue>>,
+    expected_peers: usize,
     generations: u64,
     /// Generations that have timed out.
     timed_out: BTreeSet<u64>,
@@ -152,6 +153,11 @@ impl Links {
         }
     }
 
+    /// Allows this many more temporary connections. A whole fleet authenticates at once after a failover, before it is linked.
+    pub fn expect_peers(&self, count: usize) {
+        self.owner.shared.table().expected_peers = count;
+    }
+
     /// Whether there is a link to `address`, connected or being connected.
     pub fn is_linked(&self, address: SocketAddrV4) -> bool {
         self.owner.shared.table().links.contains_key(&address)
@@ -189,11 +195,14 @@ impl Links {
             }
             return;
         }
-        let count = table.temporaries.len();
+        let (count, limit) = (
+            table.temporaries.len(),
+            TEMPORARIES_MAX.saturating_add(table.expected_peers),
+        );
         let queue = match table.temporaries.entry(Destination::of(to)) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(_) if count >= TEMPORARIES_MAX => {
-                warn!(%to, name, limit = TEMPORARIES_MAX, "dropping a message: too many temporary connections");
+            Entry::Vacant(_) if count >= limit => {
+                warn!(%to, name, limit, "dropping a message: too many temporary connections");
                 return;
             }
             Entry::Vacant(entry) => {
@@ -255,6 +264,25 @@ impl Shared {
     async fn report(&self, exited: Exited) {
         if self.exited.send(exited).await.is_err() {
             debug!(address = %exited.address, "the receiver of link events is closed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The test never yields, so no connection is opened or ends.
+    #[tokio::test]
+    async fn each_expected_peer_raises_the_limit_of_temporary_connections() {
+        let address = |port| SocketAddrV4::new([127, 0, 0, 1].into(), port);
+        let links = Links::new(Seams::real(), address(1), mpsc::channel(1).0);
+        for expected in [0, 500] {
+            links.expect_peers(expected);
+            for port in 1..=5_000 {
+                links.send("master", &Upid::new("agent", address(port)), "X", Bytes::new());
+            }
+            assert_eq!(links.owner.shared.table().temporaries.len(), TEMPORARIES_MAX + expected);
         }
     }
 }

@@ -169,6 +169,7 @@ impl Leadership {
             self.reply(&self.context.pid.id, peer, greeting(false));
             return;
         };
+        self.context.links.expect_peers(self.registry.agent_count());
         let deadline = Instant::now() + self.context.config.authentication_v0_timeout;
         self.timers.at(deadline, Timer::Authentication(number));
         self.reply(&sessions::actor(number), peer, greeting(true));
