@@ -300,6 +300,13 @@ impl Shard {
     }
 
     fn follow(&mut self, leader: Option<Leader>) {
+        // The whole fleet shares one detector. A real agent would not notice that another one has lost its connection.
+        if let (Some(before), Some(now)) = (&mut self.leader, &leader)
+            && before.pid == now.pid
+            && self.links.is_linked(now.pid.address)
+        {
+            return before.clone_from(now);
+        }
         if let Some(before) = self.leader.take()
             && leader
                 .as_ref()
