@@ -10,7 +10,7 @@ use authorization::Acls;
 use futures_util::future::BoxFuture;
 use libprocess::{HttpRequest, HttpResponse, Limits, Links, Message, Server, Service, Token, Upid};
 use master_core::Registry;
-use replicated_log::{Counters, Repair, ReplicaConfig, ReplicatedLog, Status, Timers};
+use replicated_log::{Counters, MembershipError, Repair, ReplicaConfig, ReplicatedLog, Status, Timers};
 use seams::{Peek, Seams};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -366,21 +366,43 @@ impl Master {
         if !status.is_leader() || status.voters.len() < 2 {
             return false;
         }
-        if let Err(error) = self.context.log.transfer_leadership(None).await {
-            tracing::warn!(node_id, %error, "leadership transfer failed");
-            return false;
-        }
-        let mut leader = self.context.leader.subscribe();
-        let elsewhere = leader.wait_for(|view| matches!(view, LeaderView::Elsewhere { .. }));
-        match tokio::time::timeout(HAND_OVER_PATIENCE + 6 * self.context.log.step_time(), elsewhere).await {
-            Ok(Ok(next)) => tracing::info!(node_id, next = ?*next, "leadership transferred"),
-            _ => {
+        let transferred = match self.context.log.transfer_leadership(None).await {
+            Ok(()) => {
+                let patience = HAND_OVER_PATIENCE + 6 * self.context.log.step_time();
+                tokio::time::timeout(patience, self.successor(status.term)).await
+            }
+            Err(error) => Ok(Err(error)),
+        };
+        match transferred {
+            Ok(Ok(next)) => tracing::info!(node_id, ?next, "leadership transferred"),
+            Ok(Err(error)) => {
+                tracing::warn!(node_id, %error, "leadership transfer failed");
+                return false;
+            }
+            Err(_) => {
                 tracing::warn!(node_id, "leadership transfer timed out");
                 return false;
             }
         }
         tokio::time::sleep(LINGER).await;
         true
+    }
+
+    /// Repeats the transfer if the successor fails and this master is elected again.
+    async fn successor(&self, mut led_in: u64) -> Result<LeaderView, MembershipError> {
+        let mut leader = self.context.leader.subscribe();
+        loop {
+            let is_next = |view: &LeaderView| match view {
+                LeaderView::Here { term } => *term > led_in,
+                view => matches!(view, LeaderView::Elsewhere { .. }),
+            };
+            let next = leader.wait_for(is_next).await.map(|view| view.clone());
+            match next.map_err(|_| MembershipError::NotLeader { leader: None })? {
+                LeaderView::Here { term } => led_in = term,
+                next => return Ok(next),
+            }
+            self.context.log.transfer_leadership(None).await?;
+        }
     }
 }
 
