@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use seams::Peek;
 
 use super::decision::join_error;
@@ -35,9 +36,18 @@ fn stays_learner(context: &Context) -> bool {
         || context.peers.annotations().spares.contains(&context.config.node_id)
 }
 
+/// The next leader may discard a membership that is not committed, and nobody else would ask for it again.
 fn has_joined(context: &Context) -> bool {
-    let (status, node_id) = (context.status.peek(), &context.config.node_id);
-    status.voters.contains_key(node_id) || (stays_learner(context) && status.learners.contains_key(node_id))
+    let (metrics, node_id) = (context.raft.metrics(), context.config.node_id);
+    let (stored, committed) = {
+        let metrics = metrics.borrow_watched();
+        (metrics.membership_config.clone(), metrics.local_committed)
+    };
+    let has_role = match stays_learner(context) {
+        true => stored.membership().get_node(&node_id).is_some(),
+        false => stored.membership().voter_ids().any(|voter| voter == node_id),
+    };
+    has_role && *stored.log_id() <= committed
 }
 
 /// Becomes a learner, then a voter unless it is to stay a learner.
