@@ -29,6 +29,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
+use seams::Peek;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -161,6 +162,10 @@ impl Rounds {
             match standing {
                 Ok(Standing::Leads(lead)) => return Ok(lead),
                 Ok(Standing::Follows { leader }) => return Err(ReadError::NotLeader { leader }),
+                // A quarantined replica withdraws before its core stops, and the wait below would return at once.
+                Ok(Standing::Begins { .. }) if !self.status.peek().running => {
+                    return Err(ReadError::NotLeader { leader: None });
+                }
                 Ok(Standing::Begins { term }) => {
                     let has_begun = |status: &Status| {
                         let committed = status.committed.is_some_and(|committed| committed.term >= term);
