@@ -90,10 +90,11 @@ pub(super) fn compare(own: &proto::Summary, others: &BTreeMap<NodeId, proto::Sum
         }
         let index = hash.log_id.map_or(0, |id| id.index);
         let votes = |members: &[NodeId]| members.iter().filter(|id| status.voters.contains_key(id)).count();
-        match holders
-            .iter()
-            .find(|(_, members)| 2 * votes(members) > status.voters.len())
-        {
+        // A single voter is no more likely to be right than its learner.
+        let decides = |value: &_, members: &[NodeId]| {
+            2 * votes(members) > status.voters.len() && (members.len() > 1 || *value == own_value)
+        };
+        match holders.iter().find(|(value, members)| decides(*value, members)) {
             Some((value, _)) if *value == own_value => break,
             Some((_, members)) => {
                 return Verdict::Outvoted(format!(
@@ -164,6 +165,18 @@ mod tests {
         let members = [member("a", 90_001, 1), member("a", 70_003, 2), member("a", 80_007, 2)];
         assert!(members[0].hashes.len() <= 32);
         assert!(matches!(verdict(&members), Verdict::Outvoted(_)));
+    }
+
+    #[test]
+    fn a_single_voter_does_not_outvote_its_learner() {
+        let status = Status {
+            node_id: 2,
+            voters: [(1, String::new())].into(),
+            ..Status::default()
+        };
+        let verdict = |value| compare(&member("a", 101, 1), &[(1, member("a", 101, value))].into(), &status);
+        assert!(matches!(verdict(1), Verdict::Agreed));
+        assert!(matches!(verdict(2), Verdict::Disputed(_)));
     }
 
     #[test]
