@@ -100,6 +100,43 @@ fn a_reconciliation_of_several_turns_is_answered_completely_and_in_order() -> Re
 }
 
 #[test]
+fn a_leader_with_a_backlog_stops_in_order_and_its_successors_serve_again() -> Result<()> {
+    let mut cluster = Cluster::builder().start()?;
+    let tasks = Vec::from_iter((0..500).map(|number| json!({"task_id": {"value": format!("task-{number}")}})));
+    let reconcile = json!({"type": "RECONCILE", "reconcile": {"tasks": tasks}});
+    let mut info = framework_info("busy");
+    info["failover_timeout"] = 3_600.into();
+    for (earlier, is_killed) in [false, true, false].into_iter().enumerate() {
+        let busy = Subscriber::open_with_leader(&mut cluster, &info)?;
+        busy.framework_id()?;
+        let (leader, accepted) = (cluster.wait_for_leader()?, AtomicUsize::new(0));
+        // Calls fail once the leader has gone.
+        let call = || {
+            let is_accepted = busy.call(reconcile.clone()).is_ok_and(|it| it.status == 202);
+            accepted.fetch_add(is_accepted.into(), Ordering::Relaxed);
+            Ok(())
+        };
+        flood(2, call, || {
+            wait_until("the calls are accepted", PATIENCE, || {
+                Ok(accepted.load(Ordering::Relaxed) >= 10)
+            })?;
+            busy.wait_for_update("task-499", 0)?;
+            let fleet = &status_becomes(&cluster, &[0, 1, 2], 0, &[])?["fleet"];
+            ensure!(fleet["frameworks_connected"] == 1, "{fleet}");
+            ensure!(fleet["frameworks_disconnected"] == earlier, "{fleet}");
+            match is_killed {
+                true => cluster.masters[leader].kill9(),
+                false => cluster.terminate_master(leader),
+            }
+        })?;
+        cluster.wait_for_other_leader(leader)?;
+        cluster.masters[leader].start()?;
+        cluster.wait_until_follows(leader)?;
+    }
+    cluster.passed()
+}
+
+#[test]
 fn status_counts_the_same_with_and_without_its_endpoint() -> Result<()> {
     let rules = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/master/state-counts"]}}"#;
     let mut fleets = BTreeSet::new();
