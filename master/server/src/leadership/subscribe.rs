@@ -183,10 +183,16 @@ impl Leadership {
         !self.registry.has(RELAY_SESSIONS) || recorded == caller.relayed().map(|it| it.attempt.session)
     }
 
-    /// Whether a relay speaks for a scheduler whose place another has taken.
+    /// Whether a relay speaks for a scheduler whose place another has taken, or the caller has given up and subscribed again.
     fn is_superseded(&self, caller: &Caller, framework_id: &FrameworkId) -> bool {
-        let both = caller.relayed().zip(self.frameworks.get(framework_id));
-        both.is_some_and(|(relayed, last)| relayed.yields_to(last))
+        let (Some(last), Caller::Http { closed, relayed, .. }) = (self.frameworks.get(framework_id), caller) else {
+            return false;
+        };
+        match relayed {
+            Some(relayed) => relayed.yields_to(last),
+            // TCP delivers a request long after its sender has closed the connection. It would end the retry that succeeded.
+            None => closed.is_closed() && last.is_subscribed() && last.relayed().is_none(),
+        }
     }
 
     /// Tells whoever wants to subscribe that this is not possible, and why.

@@ -146,6 +146,35 @@ async fn a_subscription_is_not_overtaken_by_the_changed_info_of_an_earlier_one()
 }
 
 #[tokio::test]
+async fn a_subscription_whose_caller_has_gone_replaces_no_scheduler() {
+    let mut log = Fixture::new();
+    let framework = log.framework(&[]);
+    let master = master().await;
+    let mut led = Led::new(master.context(), log);
+    let mut events = led.events_of(&framework, MediaType::Protobuf);
+    for has_gone in [true, false] {
+        let (mut subscribe, closed) = (call::Subscribe::default(), PeerClosed::new());
+        let info = led.log.registry.framework(&framework).unwrap().info.message();
+        subscribe.framework_info.clone_from(info);
+        subscribe.framework_info.name = format!("has gone: {has_gone}");
+        let caller = Caller::Http {
+            media_type: MediaType::Protobuf,
+            closed: closed.clone(),
+            relayed: None,
+        };
+        (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
+        if has_gone {
+            closed.mark_closed();
+        }
+        let proposed = std::mem::take(&mut led.leadership.proposals.proposed);
+        led.commit(proposed);
+        let mut records = std::iter::from_fn(|| events.try_recv().ok()).map(record_in);
+        assert_eq!(records.any(|it| it.ends_with(b"Framework failed over")), !has_gone);
+    }
+    master.shutdown(false).await;
+}
+
+#[tokio::test]
 async fn the_stream_of_a_removed_or_replaced_scheduler_is_not_aborted() {
     let mut log = Fixture::new();
     let framework = log.framework(&[]);
