@@ -85,6 +85,7 @@ pub(crate) struct Faults {
     recovering: Vec<Active>,
     /// When one last began or ended.
     pub(crate) changed_at: u64,
+    pub(crate) partial_ended_at: Option<u64>,
     /// The last time at which one may have kept a master from calling another.
     pub(crate) links_clear_since: u64,
     slow_disks: Vec<SlowDisk>,
@@ -324,7 +325,10 @@ impl Run {
             Undo::Open(from, to) => self.net.open(from, to),
             Undo::StopLoss(number) => self.stop_loss(number),
             Undo::Unshape(number) => self.net.unshape(number),
-            Undo::Partial(number, fault) => drop(self.set_partial(number, fault, false)),
+            Undo::Partial(number, fault) => {
+                self.faults.partial_ended_at = Some(now_micros());
+                self.set_partial(number, fault, false);
+            }
             Undo::Replay => self.replay()?,
             Undo::Clock(host) => self.machines[host].clock.repair(),
             Undo::Space(host) => self.machines[host].store.set_full(false),

@@ -13,7 +13,7 @@ const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
 /// Seeds that have found faults of the product. A change of the plans gives them other meanings.
-const REGRESSIONS: [&str; 4] = ["--seed=693", "--seed=1319", "--seed=2588", "--seed=3870"];
+const REGRESSIONS: &[u64] = &[693, 1319, 2588, 3870, 5556, 7835, 10531, 15518];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",
@@ -86,7 +86,11 @@ pub(crate) fn bounded(parts: &[Part]) -> Result<(u64, u64)> {
         results.push(shell::succeeds(cargo("test").args(["--", "--test-threads=1"]))?);
         results.push(shell::succeeds(simulator().arg("many").args(SEEDS))?);
         for seed in REGRESSIONS {
-            results.push(shell::succeeds(simulator().args(["many", "--seeds=1", seed]))?);
+            results.push(shell::succeeds(simulator().args([
+                "many",
+                "--seeds=1",
+                &format!("--seed={seed}"),
+            ]))?);
         }
     }
     let bugs = CHEAP_BUGS.iter().map(|bug| vec![*bug]);

@@ -30,6 +30,8 @@ const FAILOVER_SECONDS: f64 = 60.0;
 const REFUSE_SECONDS: f64 = 4.0;
 /// Under unchanged faults: the longest bound of a single partial failure that is considered, and a launch.
 const LAUNCH_WITHIN: u64 = 22 * SECOND;
+/// A master that has missed the agents itself is no successor for this long.
+const HOLD_OFF: u64 = 30 * SECOND;
 /// After the faults, agents may back off for a minute.
 const RECOVERY_MAX: u64 = 120 * SECOND;
 
@@ -183,7 +185,16 @@ impl Run {
                 AnyFault::Partial(Kind::OneWay | Kind::OnePort | Kind::LargePackets)
             )
         };
+        // The framework may not have learned of a master that has just joined.
+        let known = Vec::from_iter(
+            self.plan
+                .configured_masters()
+                .filter(|host| self.machines[*host].is_member),
+        );
+        let is_blocked = |host: &HostId| !self.net.is_clear(self.hosts.clients, *host, HTTP_PORT);
         let applies = self.faults.changed_at < deadline
+            && self.faults.partial_ended_at.is_none_or(|at| at + HOLD_OFF < deadline)
+            && (known.is_empty() || !known.iter().all(is_blocked))
             && self.has_one_history()
             && !self.faults.active.is_empty()
             && self.faults.active.iter().all(|fault| is_filter(fault.kind))

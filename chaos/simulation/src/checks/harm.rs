@@ -46,9 +46,13 @@ impl Run {
             machine.kept.clear();
         }
         let former = machine.harm.take();
+        // A repair that is in progress retries after an error of the disk, without a restart.
+        let repaired = former
+            .as_ref()
+            .filter(|it| severity == Severity::Transient && it.severity > severity);
         let harm = Harm {
             severity: former.as_ref().map_or(severity, |former| former.severity.max(severity)),
-            at: now_micros(),
+            at: repaired.map_or_else(now_micros, |it| it.at),
             last_log,
             committed: machine.status.committed.map(|it| it.index),
             needs_repair: false,

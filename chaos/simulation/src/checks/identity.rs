@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use chaos::fault::{AnyFault, FaultKind};
+
 use super::ONE_CLUSTER;
 use crate::cluster::Machine;
 use crate::network::HostId;
@@ -34,7 +36,7 @@ impl Identity {
         machine.status.cluster_id.is_some() && self.retired.contains(&machine.status.cluster_id)
     }
 
-    pub(super) fn is_current(&self, machine: &Machine) -> bool {
+    pub(crate) fn is_current(&self, machine: &Machine) -> bool {
         self.cluster.is_some() && machine.status.cluster_id == self.cluster
     }
 }
@@ -53,6 +55,9 @@ impl Run {
         let (machine, identity) = (&self.machines[host], &mut self.checks.identity);
         let id = &machine.status.cluster_id;
         if id.is_none() || identity.retired.contains(id) {
+            // A replayed request can give an empty master the id of a retired cluster. It says so, and waits.
+            let is_misled = id.is_some() && machine.is_member && machine.status.last_log.is_none();
+            self.oracle.may_stop |= is_misled && self.plan.has_fault(AnyFault::Basic(FaultKind::Duplicate));
             return false;
         }
         if identity.cluster.is_none() && machine.outdated_config.is_none() && machine.is_member {

@@ -127,6 +127,10 @@ impl Run {
         if machine.may_be_torn {
             self.oracle.excuse("damage-like-a-torn-write");
         }
+        let is_again = machine.severity() >= Some(Severity::Lost) && machine.status.voters.len() == 1;
+        if is_again && matches!(&*kind_of(path), "db" | "reached") {
+            self.oracle.excuse("damage-like-a-new-directory");
+        }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
         let is_latent = machine.process.as_ref().is_some_and(|process| {
             machine

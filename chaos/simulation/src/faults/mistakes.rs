@@ -136,6 +136,12 @@ impl Run {
         if !std::mem::take(&mut self.machines[host].is_forgotten) || self.machines[host].is_member {
             return Ok(());
         }
+        // It was still empty, and has become a member of the restored cluster.
+        let machine = &mut self.machines[host];
+        if self.checks.identity.is_current(machine) && self.checks.quorum.lists(machine.node()) {
+            machine.is_member = true;
+            return self.start(host);
+        }
         self.kill(host);
         self.machines[host].harm = None;
         self.complete_restore(host)

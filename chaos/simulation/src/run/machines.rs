@@ -127,6 +127,13 @@ impl Run {
         if machine.restart_at.is_some_and(|at| at <= now) {
             return self.start(host);
         }
+        // A repair retries after errors of the disk, but no process outlives a loss of power.
+        if let Some(process) = &machine.process
+            && machine.store.has_lost_power()
+            && process.repair.progress().is_some()
+        {
+            process.ended.set(Some(Ended::Failed("the power is gone".to_owned())));
+        }
         let Some((ended, restarts_itself)) = machine
             .process
             .as_ref()
