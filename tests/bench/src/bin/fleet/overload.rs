@@ -107,22 +107,34 @@ async fn launch_steadily(steady: &Framework) -> Result<()> {
 
 /// The times of launches, kills and `status`, and whether that has named the client.
 async fn probe(system: &System, quiet: &Framework, is_over: impl Fn() -> bool) -> Result<([Spread; 3], bool)> {
-    let (mut times, mut is_named) = (<[Spread; 3]>::default(), false);
-    let mut status = tokio::process::Command::new(binary()?);
-    status
-        .arg("status")
-        .env("MESORAFT_CONFIG", system.site.path("admin/config.toml"));
-    while !is_over() {
-        let began = Instant::now();
-        let task = quiet.run_task(SMALL).await?;
-        times[0].record(began.elapsed());
-        times[1].record(quiet.kill(&task).await?);
-        let began = Instant::now();
-        is_named |= String::from_utf8_lossy(&status.output().await?.stderr).contains("heavy load");
-        times[2].record(began.elapsed());
-        sleep(PROBE_PAUSE).await;
-    }
-    Ok((times, is_named))
+    let tasks = async {
+        let (mut launches, mut kills) = (Spread::default(), Spread::default());
+        while !is_over() {
+            let began = Instant::now();
+            let task = quiet.run_task(SMALL).await?;
+            launches.record(began.elapsed());
+            kills.record(quiet.kill(&task).await?);
+            sleep(PROBE_PAUSE).await;
+        }
+        anyhow::Ok((launches, kills))
+    };
+    // On its own, because a kill waits for as long as its agent is away.
+    let statuses = async {
+        let (mut times, mut is_named) = (Spread::default(), false);
+        let mut status = tokio::process::Command::new(binary()?);
+        status
+            .arg("status")
+            .env("MESORAFT_CONFIG", system.site.path("admin/config.toml"));
+        while !is_over() {
+            let began = Instant::now();
+            is_named |= String::from_utf8_lossy(&status.output().await?.stderr).contains("heavy load");
+            times.record(began.elapsed());
+            sleep(PROBE_PAUSE).await;
+        }
+        anyhow::Ok((times, is_named))
+    };
+    let ((launches, kills), (statuses, is_named)) = tokio::try_join!(tasks, statuses)?;
+    Ok(([launches, kills, statuses], is_named))
 }
 
 pub(crate) async fn run(system: &System, loads: &[Load], length: Duration) -> Result<()> {
