@@ -119,6 +119,21 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
     master.shutdown(false).await;
 }
 
+/// Subscribes over HTTP under another name. Returns the caller's connection.
+fn resubscribe(led: &mut Led, framework: &FrameworkId, name: &str) -> PeerClosed {
+    let (mut subscribe, closed) = (call::Subscribe::default(), PeerClosed::new());
+    let info = led.log.registry.framework(framework).unwrap().info.message();
+    subscribe.framework_info.clone_from(info);
+    subscribe.framework_info.name = name.to_owned();
+    let caller = Caller::Http {
+        media_type: MediaType::Protobuf,
+        closed: closed.clone(),
+        relayed: None,
+    };
+    (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
+    closed
+}
+
 #[tokio::test]
 async fn a_subscription_is_not_overtaken_by_the_changed_info_of_an_earlier_one() {
     let mut log = Fixture::new();
@@ -128,16 +143,7 @@ async fn a_subscription_is_not_overtaken_by_the_changed_info_of_an_earlier_one()
     let name = |led: &Led| led.log.registry.framework(&framework).unwrap().info.name.clone();
     let original = name(&led);
     for name in ["of a dead scheduler", &original] {
-        let mut subscribe = call::Subscribe::default();
-        let info = led.log.registry.framework(&framework).unwrap().info.message();
-        subscribe.framework_info.clone_from(info);
-        subscribe.framework_info.name = name.to_owned();
-        let caller = Caller::Http {
-            media_type: MediaType::Protobuf,
-            closed: PeerClosed::new(),
-            relayed: None,
-        };
-        (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
+        resubscribe(&mut led, &framework, name);
     }
     let proposed = std::mem::take(&mut led.leadership.proposals.proposed);
     led.commit(proposed);
@@ -153,16 +159,7 @@ async fn a_subscription_whose_caller_has_gone_replaces_no_scheduler() {
     let mut led = Led::new(master.context(), log);
     let mut events = led.events_of(&framework, MediaType::Protobuf);
     for has_gone in [true, false] {
-        let (mut subscribe, closed) = (call::Subscribe::default(), PeerClosed::new());
-        let info = led.log.registry.framework(&framework).unwrap().info.message();
-        subscribe.framework_info.clone_from(info);
-        subscribe.framework_info.name = format!("has gone: {has_gone}");
-        let caller = Caller::Http {
-            media_type: MediaType::Protobuf,
-            closed: closed.clone(),
-            relayed: None,
-        };
-        (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
+        let closed = resubscribe(&mut led, &framework, &format!("has gone: {has_gone}"));
         if has_gone {
             closed.mark_closed();
         }
