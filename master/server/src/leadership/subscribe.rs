@@ -183,7 +183,7 @@ impl Leadership {
         !self.registry.has(RELAY_SESSIONS) || recorded == caller.relayed().map(|it| it.attempt.session)
     }
 
-    /// Whether a relay speaks for a scheduler whose place another has taken, or the caller has given up and subscribed again.
+    /// Whether a relay speaks for a scheduler whose place another has taken, or the caller has timed out and subscribed again.
     fn is_superseded(&self, caller: &Caller, framework_id: &FrameworkId) -> bool {
         let (Some(last), Caller::Http { closed, relayed, .. }) = (self.frameworks.get(framework_id), caller) else {
             return false;
