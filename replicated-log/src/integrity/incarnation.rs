@@ -21,10 +21,10 @@ pub(crate) type Incarnation = LogPosition;
 /// Time for a reply that needs no disk.
 pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The incarnations of the processes that have joined in the current term. A late copy of a request must not supersede
-/// the directory that its own process has created meanwhile.
-#[derive(Debug, Default)]
-pub(crate) struct Admissions(Mutex<BTreeMap<NodeId, Admission>>);
+/// The incarnations of the processes that have joined or been repaired in the current term. A late copy of a request
+/// must not supersede the directory that its own process has created meanwhile.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Admissions(Arc<Mutex<BTreeMap<NodeId, Admission>>>);
 
 #[derive(Debug)]
 struct Admission {
@@ -65,8 +65,8 @@ pub(crate) fn duplicate(member: NodeId, address: &str) -> Status {
     Status::failed_precondition(format!("another process runs as node {member} at {address}"))
 }
 
-/// Commits a new incarnation. Returns it with a committed entry at or after the one that names it.
-pub(crate) async fn issue(context: &Context, member: NodeId) -> Result<(Incarnation, LogId), Status> {
+/// Commits a new incarnation.
+pub(crate) async fn issue(context: &Context, member: NodeId) -> Result<Incarnation, Status> {
     // Also keeps a leader without a quorum from appending an entry for each request.
     let term = context.read_index.get().await.map_err(unavailable)?.leader_id.term;
     let index = context.store.last_log_id().next_index();
@@ -77,9 +77,14 @@ pub(crate) async fn issue(context: &Context, member: NodeId) -> Result<(Incarnat
     if let Some(address) = context.peers.address_of(member) {
         context.peers.close(&address, Lane::Entries);
     }
+    confirm(context, incarnation).await.map(|_| incarnation)
+}
+
+/// A committed entry at or after the one that names the incarnation, if this replica has led ever since.
+pub(crate) async fn confirm(context: &Context, incarnation: Incarnation) -> Result<LogId, Status> {
     let fence = context.read_index.get().await.map_err(unavailable)?;
-    match fence.leader_id.term == term {
-        true => Ok((incarnation, fence)),
+    match fence.leader_id.term == incarnation.term {
+        true => Ok(fence),
         false => Err(Status::unavailable("the leader has changed")),
     }
 }

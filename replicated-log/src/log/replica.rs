@@ -142,6 +142,7 @@ impl Replica {
             pause: pause.clone(),
             elector: Elector::new(raft.clone(), peers.clone(), status.clone()),
             read_index: read_index.clone(),
+            admissions: Default::default(),
             status: status.clone(),
         };
         running.spawn(server::serve(context.clone(), listener, stop.clone()));

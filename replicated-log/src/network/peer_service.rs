@@ -27,14 +27,12 @@ use crate::versions::Support;
 pub(super) struct PeerService {
     context: Context,
     snapshots: SnapshotReceiver,
-    admissions: incarnation::Admissions,
 }
 
 impl PeerService {
     pub(super) fn new(context: Context) -> Self {
         PeerService {
             snapshots: SnapshotReceiver::new(context.clone()),
-            admissions: incarnation::Admissions::default(),
             context,
         }
     }
@@ -72,7 +70,7 @@ impl PeerService {
         {
             return Err(incarnation::duplicate(node_id, &address));
         }
-        let (incarnation, _) = incarnation::issue(&self.context, node_id).await?;
+        let incarnation = incarnation::issue(&self.context, node_id).await?;
         if let Some(acknowledged) = peers.acknowledged(node_id) {
             let allowed = raft.trigger().allow_next_revert(&node_id, true).await;
             allowed.map_err(unavailable)?.map_err(unavailable)?;
@@ -269,7 +267,8 @@ impl Peer for PeerService {
         let incarnation = match is_voter {
             true => None,
             false => {
-                let issued = self.admissions.of(node_id, run, self.context.status.peek().term);
+                let term = self.context.status.peek().term;
+                let issued = self.context.admissions.of(node_id, run, term);
                 Some(wire::incarnation(
                     *issued.get_or_try_init(|| self.admit_directory(node_id, run)).await?,
                 ))

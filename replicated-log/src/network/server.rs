@@ -27,6 +27,7 @@ use crate::batcher::{Pause, Proposer};
 use crate::config::ReplicaConfig;
 use crate::erased::ViewFormat;
 use crate::error::StartError;
+use crate::integrity::incarnation::Admissions;
 use crate::liveness::election::Elector;
 use crate::log::Raft;
 use crate::log_store::LogStore;
@@ -53,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) pause: Pause,
     pub(crate) elector: Elector,
     pub(crate) read_index: ReadIndex,
+    pub(crate) admissions: Admissions,
     pub(crate) status: watch::Receiver<Status>,
 }
 

@@ -208,7 +208,7 @@ async fn fence(context: &Context, request: &proto::FetchRequest) -> Result<(Inca
         ));
     }
     // A deposed leader must not say who is a member.
-    context.read_index.get().await.map_err(unavailable)?;
+    let term = context.read_index.get().await.map_err(unavailable)?.leader_id.term;
     let address = address_of(context, member)?;
     match incarnation::run_at(context, member, &address).await {
         Some(run) if run == request.run => {}
@@ -220,7 +220,10 @@ async fn fence(context: &Context, request: &proto::FetchRequest) -> Result<(Inca
             )));
         }
     }
-    let (incarnation, fence) = incarnation::issue(context, member).await?;
+    // A run that is being repaired neither votes nor acknowledges, so each of its requests may get the same one.
+    let issued = context.admissions.of(member, Some(request.run), term);
+    let incarnation = *issued.get_or_try_init(|| incarnation::issue(context, member)).await?;
+    let fence = incarnation::confirm(context, incarnation).await?;
     // If a DNS name has moved, the former process may still acknowledge on an old connection.
     let wait = context.raft.wait(Some(context.config.propose_timeout));
     let metrics = wait
