@@ -95,13 +95,17 @@ pub(crate) struct Faults {
     removals: Vec<Removal>,
     replacement: Replacement,
     commands: Commands,
-    /// Whether the operator has changed who is a member.
-    pub(crate) has_changed_members: bool,
+    /// When the operator first changed who is a member.
+    pub(crate) members_changed_at: Option<u64>,
     next_node: u64,
     next_number: u64,
 }
 
 impl Faults {
+    fn members_change(&mut self) {
+        self.members_changed_at.get_or_insert(now_micros());
+    }
+
     pub(crate) fn new(plan: &Plan) -> Faults {
         Faults {
             pending: plan.faults.iter().map(|fault| (fault.clone(), None)).collect(),

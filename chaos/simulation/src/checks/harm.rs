@@ -32,6 +32,7 @@ pub(crate) struct Harm {
     pub(crate) is_empty: bool,
     /// Only files of a running master were damaged, so a scrub ends it too.
     pub(crate) is_latent: bool,
+    pub(crate) has_damaged_db: bool,
     /// Only the memory of the other masters reveals it.
     pub(crate) needs_witnesses: bool,
 }
@@ -59,6 +60,7 @@ impl Run {
             was_repaired: false,
             is_empty: false,
             is_latent: false,
+            has_damaged_db: former.as_ref().is_some_and(|former| former.has_damaged_db),
             needs_witnesses: former.is_some_and(|former| former.needs_witnesses),
         };
         (machine.harm, machine.well_since) = (Some(harm.clone()), None);

@@ -139,7 +139,7 @@ impl Run {
 
     /// After its swaps, the cluster has as many voters as before, and survives the loss of any zone again.
     pub(super) fn check_zones(&mut self) -> Result<()> {
-        if !self.checks.quorum.has_swapped || self.faults.has_changed_members {
+        if !self.checks.quorum.has_swapped || self.faults.members_changed_at.is_some() {
             return Ok(());
         }
         let is_spread = |run: &Run| {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use chaos::fault::FileDamage;
+use replicated_log::MemoryStore;
 
 use super::{Begun, Undo};
 use crate::checks::{Severity, ledger};
@@ -24,6 +25,12 @@ const REPLACED_FILES: &str = "damaged";
 fn kind_of(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.chars().filter(char::is_ascii_alphabetic).collect()
+}
+
+/// Whether `reached` no longer says that a write has become durable.
+fn has_blank_mark(store: &MemoryStore) -> bool {
+    let is_blank = |content: &mut Vec<u8>| content.iter().all(|byte| *byte == 0);
+    store.edit_file("log/reached".as_ref(), is_blank).unwrap_or(true)
 }
 
 /// Where the journal's last record begins, which alone says how far the log had got.
@@ -127,8 +134,8 @@ impl Run {
         if machine.may_be_torn {
             self.oracle.excuse("damage-like-a-torn-write");
         }
-        let is_again = machine.severity() >= Some(Severity::Lost) && machine.status.voters.len() == 1;
-        if is_again && matches!(&*kind_of(path), "db" | "reached") {
+        let has_damaged_db = kind_of(path) == "db" || machine.harm.as_ref().is_some_and(|harm| harm.has_damaged_db);
+        if has_damaged_db && machine.status.voters.len() == 1 && has_blank_mark(&machine.store) {
             self.oracle.excuse("damage-like-a-new-directory");
         }
         self.counters.add(&format!("damage/{}", kind_of(path)), 1);
@@ -138,7 +145,8 @@ impl Run {
                 .as_ref()
                 .is_none_or(|harm| harm.is_latent || (!harm.is_empty && harm.at <= process.started_at))
         });
-        self.harm(host, Severity::Lost).is_latent = is_latent;
+        let harm = self.harm(host, Severity::Lost);
+        (harm.is_latent, harm.has_damaged_db) = (is_latent, has_damaged_db);
         format!("{kind:?} at {at:?} of {}", path.display())
     }
 

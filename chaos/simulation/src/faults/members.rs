@@ -60,7 +60,7 @@ impl Run {
 
     /// Promotes a learner, or starts a new voter.
     pub(super) fn add_member(&mut self, random: &mut Random) -> Result<Option<HostId>> {
-        self.faults.has_changed_members = true;
+        self.faults.members_change();
         let learner = self
             .members()
             .into_iter()
@@ -128,7 +128,7 @@ impl Run {
 
     pub(super) fn ask_to_remove(&mut self, host: HostId, is_replaced: bool) -> Result<()> {
         let (admin, node, (mut removed, done)) = (self.admin(), self.machines[host].node(), oneshot::channel());
-        self.faults.has_changed_members = true;
+        self.faults.members_change();
         self.faults.removals.push(Removal {
             host,
             is_replaced,

@@ -24,7 +24,7 @@ impl Run {
         if self.is_replacing() || self.unused_machines().count() < old.len() {
             return None;
         }
-        self.faults.has_changed_members = true;
+        self.faults.members_change();
         self.faults.replacement.old.clone_from(&old);
         Some(old)
     }

@@ -94,7 +94,7 @@ impl Run {
         tracing::info!(?forgotten, "restoring");
         self.faults.removals.clear();
         self.faults.replacement = Default::default();
-        self.faults.has_changed_members = true;
+        self.faults.members_change();
         let (mut voters, mut hosts) = (self.intended_voters(), self.members());
         if let Some((host, is_listed)) = forgotten {
             voters.retain(|voter| *voter != host || is_listed);

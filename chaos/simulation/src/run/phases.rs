@@ -20,6 +20,20 @@ const RECOVERY_MAX: u64 = 40 * SECOND;
 const STOPPED_AFTER: u64 = 12 * SECOND;
 /// From a complete cluster to an acknowledged write.
 const WRITE_WITHIN: u64 = 5 * SECOND;
+const LIVENESS: &str = "liveness";
+
+/// What the liveness checker finds if the run ends at that time.
+fn liveness_until(history: &History, end: u64) -> Finding {
+    let mut records = history.records.clone();
+    for record in &mut records {
+        if let Record::Phase(PhaseBegun { at, phase: Phase::End }) = record {
+            *at = end.min(*at);
+        }
+    }
+    let mut verdicts = chaos::check::check(&History { records }).into_iter();
+    let verdict = verdicts.find(|verdict| verdict.check == LIVENESS);
+    verdict.expect("every rule has a verdict").finding
+}
 
 impl Run {
     /// Runs all phases. Errors: the harness failed.
@@ -135,11 +149,13 @@ impl Run {
 
     /// Lets the checkers judge the whole history. What they leave undecided is counted: it is no pass.
     fn judge(&mut self, history: &History) {
-        // The history does not say who votes, so its checker would count a majority among the wrong masters.
-        let lacks_majority = self.oracle.may_stop && self.faults.has_changed_members;
-        for verdict in chaos::check::check(history) {
-            if lacks_majority && verdict.check == "liveness" {
-                continue;
+        for mut verdict in chaos::check::check(history) {
+            // The history does not say who votes, so after a change its checker counts a majority among the wrong masters.
+            if let Some(changed_at) = self.faults.members_changed_at.filter(|_| self.oracle.may_stop)
+                && verdict.check == LIVENESS
+                && matches!(verdict.finding, Finding::Violated { .. })
+            {
+                verdict.finding = liveness_until(history, changed_at);
             }
             match &verdict.finding {
                 Finding::Held { .. } => self.counters.add(&format!("check/{}", verdict.check), 1),
