@@ -20,10 +20,10 @@ use tonic::{Code, Response, Status};
 pub use self::control::{Control, ControlError};
 pub use self::error::AdminError;
 use crate::NodeId;
+use crate::membership::start::LAG_MAX;
 use crate::network::proto::admin_client::AdminClient;
 use crate::network::proto::{self, StatusReply};
 use crate::network::{LEADER_ADDRESS, reason};
-use crate::start::LAG_MAX;
 
 /// For how long opening a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,6 +3,7 @@
 //! The leader makes an `observation`, the `planner` chooses at most one step without I/O, and this module carries it out. `speed`
 //! estimates what a commit would take with each voter in the lead.
 
+pub(crate) mod controls;
 mod observation;
 mod planner;
 mod speed;
@@ -17,17 +18,17 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use self::controls::OPERATOR;
 pub(crate) use self::observation::spares;
 use self::planner::{Action, Plan, Planner, Step};
 pub(crate) use self::speed::fastest_of;
 use self::speed::{FACTOR, Voters};
 use crate::NodeId;
-use crate::controls::OPERATOR;
-use crate::counters::Event;
 use crate::liveness::handover;
-use crate::log::membership;
+use crate::membership::changes;
 use crate::network::proto;
 use crate::network::server::Context;
+use crate::status::counters::Event;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// While the leader is about to hand over for slowness.
@@ -221,10 +222,10 @@ async fn change_voters(context: &Context, Step { action, reason }: Step) {
             peers
                 .controls()
                 .update(|controls| controls.swap = Some(proto::Swap { at, voter, spare }));
-            membership::swap(raft, peers, voter, spare).await.map(|()| true)
+            changes::swap(raft, peers, voter, spare).await.map(|()| true)
         }
-        Action::Demote(voter) => membership::demote(raft, peers, voter).await.map(|()| true),
-        _ => membership::finish_change(raft).await,
+        Action::Demote(voter) => changes::demote(raft, peers, voter).await.map(|()| true),
+        _ => changes::finish_change(raft).await,
     };
     match changed {
         // Its initiator was only slow.

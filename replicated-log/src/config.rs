@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::NodeId;
 use crate::error::ConfigError;
-use crate::log_store::{MemoryStore, NodeRecord};
+use crate::membership::versions::Support;
 use crate::repair::Repair;
-use crate::versions::Support;
+use crate::storage::log_store::{MemoryStore, NodeRecord};
 
 /// How fast the replicas notice that the leader is silent, at best.
 ///

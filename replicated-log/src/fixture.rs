@@ -11,12 +11,12 @@ use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::LogPosition;
 use crate::log::Raft;
-use crate::log_store::delayed::Delay;
-use crate::log_store::{LogStore, MemoryStore, NodeRecord};
-use crate::snapshot::{SnapshotData, SnapshotStore};
-use crate::state_machine::{Machine, StateMachine};
-use crate::type_config::{Entry, LogId, Membership, Node, Snapshot, TypeConfig, Vote, log_id, vote};
-use crate::waiting::Waiting;
+use crate::proposals::waiting::Waiting;
+use crate::raft::state_machine::{Machine, StateMachine};
+use crate::raft::type_config::{Entry, LogId, Membership, Node, Snapshot, TypeConfig, Vote, log_id, vote};
+use crate::storage::log_store::delayed::Delay;
+use crate::storage::log_store::{LogStore, MemoryStore, NodeRecord};
+use crate::storage::snapshot::{SnapshotData, SnapshotStore};
 
 /// Holds nothing.
 struct Nothing;
@@ -130,11 +130,11 @@ pub(crate) async fn replica(delay: &Delay) -> (Raft, Arc<SnapshotStore>) {
     let snapshots = Arc::new(SnapshotStore::in_memory(mount).unwrap());
     let waiting = Arc::new(Waiting::new(0));
     let machine = Machine::new(
-        crate::erased::erase(Nothing),
+        crate::raft::erased::erase(Nothing),
         waiting,
         Arc::clone(&snapshots),
         crate::Counters::default(),
-        crate::versions::Versions::default(),
+        crate::membership::versions::Versions::default(),
         Default::default(),
     );
     let options = openraft::Config {

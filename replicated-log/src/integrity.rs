@@ -27,11 +27,11 @@ use self::quarantine::Quarantine;
 use self::reverts::Reverts;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
-use crate::directory::Directory;
 use crate::network::proto;
 use crate::repair::Repair;
 use crate::repair::staging::PastRepairs;
 use crate::status::Status;
+use crate::storage::directory::Directory;
 
 /// Leaderships in a summary. The member that is ahead compares them with its whole history.
 const SUMMARY_SPANS: usize = 4;

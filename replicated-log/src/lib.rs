@@ -1,13 +1,10 @@
 //! A replicated log: Raft over opaque commands, and a trait for the state machine that applies them.
 //!
 //! This crate knows how to make a command durable on a quorum, in one order, and to apply it on every replica. It
-//! must never know what a command means. Start reading at [`ReplicatedLog`] (the handle), then `batcher` (proposals
-//! become entries), `log_store` (what is on disk and when it counts as durable), `state_machine` (committed entries
-//! become calls of [`StateMachine`], through `erased`), `read_index` (why reads are linearizable), `snapshot`,
-//! `network` (peers), `start` (how a cluster comes to be), `whereabouts` (how members with new addresses find each
-//! other), `liveness` (when and by whom a leader is replaced), `versions` (members that run different
-//! programs) and `admin` (what operators' tools call); `stopped` reads the data of a replica that does not run. `integrity` finds
-//! damage, and `repair` removes it. `autopilot` moves the leadership and swaps voters, within the operator's `controls`.
+//! must never know what a command means. Start reading at [`ReplicatedLog`] (the handle), then `proposals` (commands
+//! become entries), `storage` (what is on disk and when it counts as durable) and `raft` (committed entries become calls
+//! of [`StateMachine`]). `liveness` replaces a leader that has failed, and `autopilot` one that is unfit. `integrity`
+//! finds damage, and `repair` removes it. `membership` has the bootstrap, joins and removals.
 //!
 //! Promises:
 //! * A command acknowledged by [`ReplicatedLog::propose`] is durable on a quorum and applied on this replica.
@@ -20,63 +17,42 @@
 
 mod admin;
 mod autopilot;
-mod batcher;
-mod codec;
-mod compaction;
 mod compat;
 mod config;
-mod controls;
-mod counters;
-mod directory;
-mod durable;
-mod erased;
 mod error;
 #[cfg(test)]
 mod fixture;
 mod integrity;
 mod liveness;
 mod log;
-mod log_store;
+mod membership;
 mod network;
-mod notices;
-mod options;
 mod planted_bugs;
-mod read_index;
-mod recent;
-mod relay;
-mod removed;
+mod proposals;
+mod raft;
 mod repair;
-mod runtime;
-mod settings;
-mod snapshot;
-mod start;
-mod state_machine;
 mod status;
-mod stopped;
-mod type_config;
-mod versions;
-mod waiting;
-mod whereabouts;
+mod storage;
 
 pub use admin::{Admin, AdminError, Control, ControlError, Member, Members};
 pub use autopilot::{AutopilotEvent, AutopilotStatus, Certainty, Defect};
-pub use batcher::COMMAND_BYTES_MAX;
 pub use compat::*;
 pub use config::{ReplicaConfig, Timers};
-pub use counters::{Counters, Event};
 pub use error::{ConfigError, MembershipError, ProposeError, QueueFull, ReadError, StartError};
 pub use integrity::Integrity;
 pub use integrity::history::History;
 pub use log::ReplicatedLog;
 pub use log::health::Health;
 pub use log::roll_call::Presence;
-pub use log_store::MemoryStore;
+pub use membership::versions::{Support, Survey};
 pub use network::tunnel::Tunnel;
+pub use proposals::batcher::COMMAND_BYTES_MAX;
+pub use raft::state_machine::StateMachine;
 pub use repair::Repair;
-pub use state_machine::StateMachine;
+pub use status::counters::{Counters, Event};
 pub use status::{Role, Status, StoredVote};
-pub use stopped::{StoppedError, StoppedMember};
-pub use versions::{Support, Survey};
+pub use storage::log_store::MemoryStore;
+pub use storage::stopped::{StoppedError, StoppedMember};
 
 /// Identifies a replica; the same for as long as its data directory lives, and never used again after its removal.
 pub type NodeId = u64;

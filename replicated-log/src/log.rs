@@ -2,8 +2,9 @@
 
 mod automation;
 pub(crate) mod health;
-pub(crate) mod membership;
+mod membership;
 pub(crate) mod opening;
+pub(crate) mod read_index;
 mod reading;
 mod replica;
 pub(crate) mod roll_call;
@@ -18,14 +19,15 @@ use seams::{Peek, Seams};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::replica::Replica;
+use crate::Applied;
 use crate::config::ReplicaConfig;
-use crate::counters::Counters;
 use crate::error::{ProposeError, QueueFull, StartError};
-use crate::state_machine::{Machine, StateMachine};
+use crate::membership::versions::Survey;
+use crate::raft::erased;
+use crate::raft::state_machine::{Machine, StateMachine};
+use crate::raft::type_config::TypeConfig;
 use crate::status::Status;
-use crate::type_config::TypeConfig;
-use crate::versions::Survey;
-use crate::{Applied, erased};
+use crate::status::counters::Counters;
 
 /// For how long a planned stop waits for the other replica to lead, beside the steps of an election.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
@@ -85,7 +87,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// them may have been lost. The caller then relays again what it has not seen applied, so the state machine must
     /// ignore duplicates. Leaders up to release 0.2.0 reject this.
     pub async fn relay(&self, commands: mpsc::Receiver<Bytes>) -> String {
-        crate::relay::to_leader(&self.0.proposer, &self.0.peers, self.status(), commands).await
+        crate::proposals::relay::to_leader(&self.0.proposer, &self.0.peers, self.status(), commands).await
     }
 
     /// Opens a tunnel to a member, which may be this replica. It connects once its incoming side is polled.
@@ -111,7 +113,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     /// Lets this replica pack small entries into files, which is much faster, once [`ReplicatedLog::version`] has reached
     /// `since`. Releases up to 0.3.0 cannot open its directory from then on. Call it within a tokio runtime.
     pub fn pack_records_since(&self, since: u32) {
-        self.0.raise_format(since, crate::log_store::Format::Packed);
+        self.0.raise_format(since, crate::storage::log_store::Format::Packed);
     }
 
     /// Sends every other voter a message that exists since this version, as a later program might; returns why one has not
@@ -119,7 +121,7 @@ impl<S: StateMachine> ReplicatedLog<S> {
     #[cfg(debug_assertions)]
     pub async fn rehearse(&self, since_version: u32) -> Result<(), String> {
         let now = self.0.status.peek().clone();
-        crate::versions::rehearse(&self.0.peers, &now, since_version).await
+        crate::membership::versions::rehearse(&self.0.peers, &now, since_version).await
     }
 
     /// What the members' programs support, as this replica has learned while it led. Sent after each round of questions.

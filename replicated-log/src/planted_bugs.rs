@@ -3,10 +3,10 @@
 
 use openraft::raft::AppendEntriesRequest;
 
-use crate::log_store::ClusterId;
-use crate::start::decision::Responses;
+use crate::membership::start::decision::Responses;
+use crate::raft::type_config::{LogId, TypeConfig};
 use crate::status::StoredVote;
-use crate::type_config::{LogId, TypeConfig};
+use crate::storage::log_store::ClusterId;
 
 /// Passes a deposed leader's request off as that of the leader who is `known`.
 pub(crate) fn as_of_leader(

@@ -1,5 +1,8 @@
 //! What a replica says about itself.
 
+pub(crate) mod counters;
+pub(crate) mod notices;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{LogPosition, NodeId};

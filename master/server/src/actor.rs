@@ -5,8 +5,13 @@
 //! replicated log, encoding of large answers in the readers' own futures.
 
 mod context;
+pub(crate) mod deadline;
+mod in_doubt;
 mod lane;
+pub(crate) mod leader;
+pub(crate) mod mailbox;
 mod queue;
+pub(crate) mod reply;
 mod turn;
 
 use std::pin::pin;
@@ -26,19 +31,16 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 pub(crate) use self::context::Context;
+use self::deadline::reached;
 pub(crate) use self::lane::Lane;
-use crate::agreement;
-use crate::deadline::reached;
+use self::mailbox::Ticket;
+use crate::backup::initial_state::InitialState;
 use crate::health::service::PROGRESS_INTERVAL;
-use crate::in_doubt;
-use crate::initial_state::InitialState;
-use crate::leader;
-use crate::leadership::retired::Retired;
+use crate::leadership::proposals::retired::Retired;
 use crate::leadership::{Completion, Leadership, SchedulerCall};
-use crate::mailbox::Ticket;
 use crate::metrics::Event;
-use crate::raising;
-use crate::state_machine::{self, Batch, ProposalId};
+use crate::replication::state_machine::{Batch, ProposalId};
+use crate::replication::{agreement, raising, state_machine};
 
 /// Requests and messages waiting for the actor; senders wait when it is full.
 pub(crate) const MAILBOX: usize = 4_096;
@@ -65,9 +67,9 @@ pub(crate) enum Input {
     /// Somebody wants to know something of the soft state; see [`ask`].
     Read(Reader),
     /// The operator asks to remove a framework.
-    Teardown(FrameworkId, crate::leadership::reply::Reply),
+    Teardown(FrameworkId, reply::Reply),
     /// The operator changes quotas or weights.
-    Change(Box<crate::leadership::settings::Change>),
+    Change(Box<crate::leadership::offers::settings::Change>),
     /// The operator reserves, unreserves, creates or destroys volumes.
     Operation(Box<crate::leadership::operations::OperatorOperation>),
 }

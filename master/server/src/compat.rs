@@ -12,7 +12,7 @@ use master_core::command::{Command, ExtendedCommand};
 use seams::Seams;
 
 use crate::health::CertificateSource;
-use crate::state_machine::HEADER_BYTES;
+use crate::replication::state_machine::HEADER_BYTES;
 use crate::{
     BackupSettings, ConfigError, DetectionConfig, Encryption, FollowerMode, InitialState, LogControl, Master,
     MasterConfig, RelaySettings, RemovalRate, StartError, StoreSettings,

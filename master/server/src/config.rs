@@ -4,6 +4,9 @@
 
 mod checks;
 mod flags;
+pub(crate) mod logging_level;
+pub(crate) mod rate_limits;
+pub(crate) mod whitelist;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -23,10 +26,10 @@ use proto::v1::{DomainInfo, WeightInfo};
 use replicated_log::{MemoryStore, Repair};
 use thiserror::Error;
 
-use crate::exposure::Encryption;
+use self::logging_level::LogControl;
+use crate::backup::initial_state::InitialState;
 use crate::health::CertificateSource;
-use crate::initial_state::InitialState;
-use crate::logging_level::LogControl;
+use crate::security::exposure::Encryption;
 use crate::version::{self};
 use crate::{BackupSettings, RelaySettings, StoreSettings};
 

@@ -17,25 +17,25 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::access::Access;
+use crate::actor::leader::LeaderView;
+use crate::actor::mailbox::Mailbox;
 use crate::actor::{self, Context, Inbox, MAILBOX};
-use crate::agreement::Description;
-use crate::authentication::Authentication;
-use crate::backups::Backups;
+use crate::backup::schedule::Backups;
 use crate::config::{ConfigError, MasterConfig};
-use crate::detection::{Detection, Port};
-use crate::event_log::{EVENT_BYTES_MAX, EventLog};
 use crate::health::{Monitor, service};
 use crate::http::Edge;
-use crate::identities::upkeep;
-use crate::leader::LeaderView;
-use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
+use crate::replication::agreement::Description;
+use crate::replication::event_log::{EVENT_BYTES_MAX, EventLog};
+use crate::security::access::Access;
+use crate::security::authentication::Authentication;
+use crate::security::identities::upkeep;
+use crate::zookeeper::detection::{Detection, Port};
 
+use crate::config::whitelist::Whitelist;
 use crate::relay::{self};
-use crate::state_machine::{Published, ReplicatedRegistry};
-use crate::store::StoreService;
-use crate::whitelist::Whitelist;
+use crate::replication::state_machine::{Published, ReplicatedRegistry};
+use crate::zookeeper::store::StoreService;
 
 /// The replicated log below `--work_dir`.
 pub(crate) const LOG_DIRECTORY: &str = "replicated_log";
@@ -139,7 +139,7 @@ impl Service for Starting {
     }
 
     fn aborts_on_stop(&self, response: &HttpResponse) -> bool {
-        crate::stream_end::is_response_aborted(response)
+        crate::http::stream_end::is_response_aborted(response)
     }
 }
 
@@ -148,7 +148,7 @@ impl Master {
     ///
     /// Errors: a wrong flag, a port in use, or a data directory that must not be used; each says what to do.
     pub fn open(config: MasterConfig, seams: Seams) -> BoxFuture<'static, Result<Master, StartError>> {
-        for warning in crate::exposure::warnings(&config) {
+        for warning in crate::security::exposure::warnings(&config) {
             tracing::warn!("{warning}");
         }
         // The body of an `async fn` is compiled anew in every program that awaits it, and with this one all of Raft. Behind a
@@ -407,11 +407,11 @@ impl Master {
 }
 
 fn background_tasks(context: &Arc<Context>) -> JoinSet<()> {
-    let mut tasks = JoinSet::from_iter([crate::spares::keep(context.clone())]);
+    let mut tasks = JoinSet::from_iter([crate::security::spare_connections::keep(context.clone())]);
     tasks.spawn(relay::upstream::serve(context.clone()));
     let log_runtime = context.config.log_runtime.clone().unwrap_or_else(Handle::current);
     tasks.spawn_on(service::run(context.clone()), &log_runtime);
-    tasks.spawn(crate::audited::autopilot(context.clone()));
+    tasks.spawn(crate::security::audited::autopilot(context.clone()));
     if context.config.issuer.is_some() {
         tasks.spawn(upkeep::enforce_revocations(context.clone()));
         tasks.spawn(upkeep::maintain(context.clone()));

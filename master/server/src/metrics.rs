@@ -1,6 +1,7 @@
 //! Counters of this replica. Names are Mesos's where Mesos has the metric; the endpoint adds what the registry and Raft
 //! know (`http/metrics.rs`).
 
+mod allocation_runs;
 mod registrar;
 pub(crate) mod timer;
 
@@ -12,7 +13,7 @@ use master_core::machine::CommandKind;
 use proto::v1::TaskStatus;
 use proto::v1::scheduler::{Call, call};
 
-use crate::allocation_runs::AllocationRuns;
+use self::allocation_runs::AllocationRuns;
 use registrar::RegistrarMetrics;
 
 /// Distinct names kept for messages and reasons; peers choose message names, so that the table must not grow with them.

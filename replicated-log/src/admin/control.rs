@@ -9,7 +9,7 @@ use tonic::Code;
 use super::{ASK_TIMEOUT, Admin};
 use crate::NodeId;
 use crate::autopilot::AutopilotStatus;
-use crate::controls::OPERATOR;
+use crate::autopilot::controls::OPERATOR;
 use crate::network::proto::repair_client::RepairClient;
 use crate::network::proto::{ControlReply, ControlRequest, Controls};
 use crate::network::reason;

@@ -10,7 +10,7 @@ use super::speed::Voters;
 use super::{Certainty, Defect};
 use crate::NodeId;
 use crate::config::Timers;
-use crate::log::membership::can_vote;
+use crate::membership::changes::can_vote;
 use crate::network::server::Context;
 use crate::status::Status;
 

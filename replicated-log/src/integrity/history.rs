@@ -4,7 +4,7 @@ use openraft::{EntryPayload, LogIdOptionExt};
 use serde::{Deserialize, Serialize};
 
 use crate::network::proto;
-use crate::type_config::{Entry, LogId};
+use crate::raft::type_config::{Entry, LogId};
 
 /// Leaderships that are remembered: about 20 kB in each snapshot.
 const SPANS_MAX: usize = 1024;
@@ -13,7 +13,7 @@ const SPANS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Span {
     term: u64,
-    /// [`CommandGroup::origin`](crate::type_config::CommandGroup::origin).
+    /// [`CommandGroup::origin`](crate::raft::type_config::CommandGroup::origin).
     origin: u64,
     first: u64,
     last: u64,
@@ -202,7 +202,7 @@ impl From<&proto::History> for History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::type_config::{CommandGroup, log_id};
+    use crate::raft::type_config::{CommandGroup, log_id};
 
     /// A word for each entry: its term, and a letter for the proposer if it has commands. `|` ends the committed part,
     /// `?` is unreadable.

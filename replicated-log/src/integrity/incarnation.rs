@@ -9,10 +9,10 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::log::membership;
+use crate::membership::changes;
 use crate::network::server::Context;
 use crate::network::{Lane, proto, unavailable};
-use crate::type_config::LogId;
+use crate::raft::type_config::LogId;
 use crate::{LogPosition, NodeId};
 
 /// The leader's term and next index when it issued the incarnation, so that later ones are greater.
@@ -71,7 +71,7 @@ pub(crate) async fn issue(context: &Context, member: NodeId) -> Result<Incarnati
     let term = context.read_index.get().await.map_err(unavailable)?.leader_id.term;
     let index = context.store.last_log_id().next_index();
     let incarnation = Incarnation { term, index };
-    let committed = membership::set_incarnation(&context.raft, member, incarnation).await;
+    let committed = changes::set_incarnation(&context.raft, member, incarnation).await;
     committed.map_err(unavailable)?;
     // A stream that is still being opened names the former incarnation.
     if let Some(address) = context.peers.address_of(member) {

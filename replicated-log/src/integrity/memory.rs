@@ -3,8 +3,8 @@
 use std::io;
 
 use super::quarantine::Quarantine;
-use crate::directory::{Directory, SNAPSHOTS};
 use crate::network::server::Context;
+use crate::storage::directory::{Directory, SNAPSHOTS};
 
 /// Writes the state to a temporary snapshot, whose verification computes its hash again.
 pub(super) async fn verify(context: &Context) -> io::Result<()> {

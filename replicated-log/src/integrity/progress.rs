@@ -3,9 +3,9 @@
 use planted::RepairBug;
 use serde::{Deserialize, Serialize};
 
-use crate::log_store::Change;
 use crate::network::{parse_log_id, proto, wire};
-use crate::type_config::LogId;
+use crate::raft::type_config::LogId;
+use crate::storage::log_store::Change;
 
 /// Neither a truncation nor a repair takes any of this back.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::directory::{Directory, LOG};
-use crate::log_store::codec::{decode_value, encode_value};
 use crate::network::server::Context;
 use crate::repair::staging;
+use crate::storage::directory::{Directory, LOG};
+use crate::storage::log_store::codec::{decode_value, encode_value};
 
 /// In the log's directory, so that it moves aside with the log.
 const FILE: &str = "quarantine";

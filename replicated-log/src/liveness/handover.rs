@@ -7,10 +7,10 @@ use tokio::time::{Instant, timeout};
 
 use super::contact::election_time;
 use crate::NodeId;
-use crate::batcher::Pause;
 use crate::log::Raft;
-use crate::log::membership::transfer_leadership;
+use crate::membership::changes::transfer_leadership;
 use crate::network::Peers;
+use crate::proposals::batcher::Pause;
 use crate::status::Status;
 
 /// Time for the handover to begin. openraft's core is blocked once a disk that hangs has filled its queue.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::contact::Conditions;
 use crate::NodeId;
-use crate::log_store::DiskSpeed;
 use crate::network::{Peers, proto, wire};
+use crate::raft::type_config::Vote;
 use crate::status::Status;
-use crate::type_config::Vote;
+use crate::storage::log_store::DiskSpeed;
 
 /// The state of one member at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]

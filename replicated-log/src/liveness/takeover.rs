@@ -14,16 +14,15 @@ use futures_util::future::{Either, select};
 use seams::{BoxStream, PeekAndUpdate};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::election::Elector;
 use super::endings;
 use crate::NodeId;
-use crate::counters::Event;
 use crate::network::Peers;
 use crate::status::Status;
+use crate::status::counters::Event;
 
 /// For how long a connect may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use crate::integrity::history::History;
 use crate::liveness::handover;
 use crate::liveness::report::Report;
 use crate::network::Peers;
-use crate::state_machine::StateMachine;
+use crate::raft::state_machine::StateMachine;
 use crate::status::Status;
 
 /// Leaderships in [`ReplicatedLog::history`].

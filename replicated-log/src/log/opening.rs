@@ -8,22 +8,23 @@ use std::time::Duration;
 use openraft::errors::{Fatal, RaftError};
 use seams::Seams;
 
+use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
-use crate::controls::ControlStore;
-use crate::directory::{Directory, LOG, SNAPSHOTS};
-use crate::erased::ViewFormat;
 use crate::error::StartError;
 use crate::integrity::quarantine::Quarantine;
-use crate::log_store::memory::ModelTrees;
-use crate::log_store::{self, LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
+use crate::membership::start::decision::{Decision, Situation, Stored};
 use crate::network::proto::Controls;
+use crate::raft::erased::ViewFormat;
+use crate::raft::state_machine::APPLY_PANICKED;
+use crate::raft::type_config::{LogId, TypeConfig};
 use crate::repair::Repair;
 use crate::repair::recovery::{self, Damage};
 use crate::repair::staging::{self, PastRepairs};
-use crate::snapshot::{self, SnapshotStore};
-use crate::start::decision::{Decision, Situation, Stored};
-use crate::state_machine::APPLY_PANICKED;
-use crate::type_config::{LogId, TypeConfig};
+use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
+use crate::storage::log_store::memory::ModelTrees;
+use crate::storage::log_store::{LogDisk, LogStore, NodeRecord, OpenError, Recovered, sled};
+use crate::storage::snapshot::SnapshotStore;
+use crate::storage::{log_store, snapshot};
 
 /// A killed predecessor gets 10 s to release the lock.
 const LOCK_TRIES: u32 = 200;
@@ -33,7 +34,7 @@ const LOCKED: &str = "could not acquire lock";
 
 pub(super) struct Opened {
     pub(super) data: Directory,
-    pub(super) store: LogStore,
+    pub(crate) store: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
     pub(super) repairs: PastRepairs,
 }

@@ -9,39 +9,42 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::read_index::{ReadIndex, read_index};
 use super::{Raft, opening, status_loop};
-use crate::batcher::{Pause, Proposer, batcher};
+use crate::autopilot;
 use crate::config::ReplicaConfig;
-use crate::erased::AnyMachine;
 use crate::error::StartError;
 use crate::integrity::{Guard, hashes, memory, quarantine, scrub};
 use crate::liveness::election::Elector;
 use crate::liveness::{heartbeats, probes, takeover};
-use crate::log_store::{Format, LogStore};
+use crate::membership::{start, versions, whereabouts};
 use crate::network::{Peers, server};
-use crate::options::raft_options;
-use crate::read_index::{ReadIndex, read_index};
-use crate::snapshot::SnapshotStore;
-use crate::state_machine::Machine;
+use crate::proposals::batcher::{Pause, Proposer, batcher};
+use crate::proposals::waiting::Waiting;
+use crate::raft::erased::AnyMachine;
+use crate::raft::options::raft_options;
+use crate::raft::runtime;
+use crate::raft::state_machine::Machine;
+use crate::raft::type_config::Vote;
 use crate::status::{Role, Status};
-use crate::type_config::Vote;
-use crate::waiting::Waiting;
-use crate::{autopilot, compaction, runtime, start, versions, whereabouts};
+use crate::storage::compaction;
+use crate::storage::log_store::{Format, LogStore};
+use crate::storage::snapshot::SnapshotStore;
 
 /// For how long a stop waits for what still runs.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The parts of a replica that runs.
 pub(super) struct Replica {
-    pub(super) config: ReplicaConfig,
-    pub(super) raft: Raft,
-    pub(super) store: LogStore,
+    pub(crate) config: ReplicaConfig,
+    pub(crate) raft: Raft,
+    pub(crate) store: LogStore,
     snapshots: Arc<SnapshotStore>,
-    pub(super) peers: Peers,
+    pub(crate) peers: Peers,
     pub(super) proposer: Proposer,
-    pub(super) pause: Pause,
+    pub(crate) pause: Pause,
     pub(super) read_index: ReadIndex,
-    pub(super) status: watch::Receiver<Status>,
+    pub(crate) status: watch::Receiver<Status>,
     status_sender: Arc<watch::Sender<Status>>,
     pub(super) raft_address: std::net::SocketAddr,
     /// Ends everything this replica runs and every connection it holds.
@@ -51,7 +54,7 @@ pub(super) struct Replica {
 
 impl Replica {
     /// The future is boxed because one that is not is compiled where it is awaited, and with it all of Raft.
-    pub(super) fn start(
+    pub(crate) fn start(
         config: ReplicaConfig,
         seams: Seams,
         state_machine: Box<dyn AnyMachine>,

@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Raft;
-use super::membership::silent_for;
 use crate::NodeId;
 use crate::config::ReplicaConfig;
-use crate::counters::Event;
-use crate::log_store::{LogStore, StorageHealth};
+use crate::membership::changes::silent_for;
+use crate::membership::removed::{REMOVED, members, removed_ids};
 use crate::network::Peers;
-use crate::notices::Matter;
-use crate::removed::{REMOVED, members, removed_ids};
+use crate::raft::type_config::{LogId, TypeConfig, Vote, position};
+use crate::status::counters::Event;
+use crate::status::notices::Matter;
 use crate::status::{Role, Status, StoredVote};
-use crate::type_config::{LogId, TypeConfig, Vote, position};
+use crate::storage::log_store::{LogStore, StorageHealth};
 
 /// Those who watch the status are woken at most this often for the mere progress of the log: it changes several times with each
 /// write, and most of them are on other threads. Whoever looks sees it at once.
@@ -166,7 +166,7 @@ fn add_liveness(status: &mut Status, metrics: &RaftMetrics<TypeConfig>, peers: &
             members().filter(|member| links.silence(*member) > limit),
             limit,
         );
-        let hung = silent_for(metrics, members(), limit + crate::options::HEARTBEAT_INTERVAL_MIN);
+        let hung = silent_for(metrics, members(), limit + crate::raft::options::HEARTBEAT_INTERVAL_MIN);
         status.silent = unreachable.into_iter().chain(hung).collect();
     }
 }

@@ -10,13 +10,13 @@ use super::proto::admin_server::Admin;
 use super::server::Context;
 use super::{LEADER_ADDRESS, identity, proto};
 use crate::NodeId;
+use crate::autopilot::controls::OPERATOR;
 use crate::autopilot::spares;
-use crate::controls::OPERATOR;
 use crate::error::MembershipError;
 use crate::integrity::scrub::scrub;
-use crate::log::membership;
+use crate::membership::versions::Survey;
+use crate::membership::{changes, versions};
 use crate::status::Role;
-use crate::versions::{self, Survey};
 
 pub(super) struct AdminService(Context);
 
@@ -129,7 +129,7 @@ impl Admin for AdminService {
         self.check(request.metadata())?;
         let proto::AddLearnerRequest { node_id, address } = request.into_inner();
         let added = match versions::admit(&self.0.peers, node_id, &address).await {
-            Ok(()) => membership::add_learner(&self.0.raft, node_id, address).await,
+            Ok(()) => changes::add_learner(&self.0.raft, node_id, address).await,
             refused => refused,
         };
         self.reply(added)
@@ -140,12 +140,12 @@ impl Admin for AdminService {
         request: Request<proto::PromoteRequest>,
     ) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        self.reply(membership::promote(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
+        self.reply(changes::promote(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
     }
 
     async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::MembershipReply>, Status> {
         self.check(request.metadata())?;
-        self.reply(membership::remove(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
+        self.reply(changes::remove(&self.0.raft, &self.0.peers, request.get_ref().node_id).await)
     }
 
     async fn transfer_leadership(
@@ -162,6 +162,6 @@ impl Admin for AdminService {
                 controls.record(now, OPERATOR, &format!("transfer the leadership to node {to}"), "");
             });
         }
-        self.reply(membership::transfer_leadership(raft, pause, peers, &status, to).await)
+        self.reply(changes::transfer_leadership(raft, pause, peers, &status, to).await)
     }
 }

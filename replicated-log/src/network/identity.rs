@@ -9,8 +9,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use crate::NodeId;
-use crate::log_store::codec::{decode_value, encode_value};
-use crate::log_store::{ClusterId, LogStore};
+use crate::storage::log_store::codec::{decode_value, encode_value};
+use crate::storage::log_store::{ClusterId, LogStore};
 
 pub(super) const CLUSTER_ID: &str = "cluster-id";
 pub(super) const FROM_NODE: &str = "from-node";

@@ -14,15 +14,16 @@ use super::server::Context;
 use super::snapshot_receiver::SnapshotReceiver;
 use super::{identity, proto, screening, wire};
 use crate::NodeId;
-use crate::counters::{Cause, Event};
 use crate::error::ReadError;
 use crate::integrity::incarnation::{self, Incarnation};
 use crate::liveness::election::vote_despite_lease;
 use crate::liveness::report::Report;
 use crate::log::health::heard_leader;
-use crate::log_store::{ClusterId, ClusterRecord};
-use crate::removed::{self, Annotations, removed_ids};
-use crate::versions::Support;
+use crate::membership::removed;
+use crate::membership::removed::{Annotations, removed_ids};
+use crate::membership::versions::Support;
+use crate::status::counters::{Cause, Event};
+use crate::storage::log_store::{ClusterId, ClusterRecord};
 
 pub(super) struct PeerService {
     context: Context,
@@ -451,7 +452,7 @@ impl Peer for PeerService {
         let requests = self.check(request)?;
         let commands = tokio_stream::StreamExt::map_while(requests, |request| Some(request.ok()?.command));
         let applied = caller.map(|caller| self.context.peers.awaited_commits().of(caller));
-        let failure = crate::relay::propose_all(&self.context.proposer, commands, applied).await;
+        let failure = crate::proposals::relay::propose_all(&self.context.proposer, commands, applied).await;
         Ok(Response::new(proto::RelayReply { failure }))
     }
 

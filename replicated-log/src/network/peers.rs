@@ -26,8 +26,8 @@ use super::tunnel::Backlog;
 use super::{MESSAGE_BYTES_MAX, Refusals, client, identity, proto, reason, screening, wire};
 use crate::NodeId;
 use crate::autopilot::Autopilot;
+use crate::autopilot::controls::ControlStore;
 use crate::config::ReplicaConfig;
-use crate::controls::ControlStore;
 use crate::error::ReadError;
 use crate::integrity::{Guard, Integrity};
 use crate::liveness::contact::LeaderContact;
@@ -35,11 +35,11 @@ use crate::liveness::endings::Endings;
 use crate::liveness::handover::Handover;
 use crate::liveness::links::Links;
 use crate::liveness::standing::Standing;
-use crate::log_store::{ClusterId, LogStore};
-use crate::notices::Notices;
-use crate::start::callers::Callers;
-use crate::type_config::{LogId, Vote};
-use crate::versions::{Support, Versions};
+use crate::membership::start::callers::Callers;
+use crate::membership::versions::{Support, Versions};
+use crate::raft::type_config::{LogId, Vote};
+use crate::status::notices::Notices;
+use crate::storage::log_store::{ClusterId, LogStore};
 
 /// A question to a peer was not answered.
 #[derive(Clone, Debug, thiserror::Error)]

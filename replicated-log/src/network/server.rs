@@ -23,18 +23,18 @@ use super::proto::admin_server::{AdminServer, SERVICE_NAME as ADMIN_SERVICE};
 use super::proto::peer_server::PeerServer;
 use super::proto::repair_server::{RepairServer, SERVICE_NAME as REPAIR_SERVICE};
 use super::{BULK_KEEPALIVE, CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW_BYTES};
-use crate::batcher::{Pause, Proposer};
 use crate::config::ReplicaConfig;
-use crate::erased::ViewFormat;
 use crate::error::StartError;
 use crate::integrity::incarnation::Admissions;
 use crate::liveness::election::Elector;
 use crate::log::Raft;
-use crate::log_store::LogStore;
-use crate::read_index::ReadIndex;
+use crate::log::read_index::ReadIndex;
+use crate::proposals::batcher::{Pause, Proposer};
+use crate::raft::erased::ViewFormat;
 use crate::repair::source::{Damaged, Source};
-use crate::snapshot::SnapshotStore;
 use crate::status::Status;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::SnapshotStore;
 
 /// Connections at once; each peer has up to five. More are closed at once.
 const CONNECTIONS_MAX: usize = 1024;

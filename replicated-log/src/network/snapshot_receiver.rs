@@ -9,9 +9,9 @@ use super::peer_service::unavailable;
 use super::proto::snapshot_chunk::Part;
 use super::server::Context;
 use super::{proto, screening, wire};
-use crate::counters::Event;
-use crate::snapshot::{Image, ImageWriter, SnapshotData};
-use crate::type_config::Vote;
+use crate::raft::type_config::Vote;
+use crate::status::counters::Event;
+use crate::storage::snapshot::{Image, ImageWriter, SnapshotData};
 
 pub(super) struct SnapshotReceiver {
     context: Context,

@@ -6,10 +6,10 @@ use openraft::LogIdOptionExt;
 use planted::RepairBug;
 
 use crate::integrity::history::History;
-use crate::log_store::{ClusterRecord, Format, Recovered};
 use crate::network::{parse_log_id, proto, wire};
-use crate::snapshot::Image;
-use crate::type_config::{Entry, LogId, SnapshotMeta, Vote};
+use crate::raft::type_config::{Entry, LogId, SnapshotMeta, Vote};
+use crate::storage::log_store::{ClusterRecord, Format, Recovered};
+use crate::storage::snapshot::Image;
 
 /// What is known of one replica's log.
 #[derive(Clone, Debug, Default)]
@@ -169,7 +169,7 @@ impl Fragments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::type_config::log_id;
+    use crate::raft::type_config::log_id;
 
     /// The term of each entry; 0 is a gap.
     fn log(terms: &[u64], committed: Option<u64>) -> Fragments {

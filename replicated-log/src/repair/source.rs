@@ -11,18 +11,19 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use super::{Fragments, Repair};
-use crate::codec::encode_entry;
-use crate::controls::ControlStore;
-use crate::directory::Directory;
+use crate::NodeId;
+use crate::autopilot::controls::ControlStore;
 use crate::integrity::history::History;
 use crate::integrity::incarnation::{self, Incarnation, duplicate};
-use crate::log_store::NodeRecord;
+use crate::membership::removed;
 use crate::network::proto::{self, repair_server};
 use crate::network::server::Context;
 use crate::network::{unavailable, wire};
-use crate::snapshot::{FRAME_BYTES, Image};
-use crate::type_config::{Entry, LogId};
-use crate::{NodeId, removed};
+use crate::raft::codec::encode_entry;
+use crate::raft::type_config::{Entry, LogId};
+use crate::storage::directory::Directory;
+use crate::storage::log_store::NodeRecord;
+use crate::storage::snapshot::{FRAME_BYTES, Image};
 
 /// Addresses that a damaged replica remembers.
 const ADDRESSES_MAX: usize = 64;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::directory::{Directory, LOG, SNAPSHOTS};
+use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
 
 const STAGED: &str = "repair.new";
 const COMMITTED: &str = "repair.done";

@@ -17,12 +17,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     (
         "truncate-too-little",
         "replicated-log",
-        "log_store::memory::tests::what_was_truncated_does_not_come_back_with_the_next_start",
+        "storage::log_store::memory::tests::what_was_truncated_does_not_come_back_with_the_next_start",
     ),
     (
         "large-records-apart",
         "replicated-log",
-        "log_store::memory::tests::power_loss::an_acknowledged_entry_survives_whatever_its_size",
+        "storage::log_store::memory::tests::power_loss::an_acknowledged_entry_survives_whatever_its_size",
     ),
     (
         "zk-resend-applied",
@@ -37,7 +37,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     (
         "unknown-as-done",
         "master/server",
-        "leadership::tests::a_call_whose_command_may_be_lost_is_not_answered_as_carried_out",
+        "leadership::frameworks::tests::a_call_whose_command_may_be_lost_is_not_answered_as_carried_out",
     ),
     (
         "terminal-revives",
@@ -77,7 +77,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     (
         "kill-overtakes-launch",
         "master/server",
-        "leadership::agents::tests::a_kill_waits_for_an_agent_that_may_have_lost_the_launch_with_its_connection",
+        "leadership::agents::connections::tests::a_kill_waits_for_an_agent_that_may_have_lost_the_launch_with_its_connection",
     ),
     (
         "lose-launch",
@@ -87,12 +87,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     (
         "framework-forgotten",
         "master/server",
-        "leadership::tests::a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends",
+        "leadership::frameworks::tests::a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends",
     ),
     (
         "descriptor-leak",
         "master/server",
-        "leadership::tests::a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends",
+        "leadership::frameworks::tests::a_framework_that_is_back_stays_and_the_stream_of_one_that_left_ends",
     ),
 ];
 

@@ -10,32 +10,32 @@ use replicated_log::ReplicatedLog;
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
 
-use crate::authentication::Authentication;
+use super::leader::LeaderView;
+use super::mailbox::Mailbox;
 use crate::config::MasterConfig;
-use crate::event_log::EventLog;
-use crate::exposure::WeakPeers;
+use crate::config::logging_level::LoggingLevel;
 use crate::http::event_streams::EventStreams;
-use crate::leader::LeaderView;
 use crate::leadership::Completion;
-use crate::logging_level::LoggingLevel;
-use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
-use crate::state_machine::{ProposalId, Published, ReplicatedRegistry, encode};
+use crate::replication::event_log::EventLog;
+use crate::replication::state_machine::{ProposalId, Published, ReplicatedRegistry, encode};
+use crate::security::authentication::Authentication;
+use crate::security::exposure::WeakPeers;
 
 /// What every part of one master shares.
 pub(crate) struct Context {
     pub(crate) config: MasterConfig,
     /// In force; `config` has those of the start.
     pub(crate) acls: ArcSwapOption<authorization::Acls>,
-    pub(crate) whitelist: Arc<crate::whitelist::Whitelist>,
+    pub(crate) whitelist: Arc<crate::config::whitelist::Whitelist>,
     /// While this master leads: the frameworks that want offers and cannot get any, and why.
-    pub(crate) starved_frameworks: ArcSwap<crate::leadership::starvation::Causes>,
+    pub(crate) starved_frameworks: ArcSwap<crate::leadership::offers::starvation::Causes>,
     pub(crate) seams: Seams,
     pub(crate) links: Links,
     pub(crate) log: ReplicatedLog<ReplicatedRegistry>,
     /// Whom this master knows.
     pub(crate) authentication: Arc<Authentication>,
-    /// `master@ip:port`, what everybody may call this master; see `leadership/names.rs`.
+    /// `master@ip:port`, what everybody may call this master; see `leadership/peers/names.rs`.
     pub(crate) pid: Upid,
     pub(crate) hostname: String,
     /// What validation has to know of the flags.
@@ -69,12 +69,12 @@ pub(crate) struct Context {
     pub(crate) service: crate::health::service::Service,
     /// Empty unless this replica leads.
     pub(crate) weak_peers: ArcSwap<WeakPeers>,
-    pub(crate) rejected_subscriptions: crate::rejected_subscriptions::RejectedSubscriptions,
+    pub(crate) rejected_subscriptions: crate::health::rejected_subscriptions::RejectedSubscriptions,
     /// While this master leads: the connected agents that cannot start tasks, and why.
-    pub(crate) impaired_agents: ArcSwap<crate::leadership::impaired_agents::Reasons>,
+    pub(crate) impaired_agents: ArcSwap<crate::leadership::agents::impaired::Reasons>,
     /// While this master leads: why removals are suspended.
     pub(crate) outage_warning: ArcSwapOption<&'static str>,
-    pub(crate) backups: Option<Arc<crate::backups::Backups>>,
+    pub(crate) backups: Option<Arc<crate::backup::schedule::Backups>>,
     /// When this process started, in microseconds of the wall clock.
     pub(crate) started_at: u64,
 }

@@ -10,7 +10,7 @@ use libprocess::{Message, Upid};
 
 use super::Input;
 use super::lane::Lane;
-use crate::mailbox::Ticket;
+use super::mailbox::Ticket;
 
 /// Room for the full reports of 40,000 agents with ten tasks each.
 const BYTES_MAX: usize = 256 << 20;

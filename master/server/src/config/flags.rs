@@ -7,7 +7,7 @@ use proto::duration::format as duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::MasterConfig;
-use crate::exposure::Protection;
+use crate::security::exposure::Protection;
 
 impl MasterConfig {
     /// The flags that keep somebody out and are set. The leader alone decides whom it lets in, so all masters need the same.
@@ -22,7 +22,7 @@ impl MasterConfig {
         words.extend(
             self.store
                 .as_ref()
-                .map(|store| crate::store::shared_settings(self, store)),
+                .map(|store| crate::zookeeper::store::shared_settings(self, store)),
         );
         words.extend(self.require_agent_domain.then_some(" --require_agent_domain"));
         words.extend(self.whitelist.is_some().then_some(" --whitelist"));

@@ -10,7 +10,7 @@ use proto::v1::{AgentInfo, Attribute, value};
 use super::*;
 use crate::MasterConfig;
 use crate::actor::Input;
-use crate::leader::LeaderView;
+use crate::actor::leader::LeaderView;
 use crate::leadership::fixture::{Listening, PATIENCE, master, master_among};
 
 /// The agent has one cpu more than its number, and stands in rack 0 or 1.

@@ -4,6 +4,7 @@
 //! the web UI and the metrics differ only in how they collect its input. `monitor` collects it inside a master.
 
 mod monitor;
+pub(crate) mod rejected_subscriptions;
 mod report;
 pub(crate) mod samples;
 pub(crate) mod service;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Assessment, Certificates, Member, Port, Report, assess, service};
 use crate::actor::Context;
-use crate::exposure::Protection;
+use crate::security::exposure::Protection;
 
 /// Between two checks in the background.
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use seams::Peek;
 
 use super::proxy::{FORWARD_TO, answer, outbound};
 use crate::actor::Context;
-use crate::leader::LeaderView;
+use crate::actor::leader::LeaderView;
 use crate::leadership::{unavailable, unknown_outcome};
 
 /// The `host:port` that the request is meant for, unless that is this master.

@@ -9,7 +9,7 @@ use master_core::resources::{Resources, thousandths_to_f64, top_level_role};
 use proto::v1::TaskState;
 
 use crate::leadership::SoftState;
-use crate::leadership::soft_state::FrameworkSoftState;
+use crate::leadership::views::soft_state::FrameworkSoftState;
 
 /// Values by name.
 pub(super) type Gauges = Vec<(String, f64)>;

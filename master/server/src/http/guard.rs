@@ -18,8 +18,8 @@ use super::files;
 use super::routes::Route;
 use super::state::confirm_lead;
 use crate::actor::Context;
-use crate::audited;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
+use crate::security::audited;
 
 /// What the registry in the form of Mesos shows. It cannot be filtered, so its reader has to see all of each.
 const IN_REGISTRY: [Action; 4] = [

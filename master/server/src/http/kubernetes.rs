@@ -15,7 +15,7 @@ use super::state::confirm_lead;
 use super::zookeeper::child_path;
 use crate::Protection;
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 const ACCESS_BYTES_MAX: usize = 64 << 10;
 /// The user of a cluster's tasks.

@@ -21,8 +21,8 @@ use super::limits;
 use super::settings::change;
 use super::state::current_state;
 use crate::actor::Context;
+use crate::actor::reply::Answer;
 use crate::leadership::SoftState;
-use crate::leadership::reply::Answer;
 
 /// The older endpoints, by path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -113,7 +113,7 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     let store = context.store.iter().flat_map(|store| store.gauges());
     all.extend(store.map(|(name, count)| gauge((format!("zookeeper/{name}"), count as f64))));
     if context.store.is_some() {
-        let exceeded = crate::store::exceeded_quotas(context.published.load().registry.zookeeper()).count();
+        let exceeded = crate::zookeeper::store::exceeded_quotas(context.published.load().registry.zookeeper()).count();
         all.push(Sample::gauge("zookeeper/quotas_exceeded", exceeded as f64));
     }
     all.extend(

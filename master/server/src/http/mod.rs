@@ -34,6 +34,8 @@ mod service;
 mod settings;
 mod snapshot;
 mod state;
+pub(crate) mod stream_end;
+pub(crate) mod sums;
 mod system;
 #[cfg(test)]
 mod tests;

@@ -14,9 +14,9 @@ use proto::v1::{self, Resource};
 use super::caller::{Caller, forbidden};
 use super::state::current_state;
 use super::{guard, limits};
+use crate::actor::reply::{Answer, Reply};
 use crate::actor::{Context, Input};
 use crate::leadership::operations::OperatorOperation;
-use crate::leadership::reply::{Answer, Reply};
 
 /// What the older endpoints take, by path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

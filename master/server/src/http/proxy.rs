@@ -13,7 +13,7 @@ use libprocess::{Body, BodyReader, ClientError, HttpClient, HttpRequest, HttpRes
 use seams::Seams;
 use tokio::sync::{mpsc, watch};
 
-use crate::leader::LeaderView;
+use crate::actor::leader::LeaderView;
 use crate::leadership::unknown_outcome;
 
 /// Says that a request was handed on, and by which node.

@@ -22,7 +22,7 @@ use super::limits;
 use super::settings::change;
 use super::state::current_state;
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Methods of `/quota`, in the order in which a refusal names them.
 const METHODS: [&str; 3] = ["GET", "POST", "DELETE"];

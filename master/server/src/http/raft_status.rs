@@ -11,9 +11,10 @@ use serde::Serialize;
 
 use super::answer::{json, parameters};
 use crate::actor::Context;
-use crate::exposure;
 use crate::health::{self, Member, Report, Responses};
-use crate::leadership::{impaired_agents, starvation};
+use crate::leadership::agents::impaired;
+use crate::leadership::offers::starvation;
+use crate::security::exposure;
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -248,7 +249,7 @@ pub(super) async fn status(
     let status = context.log.status().peek().clone();
     let survey = context.log.survey().peek().clone();
     let own = context.config.support();
-    let holders = crate::agreement::version_holders(context, &context.log.descriptions());
+    let holders = crate::replication::agreement::version_holders(context, &context.log.descriptions());
     let (held_by, others): (Vec<_>, _) = holders.into_iter().partition(|id| status.address_of(*id).is_some());
     let versions = VersionsJson {
         held_by,
@@ -260,19 +261,19 @@ pub(super) async fn status(
     let mut warnings = exposure::warnings(&context.config);
     warnings.extend(exposure::open_store(context));
     warnings.extend(context.weak_peers.load().warnings(&context.config));
-    warnings.extend(impaired_agents::warning(context));
+    warnings.extend(impaired::warning(context));
     warnings.extend(starvation::warnings(context, rights));
     warnings.extend(context.rejected_subscriptions.warnings(rights));
     warnings.extend(context.overload.usage.warnings(&published.registry, rights));
-    warnings.extend(crate::agreement::warnings(context));
+    warnings.extend(crate::replication::agreement::warnings(context));
     warnings.extend(context.whitelist.warning());
     warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));
     warnings.extend(context.authentication.principals.warnings());
     warnings.extend(context.authentication.identities.warning());
     warnings.extend(context.service.excluded.load().warnings.iter().cloned());
     warnings.extend(context.config.warnings.iter().cloned());
-    warnings.extend(impaired_agents::settings_warning(context));
-    warnings.extend(crate::store::quota_warning(published.registry.zookeeper()));
+    warnings.extend(impaired::settings_warning(context));
+    warnings.extend(crate::zookeeper::store::quota_warning(published.registry.zookeeper()));
     warnings.extend(context.backups.as_ref().and_then(|backups| backups.warning()));
     warnings.extend((context.config.encryption.certificate_warnings)());
     let paused =

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use libprocess::{HttpRequest, HttpResponse};
 
-use crate::actor::Context;
-use crate::leader::{self, LeaderView};
+use crate::actor::leader::LeaderView;
+use crate::actor::{Context, leader};
 
 /// `307` to the same path on the leader; protocol-relative and with an explicit port, as clients expect it.
 pub(super) fn to(address: &str, path: &str, query: Option<&str>) -> HttpResponse {
@@ -27,7 +27,7 @@ const LINEAGE: &str = "Mesoraft-Lineage";
 /// Everybody may ask, and a whole id would reveal those of all frameworks and agents.
 const LINEAGE_CHARACTERS: usize = 13;
 
-/// Of the same answer: see [`MemberAddresses::header`](crate::member_addresses::MemberAddresses::header).
+/// Of the same answer: see [`MemberAddresses::header`](crate::replication::member_addresses::MemberAddresses::header).
 const MEMBERS: &str = "Mesoraft-Members";
 
 /// Of the request: the leader that the client has just lost, as `host:port`. Clients notice a death before followers have acted on it.

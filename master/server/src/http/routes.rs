@@ -3,7 +3,7 @@
 use libprocess::Routes;
 
 use super::{files, maintenance, operations};
-use crate::authentication::Realm;
+use crate::security::authentication::Realm;
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use proto::v1::scheduler::{Call, call};
 
 use super::caller::Caller;
 use super::limits::rejected;
+use crate::actor::reply::{Answer, Reply};
 use crate::actor::{Context, Input};
-use crate::authentication::Realm;
+use crate::health::rejected_subscriptions::Applicant;
 use crate::leadership::SchedulerCall;
-use crate::leadership::reply::{Answer, Reply};
-use crate::leadership::stream::MediaType;
-use crate::rejected_subscriptions::Applicant;
+use crate::leadership::frameworks::stream::MediaType;
 use crate::relay::Relay;
+use crate::security::authentication::Realm;
 
 /// Carries one call out. Where it keeps its place before the next one from then on, that need not wait for the commit.
 pub(super) async fn call(

@@ -11,23 +11,23 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::caller::{Caller, forbidden};
-use super::guard;
 use super::proxy::{self, Forwarder};
 use super::routes::{Route, routes};
 use super::snapshot::Snapshots;
 use super::web::Web;
 use super::{
-    files, gateway, help, identities, kubernetes, legacy, logging, maintenance, metrics, operations, operator, quota,
-    raft_status, redirect, scheduler, system, weights, zookeeper,
+    files, gateway, guard, help, identities, kubernetes, legacy, logging, maintenance, metrics, operations, operator,
+    quota, raft_status, redirect, scheduler, system, weights, zookeeper,
 };
-use crate::actor::{Context, Input};
-use crate::authentication::Realm;
+use crate::actor::leader::LeaderView;
+use crate::actor::reply::Answer;
+use crate::actor::{Context, Input, leader};
 use crate::config::FollowerMode;
-use crate::leader::{self, LeaderView};
-use crate::leadership::reply::Answer;
-use crate::leadership::{names, unavailable};
-use crate::rejected_subscriptions::Applicant;
+use crate::health::rejected_subscriptions::Applicant;
+use crate::leadership::peers::names;
+use crate::leadership::unavailable;
 use crate::relay;
+use crate::security::authentication::Realm;
 
 /// Pause before this replica is asked again after it has answered that another leads and does not yet know who.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
@@ -329,7 +329,7 @@ impl Service for Edge {
         // A session that is over answers nobody, which its peer cannot tell from a 404.
         names::is_master(id)
             || self.context.service.agents.is_actor(id)
-            || id == crate::leadership::unregistered::PROBER
+            || id == crate::leadership::agents::unregistered::PROBER
             || sessions::session_of(id).is_some()
             || (self.context.relay.is_some() && relay::is_actor(id))
     }

@@ -5,9 +5,9 @@ use master_core::machine::CommandKind;
 
 use super::caller::{Caller, forbidden};
 use super::guard;
+use crate::actor::reply::{Answer, Reply};
 use crate::actor::{Context, Input};
-use crate::leadership::reply::{Answer, Reply};
-use crate::leadership::settings::{Answering, Change};
+use crate::leadership::offers::settings::{Answering, Change};
 
 /// Has the leadership change something; answered once that is committed, or certainly not carried out, or unknown.
 pub(super) async fn change(

@@ -9,8 +9,9 @@ use libprocess::{Body, HttpRequest, HttpResponse, StreamItem};
 use tokio::sync::Semaphore;
 
 use crate::actor::Context;
-use crate::producer::{self, Emit};
-use crate::snapshot_file::{self, current_snapshot};
+use crate::backup::producer::Emit;
+use crate::backup::snapshot_file::current_snapshot;
+use crate::backup::{producer, snapshot_file};
 
 /// Snapshots sent at once: each one keeps a thread, and memory that the cluster has given up since.
 const AT_ONCE_MAX: usize = 2;

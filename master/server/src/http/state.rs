@@ -5,9 +5,9 @@ use replicated_log::ReadError;
 use seams::Peek;
 
 use super::caller::Caller;
+use crate::actor::reply::Answer;
 use crate::actor::{self, Context};
 use crate::leadership::SoftState;
-use crate::leadership::reply::Answer;
 use crate::overload::{ReadQueue, ReadTurn};
 
 /// The soft state of the leadership, confirmed by a quorum: what a read that must be current is answered from.

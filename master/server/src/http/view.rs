@@ -13,7 +13,7 @@ use master_core::timestamp::Timestamp;
 use proto::v1::scheduler::OfferConstraints;
 
 use super::visible::Visible;
-use crate::leadership::soft_state::{AgentSoftState, OfferSoftState, SoftState};
+use crate::leadership::views::soft_state::{AgentSoftState, OfferSoftState, SoftState};
 
 /// One soft state with the indexes its readers need.
 pub(super) struct View<'a> {

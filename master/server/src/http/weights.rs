@@ -14,7 +14,7 @@ use super::limits;
 use super::settings::change;
 use super::state::current_state;
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Methods of `/weights`, in the order in which a refusal names them.
 const METHODS: [&str; 2] = ["GET", "PUT"];

@@ -14,7 +14,7 @@ use super::caller::Caller;
 use super::limits;
 use super::state::confirm_lead;
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// A response ends with the node that exceeds this.
 const BATCH_BYTES: usize = 2 << 20;

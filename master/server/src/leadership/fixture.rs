@@ -21,11 +21,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::stream::{EventStream, MediaType};
-use super::subscriber::Subscriber;
-use super::unregistered::PROBER;
+use super::agents::unregistered::PROBER;
+use super::frameworks::stream::{EventStream, MediaType};
+use super::frameworks::subscriber::Subscriber;
 use super::*;
-use crate::state_machine::AppliedCommand;
+use crate::replication::state_machine::AppliedCommand;
 use crate::{Master, MasterConfig};
 
 /// A bound against hanging.

@@ -3,10 +3,10 @@
 //! A handler borrows only the parts that it lists here. It can use the handlers above it that name it, and never the
 //! [`Leadership`], which routes each input and coordinates what concerns several handlers.
 
-use super::framework_metrics::Counters;
-use super::reoffers::Reoffers;
-use super::state::deliveries::Deliveries;
-use super::state::provider_reports::ProviderReports;
+use super::frameworks::metrics::Counters;
+use super::offers::reoffers::Reoffers;
+use super::operations::delivery::state::Deliveries;
+use super::operations::providers::state::ProviderReports;
 use super::*;
 
 macro_rules! handler {

@@ -10,74 +10,24 @@
 //! The state is divided into parts that keep their fields to themselves, most of them in [`state`]. [`handlers`] lists who may
 //! read and change each of them.
 
-pub(crate) mod accept;
-mod agent_messages;
-mod agents;
-pub(crate) mod authentication;
-mod authorization;
-#[cfg(test)]
-mod burst_tests;
-mod calls;
-mod deactivation;
-pub(crate) mod driver;
-pub(crate) mod driver_calls;
-mod driver_messages;
-mod driver_retries;
-mod effects;
-mod events;
-mod executor_messages;
-mod explanations;
+pub(crate) mod agents;
 #[cfg(test)]
 pub(crate) mod fixture;
-mod former_tasks;
-mod framework_metrics;
-mod frameworks;
-pub(crate) mod glance;
+pub(crate) mod frameworks;
 mod handlers;
-mod held_back;
-pub(crate) mod impaired_agents;
-mod inverse_offers;
-mod launch_messages;
-mod launch_sizes;
-mod measurements;
-mod messenger;
-mod moved_agents;
-pub(crate) mod names;
-mod nudge;
+mod launches;
 pub(crate) mod offers;
 pub(crate) mod operations;
-pub(crate) mod outage;
+pub(crate) mod peers;
 mod planted_bugs;
-mod policy;
-mod proposals;
-mod providers;
-mod reconcile;
-mod registration;
-pub(crate) mod relayed;
-mod removals;
-mod reoffers;
-pub(crate) mod reply;
-pub(crate) mod retired;
-pub(crate) mod revocation;
+pub(crate) mod proposals;
+mod routing;
 #[cfg(test)]
 mod scenario;
-mod senders;
-pub(crate) mod settings;
-pub(crate) mod soft_state;
 mod spans;
-pub(crate) mod starvation;
-mod state;
-pub(crate) mod stream;
-mod subscribe;
-pub(crate) mod subscriber;
-#[cfg(test)]
-mod tests;
-mod throttling;
+mod tenure;
 mod timers;
-#[cfg(test)]
-mod timing_tests;
-mod unconfirmed;
-pub(crate) mod unregistered;
+pub(crate) mod views;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -93,34 +43,34 @@ use replicated_log::ProposeError;
 use tokio::time::Instant;
 
 use crate::actor::Context;
-use crate::state_machine::{Batch, ProposalId};
+use crate::replication::state_machine::{Batch, ProposalId};
 
-pub(crate) use accept::launched_by;
-pub(crate) use calls::SchedulerCall;
-use names::Names;
+use agents::moved::claims::Claims;
+use agents::outage::state::Outage;
+use agents::roll_call::RollCall;
+use agents::state::Agents;
+use agents::unconfirmed::Unconfirmed;
+pub(crate) use agents::unconfirmed::stuck;
+use frameworks::drivers::throttling::Throttled;
+use frameworks::drivers::throttling::state::Throttle;
+use frameworks::state::Frameworks;
+pub(crate) use frameworks::subscribe::stream_response;
+use launches::state::Launches;
+pub(crate) use offers::accept::launched_by;
+pub(crate) use offers::history::Fate;
+use offers::inverse::state::InverseOffers;
+use offers::state::Offers;
+use operations::remainders::Remainders;
+use peers::names::Names;
+pub(crate) use peers::senders::is_agent;
+pub(crate) use peers::senders::state::Origin;
+use peers::senders::state::Senders;
+use proposals::state::Proposals;
 pub(crate) use proposals::{Completion, Pending, unavailable, unknown_outcome};
-pub(crate) use senders::is_agent;
-pub(crate) use soft_state::{SoftState, StreamStart};
-use state::agents::Agents;
-use state::claims::Claims;
-use state::frameworks::Frameworks;
-use state::inverse_offers::InverseOffers;
-use state::launches::Launches;
-pub(crate) use state::offer_history::Fate;
-use state::offers::Offers;
-use state::outage::Outage;
-use state::proposals::Proposals;
-use state::remainders::Remainders;
-use state::roll_call::RollCall;
-pub(crate) use state::senders::Origin;
-use state::senders::Senders;
-use state::tenure::Tenure;
-use state::throttle::Throttle;
-pub(crate) use subscribe::stream_response;
-use throttling::Throttled;
+pub(crate) use routing::calls::SchedulerCall;
+use tenure::Tenure;
 use timers::{Timer, Timers};
-use unconfirmed::Unconfirmed;
-pub(crate) use unconfirmed::stuck;
+pub(crate) use views::soft_state::{SoftState, StreamStart};
 
 const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -142,7 +92,7 @@ pub(crate) struct Leadership {
     /// Where the messages of those who have proved it come from.
     senders: Senders,
     /// The credentials that those were last checked against.
-    checked_credentials: Option<(Arc<crate::authentication::Known>, u128)>,
+    checked_credentials: Option<(Arc<crate::security::authentication::Known>, u128)>,
     /// Hosts whose messages were rejected.
     rejections: RecurringBy<IpAddr>,
     /// How they know this leadership.
@@ -151,17 +101,17 @@ pub(crate) struct Leadership {
     allocator: Allocator,
     offers: Offers,
     inverse_offers: InverseOffers,
-    reoffers: reoffers::Reoffers,
+    reoffers: offers::reoffers::Reoffers,
     launches: Launches,
     remainders: Remainders,
     unconfirmed: Unconfirmed,
-    deliveries: state::deliveries::Deliveries,
-    executor_messages: executor_messages::Queues,
-    displaced_offers: accept::replay::DisplacedOffers,
-    provider_reports: state::provider_reports::ProviderReports,
-    framework_counters: framework_metrics::Counters,
+    deliveries: operations::delivery::state::Deliveries,
+    executor_messages: launches::executor_messages::Queues,
+    displaced_offers: offers::accept::replay::DisplacedOffers,
+    provider_reports: operations::providers::state::ProviderReports,
+    framework_counters: frameworks::metrics::Counters,
     /// The list that the allocator has.
-    whitelist: Option<crate::whitelist::Hostnames>,
+    whitelist: Option<crate::config::whitelist::Hostnames>,
     /// The last framework that was checked for starvation; `None`: begin with the first.
     starvation_cursor: Option<master_core::ids::FrameworkId>,
     proposals: Proposals,
@@ -190,11 +140,11 @@ impl Leadership {
             allocator: Allocator::new(context.config.allocator(micros(context.config.allocation_interval))),
             offers: Offers::new(tenure.master_id()),
             inverse_offers: InverseOffers::default(),
-            reoffers: reoffers::Reoffers::default(),
+            reoffers: offers::reoffers::Reoffers::default(),
             launches: Launches::default(),
             remainders: Remainders::default(),
             unconfirmed: Unconfirmed::default(),
-            deliveries: state::deliveries::Deliveries::new(&registry),
+            deliveries: operations::delivery::state::Deliveries::new(&registry),
             executor_messages: Default::default(),
             displaced_offers: Default::default(),
             provider_reports: Default::default(),
@@ -219,7 +169,9 @@ impl Leadership {
         leadership
             .timers
             .at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
-        leadership.timers.at(now + nudge::FIRST_NUDGE, Timer::Nudge(None));
+        leadership
+            .timers
+            .at(now + agents::nudge::FIRST_NUDGE, Timer::Nudge(None));
         leadership.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
         leadership.recover_lockouts();
         leadership.framework_handler().recover_frameworks(now);

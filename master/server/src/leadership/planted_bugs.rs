@@ -10,11 +10,11 @@ use proto::internal::StatusUpdate;
 use proto::v1::offer::Operation;
 
 use super::Leadership;
-use super::accept::launched_by;
-use super::former_tasks::acknowledgement_of;
-use super::offers::roles_of;
-use super::reply::Reply;
-use super::state::offers::Offer;
+use super::launches::former_tasks::acknowledgement_of;
+use super::offers::accept::launched_by;
+use super::offers::allocation::roles_of;
+use super::offers::state::Offer;
+use crate::actor::reply::Reply;
 
 /// An ACCEPT as if whatever its tasks ask for had been offered.
 pub(super) fn accept_unchecked(

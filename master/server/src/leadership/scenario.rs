@@ -14,9 +14,9 @@ use replicated_log::ProposeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::agents::unconfirmed::CONFIRMATION_TIMEOUT;
 use super::fixture::{Led, Listening, TERM, admitted, master, record_in, reregistration, status_update};
-use super::stream::MediaType;
-use super::unconfirmed::CONFIRMATION_TIMEOUT;
+use super::frameworks::stream::MediaType;
 use super::{Completion, ProposalId};
 use crate::Master;
 
@@ -31,7 +31,7 @@ pub(super) struct Scenario {
     pub(super) agent_id: AgentId,
     pub(super) framework_id: FrameworkId,
     pub(super) responds_to_pings: bool,
-    pub(super) now: Instant,
+    pub(crate) now: Instant,
     deduplicates: bool,
     events: mpsc::Receiver<StreamItem>,
     master: Master,
@@ -65,7 +65,7 @@ impl Scenario {
         }
     }
 
-    pub(super) async fn end(self) {
+    pub(crate) async fn end(self) {
         self.master.shutdown(false).await;
     }
 
@@ -111,7 +111,7 @@ impl Scenario {
         self.launch_task(task_info(&self.agent_id, task_id, 1.0));
     }
 
-    pub(super) fn status(&mut self, task_id: &str, state: TaskState, uuid: u8) {
+    pub(crate) fn status(&mut self, task_id: &str, state: TaskState, uuid: u8) {
         self.commit(status(&self.framework_id, &self.agent_id, task_id, state, uuid));
     }
 
@@ -141,7 +141,7 @@ impl Scenario {
     }
 
     /// A message from the agent.
-    pub(super) fn message<M: prost::Message + prost::Name>(&self, message: &M) -> Message {
+    pub(crate) fn message<M: prost::Message + prost::Name>(&self, message: &M) -> Message {
         Message {
             name: M::full_name(),
             body: message.encode_to_vec().into(),
@@ -149,7 +149,7 @@ impl Scenario {
         }
     }
 
-    pub(super) fn send<M: prost::Message + prost::Name>(&mut self, message: &M) {
+    pub(crate) fn send<M: prost::Message + prost::Name>(&mut self, message: &M) {
         let message = self.message(message);
         self.led.leadership.message(&message);
     }

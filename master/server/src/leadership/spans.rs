@@ -8,11 +8,11 @@ use tracing::{Span, error_span};
 /// The binary disables this target in the text log.
 const TARGET: &str = "spans";
 
-pub(super) fn leadership(term: u64) -> Span {
+pub(crate) fn leadership(term: u64) -> Span {
     error_span!(target: TARGET, "leadership", term)
 }
 
-pub(super) fn call(framework_id: &FrameworkId, kind: call::Type, call: &Call) -> EnteredSpan {
+pub(crate) fn call(framework_id: &FrameworkId, kind: call::Type, call: &Call) -> EnteredSpan {
     let killed = call.kill.as_ref().map(|it| &it.task_id);
     let task_id = killed.or(call.acknowledge.as_ref().map(|it| &it.task_id));
     let task_id = task_id.map(|id| id.value.as_str());

@@ -3,7 +3,7 @@
 //! A short timer that is no longer wanted is not searched for: it fires, and its handler sees that the reason is gone.
 //! Those that can last for weeks have an [`Owner`], which has at most one.
 //!
-//! A timer that removes something because a peer is absent has to respect an [outage](super::outage).
+//! A timer that removes something because a peer is absent has to respect an [outage](super::agents::outage).
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use master_core::ids::{AgentId, FrameworkId, OfferId};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::driver_retries::DriverCall;
-use super::state::throttle::QueueId;
+use super::frameworks::drivers::retries::DriverCall;
+use super::frameworks::drivers::throttling::state::QueueId;
 
 /// What is due.
 #[derive(Clone, Debug, PartialEq)]

@@ -13,8 +13,9 @@ use proto::v1::scheduler::{Call, call};
 use super::frames::RelayedCall;
 use super::offers::Accepted;
 use super::updates::Subject;
-use crate::leadership::accept::replay::placeholder;
-use crate::leadership::{driver_calls, launched_by};
+use crate::leadership::frameworks::drivers::decoding;
+use crate::leadership::launched_by;
+use crate::leadership::offers::accept::replay::placeholder;
 
 /// The most that is held for one framework. A single call may be larger.
 pub(super) const CALLS_MAX: usize = 65_536;
@@ -209,11 +210,11 @@ fn question_about(accept: Call) -> Call {
         // Does nothing, but keeps the response in its place.
         return Call {
             decline: Some(call::Decline::default()),
-            ..driver_calls::call(framework_id, call::Type::Decline)
+            ..decoding::call(framework_id, call::Type::Decline)
         };
     }
     Call {
         reconcile_operations: Some(call::ReconcileOperations { operations }),
-        ..driver_calls::call(framework_id, call::Type::ReconcileOperations)
+        ..decoding::call(framework_id, call::Type::ReconcileOperations)
     }
 }

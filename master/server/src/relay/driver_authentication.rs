@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::actor::Context;
 use crate::leadership::Origin;
-use crate::leadership::authentication::{challenge, greeting, may_authenticate_for, report};
-use crate::leadership::driver_calls::decode;
+use crate::leadership::frameworks::drivers::decoding::decode;
+use crate::leadership::peers::authentication::{challenge, greeting, may_authenticate_for, report};
 
 const AUTHENTICATE: &str = "mesos.internal.AuthenticateMessage";
 const ACTOR: &str = "relay-authenticator(";

@@ -28,14 +28,14 @@ use super::frames::Open;
 use super::machine::Ending;
 use super::session::{Request, Scheduler, Session};
 use crate::actor::Context;
-use crate::leadership::authentication::driver_principal;
-use crate::leadership::driver::{Driver, send_error};
-use crate::leadership::driver_calls::{self, DriverMessage, OPERATION_ID};
+use crate::actor::reply::Reply;
+use crate::health::rejected_subscriptions::Applicant;
+use crate::leadership::frameworks::drivers::decoding::{DriverMessage, OPERATION_ID};
+use crate::leadership::frameworks::drivers::{Driver, decoding, send_error};
+use crate::leadership::frameworks::subscriber::Subscriber;
 use crate::leadership::is_agent;
-use crate::leadership::reply::Reply;
-use crate::leadership::revocation::SECRET_REMOVED;
-use crate::leadership::subscriber::Subscriber;
-use crate::rejected_subscriptions::Applicant;
+use crate::leadership::peers::authentication::driver_principal;
+use crate::leadership::peers::revocation::SECRET_REMOVED;
 
 const PLAIN: &str = "master";
 const DISCONNECTED: &str = "Framework disconnected";
@@ -61,7 +61,7 @@ pub(crate) fn without_actor(path: &str) -> Option<String> {
 /// Agents, and drivers that have detected a leadership, are not the relay's.
 pub(super) fn is_for_relay(message: &Message) -> bool {
     let is_of_driver = || {
-        driver_calls::decoder(&message.name).is_some()
+        decoding::decoder(&message.name).is_some()
             || driver_authentication::client_of(message).is_some_and(|client| !is_agent(&client))
     };
     is_actor(&message.to) || (message.to == PLAIN && is_of_driver())
@@ -245,7 +245,7 @@ impl Drivers {
         {
             return self.reject(from, message);
         }
-        let request = match driver_calls::decoder(&message.name).map(|decode| decode(message)) {
+        let request = match decoding::decoder(&message.name).map(|decode| decode(message)) {
             Some(Ok(decoded)) => self.interpret(from, message, decoded),
             // It would retry its subscription for ever.
             Some(Err(error @ Rejection::Exceeded { .. })) if connected.is_none() => Err(error.to_string()),
@@ -290,13 +290,13 @@ impl Drivers {
             DriverMessage::Call(call) => *call,
             DriverMessage::Register(subscribe, force) => return self.subscribe(from, message, *subscribe, force),
             DriverMessage::Unregister(id) => {
-                return Ok(relayed(driver_calls::call(id.to_proto(), call::Type::Teardown)));
+                return Ok(relayed(decoding::call(id.to_proto(), call::Type::Teardown)));
             }
             DriverMessage::Deactivate(id) => return Ok(Some(Request::Deactivate(id))),
             DriverMessage::Invalid(error) => return Err(error.to_owned()),
         };
         let problem = validate::call(&call, None).err();
-        if problem.is_some() || !driver_calls::is_for_drivers(call.r#type()) {
+        if problem.is_some() || !decoding::is_for_drivers(call.r#type()) {
             tracing::info!(%from, problem, "dropping a scheduler driver call");
             self.context.rejected_subscriptions.record(
                 Applicant::of_call(*from.address.ip(), &call),
@@ -308,7 +308,7 @@ impl Drivers {
         if call.r#type() == call::Type::Subscribe {
             return self.subscribe(from, message, call.subscribe.unwrap_or_default(), force);
         }
-        if driver_calls::remove_feedback_requests(&mut call) {
+        if decoding::remove_feedback_requests(&mut call) {
             send_error(&self.links, &message.to, from, OPERATION_ID);
         }
         Ok(relayed(call))

@@ -11,8 +11,8 @@ use super::Relay;
 use super::frames::Open;
 use super::session::{Request, Scheduler, Session};
 use crate::actor::Context;
-use crate::leadership::stream::EventStream;
-use crate::leadership::subscriber::Subscriber;
+use crate::leadership::frameworks::stream::EventStream;
+use crate::leadership::frameworks::subscriber::Subscriber;
 use crate::leadership::{SchedulerCall, stream_response, unavailable};
 
 /// On the SUBSCRIBE of a client that follows the leader itself.

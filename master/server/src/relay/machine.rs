@@ -25,7 +25,7 @@ use super::frames::{Down, Grant, KnownTasks, Open, Rank, Response, Up, decode};
 use super::ledger::{self, Ledger};
 use super::offers::Offers;
 use super::updates::{self, Subject, Update, Updates, Verdict};
-use crate::leadership::stream::error_event;
+use crate::leadership::frameworks::stream::error_event;
 use crate::leadership::{unavailable, unknown_outcome};
 
 /// Pause before the same leader is tried again. It doubles with each failure.

@@ -7,8 +7,8 @@ use proto::v1::scheduler::{Call, Event, event};
 use tokio::time::Instant;
 
 use super::frames::OfferSource;
-use crate::leadership::accept::replay::VOIDED_OFFER_LIFETIME;
-use crate::leadership::stream::event;
+use crate::leadership::frameworks::stream::event;
+use crate::leadership::offers::accept::replay::VOIDED_OFFER_LIFETIME;
 
 /// The offers of an ACCEPT.
 #[derive(Debug)]

@@ -19,9 +19,9 @@ use super::Relay;
 use super::frames::{Down, Open, Up};
 use super::machine::{self, Action, Ending, Input, Machine};
 use crate::actor::Context;
-use crate::leadership::reply::Reply;
-use crate::leadership::stream::error_event;
-use crate::leadership::subscriber::Subscriber;
+use crate::actor::reply::Reply;
+use crate::leadership::frameworks::stream::error_event;
+use crate::leadership::frameworks::subscriber::Subscriber;
 use crate::leadership::unavailable;
 
 /// Requests that wait for the session, which never blocks.

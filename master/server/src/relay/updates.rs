@@ -10,7 +10,7 @@ use proto::v1::FrameworkId;
 use proto::v1::scheduler::{Call, Event, call};
 use tokio::time::Instant;
 
-use crate::leadership::driver_calls;
+use crate::leadership::frameworks::drivers::decoding;
 
 /// For so long after an update, its acknowledgement is assumed to be in flight. Agents retry after 10 s.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,7 +130,7 @@ pub(super) fn acknowledgement(framework_id: FrameworkId, event: Event) -> Option
                 task_id: status.task_id,
                 uuid: status.uuid?,
             }),
-            ..driver_calls::call(framework_id, call::Type::Acknowledge)
+            ..decoding::call(framework_id, call::Type::Acknowledge)
         });
     }
     let status = event.update_operation_status?.status;
@@ -141,6 +141,6 @@ pub(super) fn acknowledgement(framework_id: FrameworkId, event: Event) -> Option
             uuid: status.uuid?.value,
             operation_id: status.operation_id?,
         }),
-        ..driver_calls::call(framework_id, call::Type::AcknowledgeOperationStatus)
+        ..decoding::call(framework_id, call::Type::AcknowledgeOperationStatus)
     })
 }

@@ -21,13 +21,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::frames::{Down, Grant, KnownTasks, Open, Rank, RelayedCall, Up, decode, parse_peer};
+use crate::actor::leader::LeaderView;
+use crate::actor::reply::{Answer, Reply};
 use crate::actor::{self, Context, Input};
-use crate::leader::LeaderView;
 use crate::leadership::SchedulerCall;
-use crate::leadership::accept::replay::Replay;
-use crate::leadership::relayed::Relayed;
-use crate::leadership::reply::{Answer, Reply};
-use crate::leadership::stream::MediaType;
+use crate::leadership::frameworks::relayed::Relayed;
+use crate::leadership::frameworks::stream::MediaType;
+use crate::leadership::offers::accept::replay::Replay;
 
 const NOT_LEADING: &str = "this master does not lead, or the subscription has ended";
 /// For how long after a resumption an ACCEPT waits for its agent. One of Apache Mesos takes up to a second to reregister.

@@ -9,7 +9,7 @@ use crate::autopilot::observation::Member;
 use crate::autopilot::speed::Voters;
 use crate::config::ReplicaConfig;
 use crate::liveness::report::Report;
-use crate::log_store::DiskSpeed;
+use crate::storage::log_store::DiskSpeed;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -13,9 +13,9 @@ use crate::NodeId;
 use crate::integrity::history::History;
 use crate::integrity::reverts::Acknowledged;
 use crate::log::Raft;
-use crate::removed::Annotations;
+use crate::membership::removed::Annotations;
+use crate::raft::type_config::{StoredMembership, TypeConfig};
 use crate::status::Status;
-use crate::type_config::{StoredMembership, TypeConfig};
 
 pub(super) struct Watches {
     status: watch::Receiver<Status>,

@@ -5,7 +5,7 @@ use prost::Message as _;
 use proto::internal::{ExitedExecutorMessage, StatusUpdateMessage};
 
 use super::*;
-use crate::mailbox::Mailbox;
+use crate::actor::mailbox::Mailbox;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {

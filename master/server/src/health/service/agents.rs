@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use super::evidence::Reach;
 use super::sample::{SAMPLE_SIZE, Sample};
 use crate::actor::{self, Context};
-use crate::exposure::Protection;
+use crate::security::exposure::Protection;
 
 /// Drawing a sample walks over all agents, so it is kept for one more round for each so many.
 const AGENTS_PER_ROUND: usize = 1000;

@@ -8,7 +8,7 @@ use std::net::SocketAddrV4;
 
 use serde::{Deserialize, Serialize};
 
-use crate::member_addresses::MemberAddress;
+use crate::replication::member_addresses::MemberAddress;
 
 /// So that no single agent decides who leads.
 const AGENTS_GAINED_MIN: u8 = 2;

@@ -36,8 +36,9 @@ use self::persistence::{Load, Persistence};
 use self::ports::PortProbes;
 use crate::actor::Context;
 use crate::http::detours::Detours;
-use crate::leadership::impaired_agents::{self, Reasons};
-use crate::member_addresses::MemberAddresses;
+use crate::leadership::agents::impaired;
+use crate::leadership::agents::impaired::Reasons;
+use crate::replication::member_addresses::MemberAddresses;
 
 /// Longer with slow links or long election timers.
 const TICK: Duration = Duration::from_millis(250);
@@ -60,7 +61,7 @@ pub(crate) struct Service {
     /// The same about their settings.
     pub(crate) agent_settings: ArcSwap<Reasons>,
     /// While this master leads: the agents and frameworks that cannot get in.
-    pub(crate) excluded: ArcSwap<crate::leadership::unregistered::Excluded>,
+    pub(crate) excluded: ArcSwap<crate::leadership::agents::unregistered::Excluded>,
     /// Set when this master has to exit, with the reason.
     pub(crate) failure: SetOnce<String>,
     has_progressed: AtomicBool,
@@ -135,8 +136,8 @@ fn warnings(context: &Context) -> Vec<String> {
         warnings.push("it has no file descriptors left".to_owned());
     }
     warnings.extend(context.service.detours.warning());
-    warnings.extend(impaired_agents::host_warning(context));
-    warnings.extend(crate::leadership::outage::warning(context));
+    warnings.extend(impaired::host_warning(context));
+    warnings.extend(crate::leadership::agents::outage::warning(context));
     warnings
 }
 

@@ -8,7 +8,7 @@ use seams::Peek;
 use serde_json::json;
 
 use super::{Handler, forbidden};
-use crate::identities::{Failure, commit, with_issuer};
+use crate::security::identities::{Failure, commit, with_issuer};
 
 /// For a new agent to register, before its address counts as unused.
 const REGISTRATION_GRACE: u64 = 60 * SECOND;

@@ -17,9 +17,9 @@ use super::answer::{Parameters, json_text};
 use super::caller::Caller;
 use super::state::confirm_lead;
 use crate::actor::Context;
-use crate::authentication::Realm;
-use crate::identities::{Failure, with_issuer};
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
+use crate::security::authentication::Realm;
+use crate::security::identities::{Failure, with_issuer};
 
 /// Of all holders together. Each refresh costs the masters a handshake.
 const REFRESHES_PER_SECOND: u64 = 20;

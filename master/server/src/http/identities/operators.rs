@@ -7,7 +7,7 @@ use seams::Peek;
 use serde_json::{Value, json};
 
 use super::{Handler, forbidden};
-use crate::identities::{Failure, commit, rotation};
+use crate::security::identities::{Failure, commit, rotation};
 
 impl Handler<'_> {
     pub(super) async fn operate(&self, call: Call) -> Result<Value, Failure> {

@@ -10,7 +10,7 @@ use super::task::{ExecutorJson, fetched, write_tasks};
 use super::writer::Writer;
 use crate::http::answer::Parameters;
 use crate::http::view::{FrameworkView, Usage, View};
-use crate::leadership::soft_state::OfferSoftState;
+use crate::leadership::views::soft_state::OfferSoftState;
 
 /// The body of `/frameworks`; `?framework_id=` picks one.
 pub(super) struct Frameworks<'a> {

@@ -28,14 +28,13 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 pub(super) use self::resources::Attributes;
 use super::answer::{Parameters, encode, json, parameters};
 use super::caller::Caller;
-use super::guard;
 use super::roles::Roles;
 use super::routes::Route;
 use super::state::{local_state, queued_state};
 use super::view::View;
-use super::{registry_json, version_info};
+use super::{guard, registry_json, version_info};
+use crate::actor::reply::{Answer, Reply};
 use crate::actor::{Context, Input};
-use crate::leadership::reply::{Answer, Reply};
 use crate::version::VERSION;
 
 /// What Mesos says, and the version of this very program.

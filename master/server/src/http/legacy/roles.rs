@@ -6,7 +6,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::list::List;
 use crate::http::roles::{Role, Roles};
-use crate::sums::Sums;
+use crate::http::sums::Sums;
 
 /// The body of `/roles`.
 pub(super) struct RolesJson<'a>(pub(super) &'a Roles<'a>);

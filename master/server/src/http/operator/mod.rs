@@ -26,8 +26,8 @@ use super::state::{current_state, queued_state};
 use super::view::View;
 use super::{files, logging, maintenance, metrics, operations, quota, version_info, weights};
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
-use crate::leadership::stream::MediaType;
+use crate::actor::reply::Answer;
+use crate::leadership::frameworks::stream::MediaType;
 
 /// A large response is compressed and sent in pieces of this size.
 const PIECE_BYTES: usize = 64 * 1024;

@@ -3,18 +3,19 @@
 use master_core::registry::{Agent, Provider};
 use master_core::resources::upgrade_resource;
 use proto::ext::resource::scalar;
+use proto::v1::master::call;
 use proto::v1::master::response::{self, get_agents, get_executors, get_frameworks};
-use proto::v1::{self, master::call};
+use proto::v1::{self};
 
 use super::event_message;
 use super::writer::{Writer, response};
 use crate::http::endpoint_format::endpoint_format;
 use crate::http::roles::Roles;
+use crate::http::sums::Sums;
 use crate::http::view::{AgentView, FrameworkView, View};
 use crate::http::visible::Visible;
-use crate::leadership::offers::bare_offer;
-use crate::leadership::stream::MediaType;
-use crate::sums::Sums;
+use crate::leadership::frameworks::stream::MediaType;
+use crate::leadership::offers::allocation::bare_offer;
 
 /// The body for a call that reads the state; `None` for any other call.
 pub(super) fn body(kind: call::Type, media_type: MediaType, view: &View<'_>) -> Option<Vec<u8>> {

@@ -22,16 +22,16 @@ use tokio::time::MissedTickBehavior;
 
 use super::event_filter::EventFilter;
 use super::{event_message, reads, writer};
+use crate::actor::reply::Answer;
 use crate::actor::{self, Context};
-use crate::event_log::{EventLog, LoggedEvent};
 use crate::http::caller::Caller;
 use crate::http::state::confirm_lead;
+use crate::http::stream_end;
 use crate::http::view::View;
 use crate::leadership::StreamStart;
-use crate::leadership::reply::Answer;
-use crate::leadership::stream::MediaType;
+use crate::leadership::frameworks::stream::MediaType;
 use crate::metrics::Metrics;
-use crate::stream_end;
+use crate::replication::event_log::{EventLog, LoggedEvent};
 
 /// Request: the position behind which the stream is to go on.
 const RESUME_FROM: &str = "Mesoraft-Resume-From";

@@ -5,7 +5,7 @@ use proto::json::JsonMessage;
 use proto::v1::master::{Response, response};
 use proto::wire::put_delimited;
 
-use crate::leadership::stream::MediaType;
+use crate::leadership::frameworks::stream::MediaType;
 
 /// One message under construction.
 pub(super) struct Writer {

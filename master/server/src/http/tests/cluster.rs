@@ -19,7 +19,7 @@ use proto::v1::{
     TaskState, TaskStatus,
 };
 
-use crate::leadership::soft_state::{AgentSoftState, FrameworkSoftState, OfferSoftState, SoftState};
+use crate::leadership::views::soft_state::{AgentSoftState, FrameworkSoftState, OfferSoftState, SoftState};
 
 /// Seconds since the Unix epoch of the first command; each following one is a second later.
 const START: u64 = 1_700_000_000;

@@ -14,9 +14,9 @@ use serde_json::json;
 
 use super::query::{Format, Query, missing};
 use super::{Web, refusal, tasks};
+use crate::actor::reply::Answer;
 use crate::http::caller::Caller;
 use crate::http::{guard, operator, proxy, settings};
-use crate::leadership::reply::Answer;
 
 /// Stricter than the check of all endpoints: a `POST` that does not say where it comes from is rejected, too.
 pub(super) fn check_origin(request: &HttpRequest) -> Result<(), HttpResponse> {

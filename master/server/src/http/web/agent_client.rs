@@ -11,7 +11,8 @@ use proto::v1::agent::Call;
 use super::Web;
 use super::query::Query;
 use crate::actor::Context;
-use crate::identities::{self, Failure};
+use crate::security::identities;
+use crate::security::identities::Failure;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const NEXT_OFFSET_HEADER: &str = "Mesoraft-Next-Offset";

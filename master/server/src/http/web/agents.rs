@@ -15,12 +15,12 @@ use super::query::Window;
 use super::scene::{Scene, agent_address, agent_name};
 use super::task_index::Filter;
 use super::{refusal, tasks, totals, usage};
+use crate::actor::reply::Answer;
 use crate::http::legacy::Attributes;
+use crate::http::sums::Sums;
 use crate::http::visible::Visible;
-use crate::leadership::glance::Absence;
-use crate::leadership::reply::Answer;
-use crate::leadership::soft_state::OfferSoftState;
-use crate::sums::Sums;
+use crate::leadership::views::soft_state::OfferSoftState;
+use crate::leadership::views::web::Absence;
 
 pub(super) fn connected_state(deactivation: Option<&Arc<Deactivation>>) -> AgentState {
     match deactivation.map(|deactivation| deactivation.drain) {

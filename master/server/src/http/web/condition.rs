@@ -13,7 +13,7 @@ use proto::v1::{TaskState, TaskStatus};
 
 use super::query::Query;
 use super::{Web, agents, usage};
-use crate::leadership::glance::Absence;
+use crate::leadership::views::web::Absence;
 
 /// A task may hold thousands of ports.
 const ENDPOINTS_MAX: usize = 16;

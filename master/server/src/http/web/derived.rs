@@ -8,7 +8,7 @@ use master_core::Registry;
 use tokio::time::Instant;
 
 use super::locked;
-use crate::state_machine::Published;
+use crate::replication::state_machine::Published;
 
 /// What nobody has read for so long is dropped, and with it the old registry that it holds on to.
 const IDLE_MAX: Duration = Duration::from_secs(600);

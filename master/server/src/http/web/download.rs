@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::query::Query;
 use super::sandbox::{Sandbox, inner_path};
 use super::{Web, refusal, tasks};
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Between two looks at a file that has not grown.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

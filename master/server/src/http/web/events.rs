@@ -8,9 +8,9 @@ use proto::v1::TaskState;
 use super::query::Query;
 use super::scene::{agent_name, framework_name, visible_framework};
 use super::{Web, agents, condition, tasks};
-use crate::event_log::LoggedEvent;
+use crate::actor::reply::Answer;
 use crate::http::visible::Visible;
-use crate::leadership::reply::Answer;
+use crate::replication::event_log::LoggedEvent;
 
 /// How far back a search goes.
 const SEARCHED_MAX: usize = 5_000;

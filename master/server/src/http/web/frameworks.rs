@@ -12,8 +12,8 @@ use super::scene::{Scene, visible_framework};
 use super::task_index::Filter;
 use super::totals::TaskTotals;
 use super::{refusal, tasks};
-use crate::leadership::reply::Answer;
-use crate::sums::Sums;
+use crate::actor::reply::Answer;
+use crate::http::sums::Sums;
 
 pub(super) fn state(scene: &Scene, id: &FrameworkId) -> FrameworkState {
     match scene.subscriptions.get(id) {

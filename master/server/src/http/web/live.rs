@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::query::Query;
 use super::{Web, refusal, respond};
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Between two updates of one page, at least.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::query::Query;
 use super::{Web, failovers, locked};
 use crate::actor::Context;
+use crate::actor::leader::LeaderView;
 use crate::health::{Assessment, Finding, Kind, Member, Responses, assess};
-use crate::leader::LeaderView;
 
 /// For how long the responses to a roll call are used.
 const ROLL_CALL_LIFETIME: Duration = Duration::from_secs(1);

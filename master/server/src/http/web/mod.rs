@@ -47,7 +47,7 @@ use super::kubernetes;
 use super::proxy::Forwarder;
 use super::state::confirm_lead;
 use crate::actor::Context;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Live pages, followed logs and downloads at one time. Each holds a few pieces of at most 64 KiB, or a few pages.
 const STREAMS_MAX: usize = 512;

@@ -11,10 +11,10 @@ use pages::{path, text};
 use super::problem_tasks::Kind;
 use super::scene::Scene;
 use super::{Web, agents, frameworks, locked, masters, tasks, usage};
-use crate::agreement;
-use crate::leadership::reply::Answer;
-use crate::leadership::starvation;
-use crate::sums::Sums;
+use crate::actor::reply::Answer;
+use crate::http::sums::Sums;
+use crate::leadership::offers::starvation;
+use crate::replication::agreement;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// An hour of them.

@@ -11,8 +11,8 @@ use pages::view::{Action, AgentRow, Named, Pod, Preview};
 use super::query::Query;
 use super::scene::{Scene, framework_name};
 use super::{action, agents, frameworks, refusal, tasks};
-use crate::leadership::reply::Answer;
-use crate::sums::Sums;
+use crate::actor::reply::Answer;
+use crate::http::sums::Sums;
 
 /// What follows, or why it would be refused.
 type Consequences = Result<Vec<String>, String>;

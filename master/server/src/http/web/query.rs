@@ -6,9 +6,9 @@ use pages::path;
 use pages::view::{List, Word};
 
 use super::refusal;
+use crate::actor::reply::Answer;
 use crate::http::answer::{Parameters, parameters};
 use crate::http::caller::Caller;
-use crate::leadership::reply::Answer;
 
 /// Rows of a list unless `limit` says otherwise.
 const LIMIT: usize = 50;

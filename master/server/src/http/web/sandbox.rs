@@ -14,7 +14,7 @@ use super::agent_client::AgentClient;
 use super::query::Query;
 use super::scene::agent_address;
 use super::{Web, refusal, tasks};
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 
 /// Of the answer to LIST_FILES: some 40,000 entries.
 const LISTING_BYTES_MAX: usize = 8 << 20;

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use super::query::Query;
 use super::{Web, locked};
 use crate::actor;
+use crate::actor::reply::Answer;
+use crate::http::sums::Sums;
 use crate::http::visible::Visible;
 use crate::leadership::Leadership;
-use crate::leadership::glance::{Census, Subscription};
-use crate::leadership::reply::Answer;
-use crate::leadership::soft_state::OfferSoftState;
-use crate::sums::Sums;
+use crate::leadership::views::soft_state::OfferSoftState;
+use crate::leadership::views::web::{Census, Subscription};
 
 /// A census is used for so many times as long as it took, so that pages take at most 1% of the actor's time for it.
 const REUSE_FACTOR: u32 = 100;

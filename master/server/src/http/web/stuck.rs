@@ -10,7 +10,7 @@ use super::Web;
 use super::query::Query;
 use super::scene::{agent_name, framework_name, visible_framework};
 use super::tasks::owner;
-use crate::leadership::reply::Answer;
+use crate::actor::reply::Answer;
 use crate::leadership::stuck::{Stuck, Subject};
 
 /// Requests that are listed.

@@ -20,10 +20,10 @@ use super::sandbox::Sandbox;
 use super::scene::{Scene, agent_address, agent_name, framework_name, visible_framework};
 use super::task_index::{Filter, States};
 use super::{Web, command, condition, refusal, respond};
+use crate::actor::reply::Answer;
+use crate::http::sums::Sums;
 use crate::http::visible::Visible;
-use crate::leadership::glance::Absence;
-use crate::leadership::reply::Answer;
-use crate::sums::Sums;
+use crate::leadership::views::web::Absence;
 
 /// For how long the page of a task waits for its log: it is needed most when the agent hangs.
 const LOG_PATIENCE: Duration = Duration::from_secs(3);

@@ -5,8 +5,8 @@ use pages::view::Explanation;
 use super::query::{Format, Query};
 use super::scene::visible_framework;
 use super::{Web, refusal};
+use crate::actor::reply::Answer;
 use crate::explain::{self, Question};
-use crate::leadership::reply::Answer;
 
 fn refused(error: explain::Error) -> Answer {
     match error {

@@ -6,10 +6,10 @@ use zookeeper_tree::{Acl, Credentials, Node, NodeKind, Session, Tree};
 
 use super::query::Query;
 use super::{Web, refusal};
+use crate::actor::reply::Answer;
 use crate::http::caller::forbidden;
 use crate::http::guard;
 use crate::http::zookeeper::{child_path, store_is_off, without_data};
-use crate::leadership::reply::Answer;
 
 /// Ephemeral nodes of a session among which one is sought that may be shown.
 const EXAMPLES_TRIED: usize = 8;

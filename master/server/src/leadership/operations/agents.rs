@@ -16,12 +16,12 @@ use proto::internal::{
 use proto::v1::agent_info::capability::Type as Capability;
 use proto::v1::{OperationStatus, ResourceProviderId, offer};
 
+use super::delivery::state::Delivery;
 use super::uuid;
 use crate::leadership::Leadership;
-use crate::leadership::accept::allocate_to;
-use crate::leadership::offers::roles_of;
-use crate::leadership::state::deliveries::Delivery;
-use crate::leadership::unconfirmed::Request;
+use crate::leadership::agents::unconfirmed::Request;
+use crate::leadership::offers::accept::allocate_to;
+use crate::leadership::offers::allocation::roles_of;
 
 impl Leadership {
     /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it

@@ -17,7 +17,7 @@ use proto::v1::offer::operation::Type;
 
 use super::super::Leadership;
 use super::super::proposals::{Pending, unknown_outcome};
-use super::super::reply::Reply;
+use crate::actor::reply::Reply;
 
 /// Stands for operators in the allocator's books; masters mint no such id.
 const HOLDER: &str = "operator";

@@ -8,16 +8,15 @@ use master_core::command::{AdmitAgent, AgentFacts, SubscribeFramework};
 use master_core::machine::{Command, CommandKind};
 use master_core::{Encoded, Event as Happened, Timestamp};
 use prost::Message;
-use proto::v1::master::Call;
-use proto::v1::master::call;
+use proto::v1::master::{Call, call};
 use proto::v1::{AgentInfo, FrameworkInfo};
 use seams::Seams;
 use tokio::time::timeout;
 
 use super::*;
-use crate::event_log::{EVENT_BYTES_MAX, LoggedEvent};
-use crate::leader::LeaderView;
+use crate::actor::leader::LeaderView;
 use crate::leadership::fixture::record_in;
+use crate::replication::event_log::{EVENT_BYTES_MAX, LoggedEvent};
 use crate::{Master, MasterConfig};
 
 /// A bound against hanging.
@@ -40,7 +39,7 @@ async fn master(config: MasterConfig) -> Master {
 }
 
 async fn commit(master: &Master, kind: impl Into<CommandKind>) {
-    let entry = Command::new(Timestamp(1), kind).encode_behind(&[0; crate::state_machine::HEADER_BYTES]);
+    let entry = Command::new(Timestamp(1), kind).encode_behind(&[0; crate::replication::state_machine::HEADER_BYTES]);
     master.context().log.propose(entry).await.unwrap();
 }
 

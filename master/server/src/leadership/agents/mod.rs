@@ -1,0 +1,16 @@
+//! Agents: registration and reregistration, pings, removal, and the requests that they have yet to confirm.
+
+#[cfg(test)]
+mod burst_tests;
+pub(crate) mod connections;
+mod deactivation;
+pub(crate) mod impaired;
+pub(crate) mod moved;
+pub(crate) mod nudge;
+pub(crate) mod outage;
+pub(crate) mod registration;
+mod removals;
+pub(crate) mod roll_call;
+pub(crate) mod state;
+pub(crate) mod unconfirmed;
+pub(crate) mod unregistered;

@@ -1,0 +1,267 @@
+//! What frameworks and agents may do, and their lines in the audit log. Refusals are worded as in Mesos, typos included: tools
+//! match on them.
+//!
+//! A framework acts as the principal of its `FrameworkInfo`, which has been held against the proved one where there is one.
+
+use std::net::SocketAddr;
+
+use audit::Entry;
+use authorization::{Action, Rights, launch_users};
+use libprocess::Upid;
+use master_core::allocator::framework_roles;
+use master_core::ids::FrameworkId;
+use master_core::resources::WireText;
+use master_core::validate::Refusal;
+use proto::v1::offer::Operation;
+use proto::v1::scheduler::{Call, call};
+use proto::v1::task_status::Reason;
+use proto::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskInfo};
+use serde_json::{Value, json};
+
+use crate::leadership::Leadership;
+use crate::leadership::agents::unregistered::state::Cause;
+use crate::leadership::offers::accept::Pool;
+use crate::security::audited;
+
+impl Leadership {
+    fn rights(&self, principal: Option<&str>) -> Rights {
+        self.context.rights(principal)
+    }
+
+    /// The framework, unless there is nothing to check and nothing to record. What an unknown one asks fails validation.
+    fn watched(&self, framework_id: &FrameworkId) -> Option<&FrameworkInfo> {
+        let config = &self.context.config;
+        if config.root_submissions
+            && config.audit_log.path().is_none()
+            && self.context.acls.load().is_none()
+            && self.registry.enrollment().authority().is_err()
+        {
+            return None;
+        }
+        Some(&self.registry.framework(framework_id)?.info)
+    }
+
+    fn audit(
+        &self,
+        framework: &FrameworkInfo,
+        peer: SocketAddr,
+        call: &str,
+        allowed: bool,
+        object: impl FnOnce() -> Value,
+    ) {
+        self.context.config.audit_log.record(|| {
+            let mut object = object();
+            object["framework_id"] = json!(framework.id.as_ref().map(|id| &id.value));
+            Entry {
+                principal: framework.principal.clone(),
+                peer: peer.to_string(),
+                call: call.to_owned(),
+                object,
+                allowed,
+                ..Entry::default()
+            }
+        });
+    }
+
+    /// SUBSCRIBE or UPDATE_FRAMEWORK. Errors: what the framework is told.
+    pub(crate) fn authorize_framework(
+        &self,
+        kind: call::Type,
+        info: &FrameworkInfo,
+        peer: SocketAddr,
+    ) -> Result<(), String> {
+        let id = info.id.as_ref().map_or("", |id| &id.value);
+        let mut roles = framework_roles(info);
+        // Any principal can adopt a framework that has none, with its tasks: that takes the right to the roles it has had.
+        if let Some(known) = self
+            .watched(&id.into())
+            .filter(|known| known.principal != info.principal)
+        {
+            roles.extend(framework_roles(known));
+        }
+        roles.sort_unstable();
+        roles.dedup();
+        let allowed = self.rights(info.principal.as_deref()).allows_framework(&roles);
+        let object = || json!({"name": info.name, "user": info.user, "roles": roles});
+        self.audit(info, peer, kind.as_str_name(), allowed, object);
+        if allowed {
+            return Ok(());
+        }
+        Err(format!(
+            "Not authorized to register framework {id} with roles {{ {} }}",
+            roles.join(", ")
+        ))
+    }
+
+    /// One task of a LAUNCH.
+    pub(crate) fn authorize_task(&self, pool: &Pool, task: &TaskInfo) -> Result<(), Refusal> {
+        let Some(framework) = self.watched(&pool.framework_id) else {
+            return Ok(());
+        };
+        match self.refused_launch(
+            pool,
+            framework,
+            "LAUNCH",
+            task.executor.as_ref(),
+            std::slice::from_ref(task),
+        ) {
+            None => Ok(()),
+            Some((_, what)) => Err(Refusal {
+                reason: Reason::TaskUnauthorized,
+                message: format!("Principal '{}' no authorized to {what}", framework.principal()),
+            }),
+        }
+    }
+
+    /// A LAUNCH_GROUP: one refused task refuses all.
+    pub(crate) fn authorize_group(
+        &self,
+        pool: &Pool,
+        executor: &ExecutorInfo,
+        tasks: &[TaskInfo],
+    ) -> Result<(), Refusal> {
+        let Some(framework) = self.watched(&pool.framework_id) else {
+            return Ok(());
+        };
+        match self.refused_launch(pool, framework, "LAUNCH_GROUP", Some(executor), tasks) {
+            None => Ok(()),
+            Some((task_id, what)) => Err(Refusal {
+                reason: Reason::TaskGroupUnauthorized,
+                message: format!("Task '{task_id}' is not authorized to{what}"),
+            }),
+        }
+    }
+
+    /// Records tasks that start together; returns the id of the last that is refused, and what was asked for it.
+    fn refused_launch<'t>(
+        &self,
+        pool: &Pool,
+        framework: &FrameworkInfo,
+        call: &str,
+        executor: Option<&ExecutorInfo>,
+        tasks: &'t [TaskInfo],
+    ) -> Option<(&'t str, String)> {
+        let rights = self.rights(framework.principal.as_deref());
+        let is_barred = |user: &str| user == "root" && !self.context.config.root_submissions;
+        let is_refused = |user: &&str| is_barred(user) || !rights.allows(Action::RunTasks, Some(user));
+        let refused_user = |task| launch_users(task, executor, framework).find(is_refused);
+        let refused = tasks
+            .iter()
+            .rev()
+            .find_map(|task| Some((&task.task_id.value, refused_user(task)?)));
+        for task in tasks {
+            self.audit(framework, pool.peer, call, refused.is_none(), || {
+                let user = refused_user(task).or(launch_users(task, executor, framework).next());
+                json!({"task_id": task.task_id.value, "agent_id": pool.agent_id.as_str(), "user": user})
+            });
+        }
+        let (task_id, user) = refused?;
+        let what = format!(
+            "launch task {task_id} of framework {} under user '{user}'{}",
+            pool.framework_id,
+            if is_barred(user) {
+                " without --root_submissions set"
+            } else {
+                ""
+            }
+        );
+        Some((task_id, what))
+    }
+
+    /// Any other operation of an ACCEPT, its resources upgraded. Errors: the message of its OPERATION_ERROR.
+    pub(crate) fn authorize_operation(&self, pool: &Pool, operation: &Operation) -> Result<(), String> {
+        let Some(framework) = self.watched(&pool.framework_id) else {
+            return Ok(());
+        };
+        let refused = self.rights(framework.principal.as_deref()).refused_demand(operation);
+        let object = || audited::operation(&pool.agent_id, operation);
+        self.audit(
+            framework,
+            pool.peer,
+            operation.r#type().as_str_name(),
+            refused.is_none(),
+            object,
+        );
+        match refused {
+            None => Ok(()),
+            Some(demand) => Err(format!(
+                "Principal '{}' no authorized to {demand}",
+                framework.principal()
+            )),
+        }
+    }
+
+    /// Records a call by which a framework ends something of its own, which needs no right.
+    pub(crate) fn audit_ending(&self, framework_id: &FrameworkId, peer: SocketAddr, kind: call::Type, call: &Call) {
+        if matches!(kind, call::Type::Kill | call::Type::Shutdown | call::Type::Teardown)
+            && let Some(framework) = self.watched(framework_id)
+        {
+            let object = || match (kind, &call.kill, &call.shutdown) {
+                (call::Type::Kill, Some(it), _) => json!({"task_id": it.task_id.value}),
+                (call::Type::Shutdown, _, Some(it)) => {
+                    json!({"executor_id": it.executor_id.value, "agent_id": it.agent_id.value})
+                }
+                _ => json!({}),
+            };
+            self.audit(framework, peer, kind.as_str_name(), true, object);
+        }
+    }
+
+    /// Whether the agent at `from` has proved what it has to and may (re)register. If not, it is not told and tries again.
+    pub(crate) fn may_register(&mut self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
+        if self.context.config.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
+            tracing::warn!(%from, "dropping the registration of an agent without --domain, because of --require_agent_domain");
+            self.note_unregistered(from, Cause::Rejected("it has no --domain"));
+            self.context.metrics.dropped_message();
+            return false;
+        }
+        let proof = self.agent_principal(from);
+        let principal = proof.as_ref().ok().and_then(Option::as_deref);
+        let has_joined =
+            crate::security::identities::check_agent(&self.registry, principal, from, info.id.as_ref().map(Into::into));
+        // The permission for static reservations would let a machine reserve the resources of others too.
+        let resources = if has_joined == Ok(true) {
+            &[]
+        } else {
+            &info.resources[..]
+        };
+        let allowed = proof.is_ok() && has_joined.is_ok() && self.rights(principal).allows_agent(resources);
+        // Every agent comes back after every failover, which is no change.
+        if !(allowed && is_known) {
+            self.context.config.audit_log.record(|| Entry {
+                principal: principal.map(str::to_owned),
+                peer: from.address.to_string(),
+                call: "REGISTER_AGENT".to_owned(),
+                object: json!({"hostname": info.hostname, "agent_id": info.id.as_ref().map(|id| &id.value)}),
+                allowed,
+                ..Entry::default()
+            });
+        }
+        if allowed {
+            crate::security::agent_names::declare(&*self.context.seams.network, &self.registry, from, &info.hostname);
+            return true;
+        }
+        self.context.metrics.dropped_message();
+        if let Err(problem) = &proof {
+            tracing::warn!(%from, problem, "dropping the registration of an agent; was it started with --credential?");
+            self.note_unregistered(from, Cause::Rejected("it is not authenticated"));
+            return false;
+        }
+        if let Err(problem) = has_joined {
+            tracing::warn!(%from, problem, "dropping the registration of an agent");
+            self.note_unregistered(from, Cause::Rejected(problem));
+            return false;
+        }
+        self.note_unregistered(from, Cause::Rejected("the ACLs do not allow it"));
+        let resources: Vec<_> = info.resources.iter().map(|it| WireText(it).to_string()).collect();
+        tracing::warn!(
+            "Refusing registration of agent at {from} ({}): Not authorized to register agent providing resources '{}' {}",
+            info.hostname.escape_debug(),
+            resources.join("; ").escape_debug(),
+            principal.map_or("without a principal".to_owned(), |name| format!(
+                "with principal '{name}'"
+            ))
+        );
+        false
+    }
+}

@@ -1,0 +1,7 @@
+//! The master as the state machine of the replicated log, and what the members agree on through it.
+
+pub(crate) mod agreement;
+pub(crate) mod event_log;
+pub(crate) mod member_addresses;
+pub(crate) mod raising;
+pub(crate) mod state_machine;

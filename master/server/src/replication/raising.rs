@@ -1,0 +1,177 @@
+//! Raises the version of the cluster when every member supports more: what [`master_core::version`] lists counts from there on.
+//!
+//! The log says what each member supports, again and again while this replica leads, so that nothing here has to be remembered
+//! when a proposal fails or a leader dies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use master_core::Registry;
+use master_core::command::RaiseVersion;
+use master_core::machine::CommandKind;
+use master_core::version::{CLUSTER_SETTINGS, ClusterVersion};
+use replicated_log::{ProposeError, Support, Survey};
+use seams::Peek;
+use tokio::time::Instant;
+
+use super::agreement::version_holders;
+use crate::actor::Context;
+
+use crate::version::VERSION;
+
+/// How long the first leader waits for a member's supported version. All members took part in the bootstrap a moment ago, so
+/// one that stays silent has failed since, and must not keep the cluster from serving.
+pub(crate) const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Looks at what the members have answered last.
+pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
+    let status = context.log.status().peek().clone();
+    if !status.is_leader() || status.term != survey.term {
+        return;
+    }
+    let published = context.published.load();
+    let registry = &published.registry;
+    if let Some(kind) = raise(registry, survey, u32::MAX).filter(|_| !is_held(context, survey)) {
+        propose(context, kind);
+    }
+    super::agreement::consider(context);
+    #[cfg(debug_assertions)]
+    if let Some(kind) = rehearse(registry, survey.term) {
+        propose(context, kind);
+        tokio::spawn(send_rehearsal(context.clone()));
+    }
+}
+
+/// The descriptions may be of a later survey, in which the member with the hold was silent, so all must be there.
+fn is_held(context: &Context, survey: &Survey) -> bool {
+    let descriptions = context.log.descriptions();
+    let has_description =
+        |support: &Option<Support>| support.as_ref().is_some_and(|it| it.version >= CLUSTER_SETTINGS.since);
+    let is_unknown = |(id, support)| has_description(support) && !descriptions.contains_key(id);
+    survey.members.iter().any(is_unknown) || !version_holders(context, &descriptions).is_empty()
+}
+
+fn raise(registry: &Registry, survey: &Survey, limit: u32) -> Option<CommandKind> {
+    let number = survey
+        .supported_by_all()
+        .min(Some(limit))
+        .filter(|all| *all > registry.version())?;
+    let raised_by = VERSION.into();
+    Some(
+        RaiseVersion {
+            to: ClusterVersion { number, raised_by },
+        }
+        .into(),
+    )
+}
+
+/// Each leader once, so that the command is there in every mixture of members.
+#[cfg(debug_assertions)]
+fn rehearse(registry: &Registry, term: u64) -> Option<CommandKind> {
+    let is_done = registry.rehearsal().is_some_and(|done| done.terms.contains(&term));
+    let is_due = registry.has(master_core::version::REHEARSAL) && !is_done;
+    is_due.then(|| master_core::command::Rehearse { term }.into())
+}
+
+/// Sends a message that only members with the feature understand, until all of them have answered or this replica leads no more.
+#[cfg(debug_assertions)]
+async fn send_rehearsal(context: Arc<Context>) {
+    while context.log.status().peek().is_leader() {
+        match context.log.rehearse(master_core::version::REHEARSAL.since).await {
+            Ok(()) => return tracing::info!("every member has understood the new message"),
+            Err(error) => tracing::warn!(error, "a member has not responded to the new message"),
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+fn entry(context: &Context, kind: CommandKind) -> Bytes {
+    context.log_entry(kind)
+}
+
+fn propose(context: &Arc<Context>, kind: CommandKind) {
+    propose_entry(context, kind.name(), entry(context, kind));
+}
+
+/// Proposes an entry that the next survey proposes again if it is still needed.
+pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes) {
+    let proposed = context.log.propose_with(entry, move |result| {
+        if let Err(error) = result {
+            tracing::info!(command = name, %error, "not committed; retrying after the next poll of the members");
+        }
+    });
+    if let Err(error) = proposed {
+        tracing::info!(command = name, %error, "not proposed; retrying after the next poll of the members");
+    }
+}
+
+/// Raises the version of a new cluster before its first leader serves anybody, so that no request is handled by the rules of
+/// version 0 only because it came early. Waits at least for the version `needed`. Returns at once if the cluster turns out to
+/// have had a leader: its log had not been replayed yet.
+pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
+    let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
+    let mut warn_at = deadline;
+    loop {
+        let status = context.log.status().peek().clone();
+        if !status.is_leader() || status.term != term {
+            return Err(ProposeError::NotLeader { leader: status.leader });
+        }
+        let published = context.published.load_full();
+        let registry = &published.registry;
+        if registry.cluster().leader.is_some() || registry.version() >= context.config.supported_version.max(needed) {
+            return Ok(());
+        }
+        let survey = context.log.survey().peek().clone();
+        if survey.term == term {
+            let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
+            let is_held = is_held(context, &survey);
+            if (is_held || backup_holds == Some(true)) && status.applied.is_none_or(|applied| applied.term < term) {
+                // The cluster may only look new until its log is replayed.
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            // A member's flag takes the place of the backup's hold, so that removing the flag still ends it.
+            if backup_holds == Some(true)
+                && survey.supported_by_all().is_some()
+                && context.log.version_holders().is_empty()
+            {
+                let held = context.log.hold_version().await;
+                held.map_err(|error| ProposeError::Unavailable {
+                    reason: format!("cannot store the hold on the cluster version: {error}"),
+                })?;
+            }
+            // A hold does not apply to a cluster without a past.
+            let limit = if backup_holds.is_some_and(|holds| holds || is_held) {
+                needed
+            } else {
+                u32::MAX
+            };
+            if let Some(kind) = raise(registry, &survey, limit) {
+                context.log.propose(entry(context, kind)).await?;
+                continue;
+            }
+            let is_final = survey.supported_by_all().is_some() || Instant::now() >= deadline;
+            if is_final && registry.version() >= needed {
+                return Ok(());
+            }
+            if Instant::now() >= warn_at {
+                let lagging = survey
+                    .members
+                    .iter()
+                    .filter(|(_, it)| it.as_ref().is_none_or(|it| it.version < needed));
+                let members = Vec::from_iter(lagging.map(|(id, _)| id));
+                tracing::warn!(
+                    ?members,
+                    needed,
+                    "--initial_state waits until these members respond and support its cluster version"
+                );
+                warn_at = Instant::now() + WARNING_INTERVAL;
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,101 @@
+//! Replaces the authority. All progress is in the log, so any leader continues.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use enrollment::{Authority, Change, Overview, Role, Secrets};
+use seams::Peek;
+use seams::address::host;
+
+use super::{Failure, commit, with_issuer};
+use crate::actor::Context;
+
+/// Does nothing unless `generation` is the present one, and is complete.
+pub(crate) async fn begin(context: &Context, generation: u32) -> Result<(), Failure> {
+    let (authority, secrets) = context.authentication.identities.authority()?;
+    if authority.generation != generation || authority.is_rotating {
+        return Ok(());
+    }
+    let (mut authority, mut secrets) = (Authority::clone(&authority), Secrets::clone(&secrets));
+    let rotate = with_issuer(context, move |issuer| {
+        issuer
+            .rotate(&mut authority, &mut secrets)
+            .map(|()| (authority, secrets))
+    });
+    let (authority, secrets) = rotate.await?;
+    store(context, authority, &secrets).await
+}
+
+/// Ends the trust in the predecessor of `generation`.
+pub(crate) async fn finish(context: &Context, generation: u32) -> Result<(), Failure> {
+    let (authority, secrets) = context.authentication.identities.authority()?;
+    let mut authority = Authority::clone(&authority);
+    if authority.generation == generation && std::mem::take(&mut authority.is_rotating) {
+        store(context, authority, &secrets).await?;
+    }
+    Ok(())
+}
+
+/// Commits the next version, encrypted with the preferred key if all masters have that.
+pub(super) async fn store(context: &Context, mut authority: Authority, secrets: &Secrets) -> Result<(), Failure> {
+    let keys = context.config.secrets_keys.key_of(&authority.sealed);
+    let keys = crate::security::secrets::shared_key(context)
+        .or(keys)
+        .unwrap_or_default();
+    authority.sealed = keys.seal(secrets, &context.seams).map_err(Failure::Misconfigured)?;
+    authority.version += 1;
+    let authority = Arc::new(authority);
+    if *commit(context, Change::SetAuthority(authority.clone()))
+        .await?
+        .authority()?
+        != authority
+    {
+        return Err(Failure::Unavailable("the authority has changed meanwhile".to_owned()));
+    }
+    tracing::info!(authority.generation, authority.is_rotating, "stored the authority");
+    Ok(())
+}
+
+/// A rotation waits for members, admitted agents and frameworks. Other holders catch up when they return.
+pub(crate) fn overview(context: &Context) -> Result<Overview, Failure> {
+    let published = context.published.load_full();
+    let (directory, mut overview) = (published.registry.enrollment(), Overview::default());
+    let authority = directory.authority()?;
+    (overview.generation, overview.is_rotating) = (authority.generation, authority.is_rotating);
+    if !authority.is_rotating {
+        return Ok(overview);
+    }
+    let status = context.log.status().peek().clone();
+    let masters = status.members().map(|(_, address)| ("master", host(address)));
+    let agents = published
+        .registry
+        .agents()
+        .filter_map(|it| Some(("agent", host(it.pid.split_once('@')?.1))));
+    let in_use = BTreeSet::from_iter(masters.chain(agents));
+    let mut unjoined = in_use.clone();
+    for identity in directory.identities().filter(|it| it.is_live()) {
+        let kind = if matches!(identity.role, Role::Master | Role::Manager) {
+            "master"
+        } else {
+            "agent"
+        };
+        let mut is_needed = matches!(identity.role, Role::Framework { .. });
+        for host in &identity.hosts {
+            is_needed |= in_use.contains(&(kind, host));
+            unjoined.remove(&(kind, host));
+        }
+        if is_needed && identity.generation < authority.generation {
+            overview.pending.push(match identity.role {
+                Role::Framework { .. } => format!("{} (needs `mesoraft identities renew`)", identity.principal),
+                _ => identity.principal.clone(),
+            });
+        }
+    }
+    overview.pending.extend(
+        unjoined
+            .iter()
+            .map(|(kind, host)| format!("the {kind} at {host} (has no identity)")),
+    );
+    overview.pending.sort();
+    Ok(overview)
+}

@@ -1,0 +1,8 @@
+//! Who is a member: bootstrap, joins and removals, and the addresses, versions and settings of the members.
+
+pub(crate) mod changes;
+pub(crate) mod removed;
+mod settings;
+pub(crate) mod start;
+pub(crate) mod versions;
+pub(crate) mod whereabouts;

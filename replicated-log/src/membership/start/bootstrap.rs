@@ -1,0 +1,97 @@
+//! How a cluster comes to be exactly once.
+//!
+//! 1. Every member of `initial_members` asks the others, and its callers, who they are (`decision`).
+//! 2. The member with the lowest id founds. It needs an answer from *all* others, each saying that it is new; a
+//!    majority would not do, since a founder whose disk was replaced must not overlook the cluster it belongs to.
+//! 3. The founder mints the cluster's id, stores it, and makes every other member store it. Until a replica has stored
+//!    the id, it takes part in no vote.
+//! 4. Only when all have stored it does the founder write the first entry and campaign. So whoever is without an id
+//!    while a peer has voted or stored entries has lost its data; there is no third case.
+//!
+//! The cluster exists once that entry is on a majority. A founder that dies in the milliseconds before must come back,
+//! since only it knows the members for certain; nothing can have been acknowledged yet. The others say that they wait.
+//!
+//! Each step may be repeated after a crash of anybody: the founder remembers that it founds, an id already stored by
+//! others is taken over, storing the same id again changes nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{DECIDE_TIMEOUT, ROUND_PAUSE};
+use crate::NodeId;
+use crate::error::StartError;
+use crate::network::server::Context;
+use crate::raft::type_config::Node;
+use crate::status::counters::{Cause, Event};
+use crate::storage::log_store::ClusterId;
+
+/// Time between two lines in the log about a founder that has not begun.
+const FIRST_ENTRY_PATIENCE: Duration = Duration::from_secs(5);
+/// Rounds between two lines in the log about members that have not stored the cluster's id.
+const ROUNDS_PER_LINE: u32 = 50;
+
+/// Makes all others remember the id, then starts the log.
+pub(super) async fn found(context: &Context, id: ClusterId) -> Result<(), StartError> {
+    let node_id = context.config.node_id;
+    let mut waiting: BTreeMap<NodeId, String> = context.config.initial_members.clone();
+    waiting.remove(&node_id);
+    let mut round = 0;
+    while !waiting.is_empty() {
+        let attempts = waiting.iter().map(|(peer, address)| async move {
+            match context.peers.adopt(address, *peer, id, DECIDE_TIMEOUT).await {
+                Ok(()) => Some(*peer),
+                Err(error) if round % ROUNDS_PER_LINE == 0 => {
+                    tracing::info!(node_id, peer, %error, "a member has not stored the new cluster's id yet");
+                    None
+                }
+                Err(_) => None,
+            }
+        });
+        for peer in join_all(attempts).await.into_iter().flatten() {
+            waiting.remove(&peer);
+        }
+        round += 1;
+        if !waiting.is_empty() {
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+    let members: BTreeMap<NodeId, Node> = context
+        .config
+        .initial_members
+        .iter()
+        .map(|(id, address)| (*id, Node::new(address)))
+        .collect();
+    let counters = context.store.counters();
+    counters.expect_campaign(0, Some(Cause::Founding));
+    match context.raft.initialize(members).await {
+        Ok(()) => {
+            counters.count(Event::ClustersFounded);
+            tracing::info!(node_id, cluster_id = %id, "bootstrapped the cluster");
+        }
+        // Done by an earlier run.
+        Err(openraft::errors::RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => {}
+        Err(error) => return Err(StartError::Core(error.to_string())),
+    }
+    Ok(())
+}
+
+/// Says who is missing for as long as the founder's first entry has not come.
+pub(super) async fn await_first_entry(context: &Context) {
+    let mut status = context.status.clone();
+    let node_id = context.config.node_id;
+    let founder = context.config.initial_members.keys().next();
+    loop {
+        let arrived = status.wait_for(|status| !status.voters.is_empty());
+        // An error means that the replica has stopped.
+        if tokio::time::timeout(FIRST_ENTRY_PATIENCE, arrived).await.is_ok() {
+            return;
+        }
+        tracing::warn!(
+            node_id,
+            ?founder,
+            "waiting for the first log entry: the bootstrapping member must run until the others have it"
+        );
+    }
+}

@@ -1,0 +1,122 @@
+//! Joining a cluster that exists: learn its id, become a learner, catch up, become a voter. A replica that is removed
+//! later does not come back by itself: the record that it joins is cleared once it has joined.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use seams::Peek;
+
+use super::decision::join_error;
+use super::{ASK_TIMEOUT, ROUND_PAUSE};
+use crate::config::ReplicaConfig;
+use crate::error::StartError;
+use crate::network::server::Context;
+use crate::network::{PeerError, proto, wire};
+use crate::status::counters::Event;
+use crate::storage::log_store::ClusterRecord;
+
+/// For how long a change of the membership may take.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How many entries behind the leader a learner may be when it becomes a voter.
+pub(crate) const LAG_MAX: u64 = 1000;
+
+/// What a replica stores when the leader has confirmed that it is no voter yet. From then on it votes when it is asked to.
+pub(super) fn admitted(config: &ReplicaConfig, reply: &proto::AdmitReply) -> Result<ClusterRecord, StartError> {
+    let invalid = |error| join_error(config, format!("cluster id '{}': {error}", reply.cluster_id));
+    Ok(ClusterRecord {
+        joining: true,
+        incarnation: wire::parse_incarnation(reply.incarnation),
+        ..ClusterRecord::adopted(reply.cluster_id.parse().map_err(invalid)?)
+    })
+}
+
+fn stays_learner(context: &Context) -> bool {
+    context.config.is_learner
+        || context.config.is_spare
+        || context.peers.annotations().spares.contains(&context.config.node_id)
+}
+
+/// The next leader may discard a membership that is not committed, and nobody else would ask for it again.
+fn has_joined(context: &Context) -> bool {
+    let (metrics, node_id) = (context.raft.metrics(), context.config.node_id);
+    let (stored, committed) = {
+        let metrics = metrics.borrow_watched();
+        (metrics.membership_config.clone(), metrics.local_committed)
+    };
+    let has_role = match stays_learner(context) {
+        true => stored.membership().get_node(&node_id).is_some(),
+        false => stored.membership().voter_ids().any(|voter| voter == node_id),
+    };
+    has_role && *stored.log_id() <= committed
+}
+
+/// Becomes a learner, then a voter unless it is to stay a learner.
+pub(super) async fn run(context: &Context) {
+    let node_id = context.config.node_id;
+    while !has_joined(context) {
+        if let Err(error) = step(context).await {
+            tracing::info!(node_id, %error, "not joined yet; retrying");
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+    context.store.counters().count(Event::ClustersJoined);
+    let role = if stays_learner(context) { "learner" } else { "voter" };
+    tracing::info!(node_id, "joined the cluster as a {role}");
+    if let Some(cluster) = context.store.cluster()
+        && let Err(error) = context
+            .store
+            .save_cluster(ClusterRecord {
+                joining: false,
+                ..cluster
+            })
+            .await
+    {
+        tracing::error!(node_id, %error, "cannot persist that this replica has joined");
+    }
+}
+
+/// What the first of these that knows a leader says of itself.
+async fn identify_any(context: &Context, contacts: &[String]) -> Result<Option<proto::IdentifyReply>, PeerError> {
+    let mut failed = None;
+    for contact in contacts {
+        match context.peers.identify(contact, ASK_TIMEOUT).await {
+            Ok(reply) if reply.leader.is_some() => return Ok(Some(reply)),
+            Ok(_) => {}
+            Err(error) => failed = Some(error),
+        }
+    }
+    failed.map_or(Ok(None), Err)
+}
+
+/// Asks for what is next.
+async fn step(context: &Context) -> Result<(), PeerError> {
+    let config = &context.config;
+    let status = context.status.peek().clone();
+    // Once the leader is known by its messages, the members first contacted may go.
+    let leader = status.leader.and_then(|leader| context.peers.address_of(leader));
+    let contacts = match leader {
+        Some(leader) => vec![leader],
+        None => config.join_endpoints(context.peers.seams()).await,
+    };
+    let Some(reply) = identify_any(context, &contacts).await? else {
+        return Ok(());
+    };
+    let Some(leader) = reply.leader.and_then(|leader| reply.voters.get(&leader)) else {
+        return Ok(());
+    };
+    if !reply.learners.contains_key(&config.node_id) && !reply.voters.contains_key(&config.node_id) {
+        return context
+            .peers
+            .ask_to_add_learner(leader, config.node_id, &config.advertise, CHANGE_TIMEOUT)
+            .await;
+    }
+    let ours = context.store.last_log_id().map_or(0, |last| last.index);
+    let theirs = reply.last_log_id.map_or(0, |last| last.index);
+    if !stays_learner(context) && status.learners.contains_key(&config.node_id) && ours + LAG_MAX >= theirs {
+        return context
+            .peers
+            .ask_to_promote(leader, config.node_id, CHANGE_TIMEOUT)
+            .await;
+    }
+    Ok(())
+}

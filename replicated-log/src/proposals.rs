@@ -1,0 +1,5 @@
+//! From a proposed command to its entry, and back to the proposer.
+
+pub(crate) mod batcher;
+pub(crate) mod relay;
+pub(crate) mod waiting;

@@ -1,0 +1,8 @@
+//! Everything in the data directory: the log and the snapshots.
+
+pub(crate) mod compaction;
+pub(crate) mod directory;
+mod durable;
+pub(crate) mod log_store;
+pub(crate) mod snapshot;
+pub(crate) mod stopped;

@@ -1,0 +1,236 @@
+//! The files of the log, and the order in which they are written and synced.
+//!
+//! | file | made durable |
+//! | --- | --- |
+//! | `db` | with each write that does not go to the journal (`layout`) |
+//! | sled's other files, all names | at the end of each start, before anything is acknowledged; sled writes them at no other time |
+//! | `journal` | with each small append or vote, in place of `db` (`journal`) |
+//! | `large.*` | with each large record, before `db` gets its place (`large`) |
+//! | `reached` | once a second while there are writes (`mark`) |
+
+use std::io;
+
+use super::damage::{damaged, reading};
+use super::journal::{Backlog, JOURNAL_FILE, Journal};
+use super::large::LargeValues;
+use super::layout::{self, Layout, OpenError, TREES_FILE, Trees};
+use super::mark::Mark;
+use super::{Change, Disk, NodeRecord, Recovered};
+use crate::storage::directory::Directory;
+
+/// Entries of one write when a whole log is written.
+const ENTRIES_PER_WRITE: usize = 1024;
+
+/// The writing side of the store; owned by the writer.
+pub(crate) struct LogDisk<T: Trees> {
+    pub(super) layout: Layout<T>,
+    pub(super) journal: Journal,
+    directory: Directory,
+    /// Of the file `db`, when it was opened.
+    identity: Option<(u64, u64)>,
+    node: NodeRecord,
+    /// The note of the last write that became durable.
+    mark: Mark,
+}
+
+impl<T: Trees> Disk for LogDisk<T> {
+    fn write(&mut self, changes: &[Change]) -> io::Result<()> {
+        if self.write_in_place(changes)? {
+            return Ok(());
+        }
+        let mut backlog = self.journal.hand_over();
+        // Entries share a record and its sync with the backlog. A vote does not: after a crash, the journal's might replace it.
+        if let Some(write) = Backlog::of(changes, self.layout.format).filter(|write| write.vote.is_none()) {
+            backlog.extend(write);
+            return catch_up(&mut self.layout, backlog);
+        }
+        catch_up(&mut self.layout, backlog)?;
+        self.layout.write(changes)
+    }
+
+    fn write_in_place(&mut self, changes: &[Change]) -> io::Result<bool> {
+        // A simulated disk that is full takes nothing, so that the fault has an exact start.
+        let is_full = self.directory.mount().is_some_and(|mount| mount.is_full());
+        Ok(!is_full && self.journal.append(changes, &self.layout)?)
+    }
+
+    async fn sync(&mut self) -> io::Result<()> {
+        if let Some(mount) = self.directory.mount() {
+            mount.pause().await;
+        }
+        self.make_durable()
+    }
+
+    fn has_space(&mut self) -> io::Result<bool> {
+        // New files would go to the other directory, and damage both.
+        if self
+            .directory
+            .identity(TREES_FILE)?
+            .is_some_and(|now| Some(now) != self.identity)
+        {
+            return Err(io::Error::other(format!(
+                "{} was replaced while in use, for example by a late mount",
+                self.directory
+            )));
+        }
+        self.directory.has_space()
+    }
+
+    fn reopen(&mut self) -> io::Result<()> {
+        // The new files have the backlog already.
+        self.journal.hand_over();
+        (*self, _) = Self::open(&self.directory, &self.node)?;
+        Ok(())
+    }
+
+    /// sled writes and syncs when it is dropped, and panics if that fails. The process of a replica whose disk has failed ends, and
+    /// the lock on the file with it.
+    fn abandon(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl<T: Trees> LogDisk<T> {
+    /// Opens or creates the log in `directory` for `node`. Blocks.
+    pub(crate) fn open(directory: &Directory, node: &NodeRecord) -> Result<(Self, Recovered), OpenError> {
+        directory.ensure()?;
+        reading(|| {
+            let (mut trees, backlog) = open_trees::<T>(directory)?;
+            let torn = trees.is_torn() || backlog.is_torn;
+            layout::check_identity(&mut trees, node)?;
+            let (mut mark, journal) = (Mark::open(directory)?, Journal::open(directory)?);
+            trees.sync()?;
+            directory.sync_everything()?;
+            let (layout, recovered) = load(trees, directory, backlog)?;
+            mark.note_durably(layout.writes)?;
+            if let Some(mount) = directory.mount().filter(|_| torn) {
+                mount.count_torn_tail();
+            }
+            let disk = LogDisk {
+                layout,
+                journal,
+                directory: directory.clone(),
+                identity: directory.identity(TREES_FILE)?,
+                node: node.clone(),
+                mark,
+            };
+            Ok((
+                disk,
+                Recovered {
+                    torn: torn && directory.mount().is_some(),
+                    ..recovered
+                },
+            ))
+        })
+    }
+
+    /// Writes a whole log into a new directory, durably. Blocks.
+    pub(super) fn create(directory: &Directory, node: &NodeRecord, log: &Recovered) -> Result<(), OpenError> {
+        let (mut disk, _) = Self::open(directory, node)?;
+        let written = disk.write_all(log);
+        if written.is_err() {
+            disk.abandon();
+        }
+        Ok(written?)
+    }
+
+    fn write_all(&mut self, log: &Recovered) -> io::Result<()> {
+        let first = [
+            Some(Change::RaiseFormat(log.format)),
+            log.cluster.clone().map(Change::Cluster),
+            log.vote.map(Change::Vote),
+            log.purged.map(Change::Purge),
+        ];
+        self.layout.write(&Vec::from_iter(first.into_iter().flatten()))?;
+        for entries in log.entries.chunks(ENTRIES_PER_WRITE) {
+            // sled does not survive a full disk.
+            if !self.has_space()? {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.layout.write(&[Change::Append(entries.to_vec())])?;
+        }
+        self.layout.write(&[Change::Committed(log.committed)])?;
+        self.make_durable()
+    }
+
+    pub(super) fn empty_journal(&mut self) -> io::Result<()> {
+        if self.journal.writes() == 0 || !self.has_space()? {
+            return Ok(());
+        }
+        catch_up(&mut self.layout, self.journal.hand_over())?;
+        self.make_durable()
+    }
+
+    pub(super) fn make_durable(&mut self) -> io::Result<()> {
+        #[cfg(test)]
+        if self.layout.trees.control().leave_out {
+            return self.layout.trees.sync();
+        }
+        if self.journal.writes() > 0 {
+            self.journal.sync()?;
+        } else {
+            self.layout.sync_and_tidy()?;
+            self.journal.begin_anew();
+        }
+        self.mark.note(self.layout.writes + self.journal.writes())?;
+        #[cfg(test)]
+        self.layout.trees.control().after_sync();
+        Ok(())
+    }
+}
+
+impl<T: Trees> Drop for LogDisk<T> {
+    /// Releases that know no journal can take over the directory of a replica that has stopped in good order. A simulated process is
+    /// also dropped when it is killed.
+    fn drop(&mut self) {
+        if self.directory.mount().is_none()
+            && let Err(error) = self.empty_journal()
+        {
+            tracing::warn!(%error, "the latest entries stay in the journal until the next start");
+        }
+    }
+}
+
+/// Opens the trees and reads the journal, and checks that no write is missing.
+pub(super) fn open_trees<T: Trees>(directory: &Directory) -> Result<(T, Backlog), OpenError> {
+    let noted = Mark::read(directory)?;
+    let trees = T::open(directory, noted.was_durable())?;
+    let (writes, _) = layout::last_write(&trees)?;
+    let backlog = Backlog::read(directory, writes)?;
+    // Before anything is written: what sled takes for a new store may be a damaged one.
+    noted.check(writes + backlog.writes)?;
+    if backlog.has_gap {
+        return Err(damaged(JOURNAL_FILE, "the checksum of a record is wrong"));
+    }
+    if trees.are_empty() && (Journal::was_used(directory)? || !LargeValues::find(directory)?.is_empty()) {
+        return Err(damaged(TREES_FILE, "it is empty, but the files beside it are not"));
+    }
+    Ok((trees, backlog))
+}
+
+/// Reads everything, and moves the journal's backlog into the trees.
+pub(super) fn load<T: Trees>(
+    trees: T,
+    directory: &Directory,
+    mut backlog: Backlog,
+) -> Result<(Layout<T>, Recovered), OpenError> {
+    let (mut layout, mut recovered) = layout::load(trees, LargeValues::find(directory)?)?;
+    // A crash may have come while sled was catching up.
+    let last = recovered.entries.last().map(|entry| entry.log_id.index);
+    backlog.entries.retain(|entry| Some(entry.log_id.index) > last);
+    recovered.entries.extend_from_slice(&backlog.entries);
+    recovered.committed = backlog.committed.or(recovered.committed);
+    recovered.vote = backlog.vote.or(recovered.vote);
+    catch_up(&mut layout, backlog)?;
+    layout.sync_and_tidy()?;
+    Ok((layout, recovered))
+}
+
+/// A write of its own, under the number of the backlog's last: from then on the journal no longer counts, and a truncation may follow.
+fn catch_up<T: Trees>(layout: &mut Layout<T>, backlog: Backlog) -> io::Result<()> {
+    let Some(skipped) = backlog.writes.checked_sub(1) else {
+        return Ok(());
+    };
+    layout.writes += skipped;
+    layout.write(&backlog.into_changes())
+}

@@ -1,0 +1,319 @@
+//! How the log lies in two ordered maps, whatever gives them: sled, or the simulated disk.
+//!
+//! `keys` names trees and keys, `codec` the records. One value holds all entries that were flushed together, but at most
+//! [`VALUE_BYTES_MAX`]: a key per entry is bound by the CPU at some ten thousand entries per second, and what sled writes
+//! in one piece must stay small (`sled/trees.rs` says why). An entry that is larger by itself lies in several values, or from
+//! [`Format::LargeAside`] on in one that is set aside (`large`). From [`Format::Packed`] on, small entries share such a value too.
+//!
+//! The steps of a write are ordered so that a crash after any of them leaves a log without a gap. A record counts while its first
+//! part is there, which is written last and removed first. Nothing here makes anything durable.
+
+mod loading;
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use planted::{Bug, is_planted};
+
+pub(crate) use self::loading::{OpenError, check_node};
+pub(super) use self::loading::{check_identity, last_write, load, read_meta, read_record, stored_identity};
+use super::codec::{PART_HEADER_BYTES, RecordError, encode_record, encode_value, entry_bytes, split_record};
+use super::keys::{Format, LogKey};
+use super::large::{LargeValues, Place};
+use super::{Change, keys};
+use crate::raft::codec::CodecError;
+use crate::raft::type_config::{Entry, LogId, Vote};
+use crate::storage::directory::Directory;
+
+/// The file that holds the trees.
+pub(crate) const TREES_FILE: &str = "db";
+/// Bytes of one stored value without its header.
+pub(super) const VALUE_BYTES_MAX: usize = 3 << 10;
+
+/// Bytes of one of 8f52d2f.
+const FORMER_VALUE_BYTES_MAX: usize = 96 << 10;
+
+/// Bytes of a record of several entries that is set aside. A truncation reads and writes one again.
+const PACKED_BYTES_MAX: usize = 1 << 20;
+
+/// Entries of one record at most, so that purge and truncation work on small pieces.
+const RECORD_ENTRIES_MAX: usize = 4096;
+
+/// Values of purged records removed with one write, or twice as many as it appends; a record goes as a whole. A purge covers tens of
+/// thousands, and removing them in one go would keep the next append waiting for long enough to make followers doubt the leader.
+const VALUES_REMOVED_PER_WRITE: usize = 4;
+
+/// Two ordered maps of bytes to bytes. Changes are seen at once by the process that makes them, and survive it in their
+/// order, each as a whole or not at all.
+pub(crate) trait Trees: Sized + Send + 'static {
+    /// Opens or creates them. `was_durable`: some write had become durable, so that all files were there.
+    fn open(directory: &Directory, was_durable: bool) -> Result<Self, OpenError>;
+
+    /// Whether an unreadable end was found; sled does not say.
+    fn is_torn(&self) -> bool {
+        false
+    }
+
+    /// Whatever was written before this survives the loss of power.
+    fn sync(&mut self) -> io::Result<()>;
+
+    #[cfg(test)]
+    fn control(&self) -> super::sled::testing::SyncControl {
+        Default::default()
+    }
+
+    /// Gives a key of the log a value, or removes it, in one atomic step. Returns the former value.
+    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<Option<Bytes>>;
+
+    /// A value of the log.
+    fn log_value(&self, key: &LogKey) -> io::Result<Option<Bytes>>;
+
+    /// All keys and values of the log, in order.
+    fn log_values(&self) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>>;
+
+    /// Sets keys beside the log in one atomic step.
+    fn set_meta(&mut self, values: Vec<(&'static str, Vec<u8>)>) -> io::Result<()>;
+
+    /// A value beside the log.
+    fn meta_value(&self, key: &str) -> io::Result<Option<Bytes>>;
+
+    /// Whether nothing was ever written.
+    fn are_empty(&self) -> bool;
+}
+
+/// A record in the log tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Record {
+    last: LogId,
+    parts: u16,
+}
+
+/// Writes changes into the trees.
+pub(super) struct Layout<T> {
+    pub(super) trees: T,
+    large: LargeValues,
+    pub(super) format: Format,
+    pub(super) vote: Option<Vote>,
+    /// Number of the last write begun.
+    pub(super) writes: u64,
+    /// First index to record, without a gap.
+    records: BTreeMap<u64, Record>,
+    /// Index up to which (inclusive) entries are purged; their records are removed write by write.
+    purged_upto: Option<u64>,
+    /// Whether there are values that this version would have split.
+    pub(super) has_larger_values: bool,
+}
+
+impl<T: Trees> Layout<T> {
+    /// Applies changes in order and numbers the write.
+    pub(super) fn write(&mut self, changes: &[Change]) -> io::Result<()> {
+        let mut appended: Vec<Entry> = Vec::new();
+        let mut values = 0;
+        for change in changes {
+            if let Change::Append(entries) = change {
+                appended.extend(entries.iter().cloned());
+                continue;
+            }
+            values += self.append(&std::mem::take(&mut appended))?;
+            match change {
+                Change::Append(_) => {}
+                Change::Vote(vote) => {
+                    self.vote = Some(*vote);
+                    self.put(keys::VOTE, vote)?;
+                }
+                Change::Committed(committed) => self.put(keys::COMMITTED, committed)?,
+                Change::TruncateFrom(from) => self.truncate(*from)?,
+                Change::Purge(upto) => self.purge(*upto)?,
+                Change::Cluster(cluster) => self.put(keys::CLUSTER, cluster)?,
+                Change::RaiseFormat(format) => self.raise_format(*format)?,
+            }
+        }
+        values += self.append(&appended)?;
+        self.remove_purged(VALUES_REMOVED_PER_WRITE.max(2 * values))?;
+        self.writes += 1;
+        self.put(keys::WRITES, &(self.writes, self.last()))
+    }
+
+    /// The last entry of the last record.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.records
+            .last_key_value()
+            .map(|(_, record)| record.last)
+            .filter(|_| !self.is_replaced())
+    }
+
+    /// Also gives back the space of large values that were removed.
+    pub(super) fn sync_and_tidy(&mut self) -> io::Result<()> {
+        self.trees.sync()?;
+        self.large.remove_forgotten()
+    }
+
+    fn change_log(&mut self, key: LogKey, value: Option<Vec<u8>>) -> io::Result<()> {
+        if let Some(place) = self
+            .trees
+            .change_log(key, value)?
+            .and_then(|former| Place::parse(&former))
+        {
+            self.large.forget(place);
+        }
+        Ok(())
+    }
+
+    pub(super) fn put(&mut self, key: &'static str, value: &impl serde::Serialize) -> io::Result<()> {
+        let bytes = encode_value(value).map_err(record_error)?;
+        self.trees.set_meta(vec![(key, bytes)])
+    }
+
+    fn raise_format(&mut self, format: Format) -> io::Result<()> {
+        if self.format >= format {
+            return Ok(());
+        }
+        self.format = format;
+        self.trees.set_meta(vec![(keys::FORMAT, vec![self.format as u8])])
+    }
+
+    fn append(&mut self, entries: &[Entry]) -> io::Result<usize> {
+        self.remove_replaced()?;
+        self.put_records(entries)
+    }
+
+    /// Writes the entries as records and says how many values they take.
+    fn put_records(&mut self, mut entries: &[Entry]) -> io::Result<usize> {
+        let mut values = Vec::new();
+        while !entries.is_empty() {
+            let count = self.add_record(&entries[..record_length(entries, self.record_bytes_max())], &mut values)?;
+            entries = &entries[count..];
+        }
+        if self.format >= Format::LargeAside {
+            let values = values.iter_mut().map(|(_, value)| value);
+            self.large
+                .set_aside(values.filter(|value| value.len() > PART_HEADER_BYTES + VALUE_BYTES_MAX))?;
+        }
+        let count = values.len();
+        for (key, value) in values {
+            self.change_log(key, Some(value))?;
+        }
+        Ok(count)
+    }
+
+    /// Adds the values of one record, in the order in which they have to be written. It has as many of these entries as fit into one
+    /// value and at least one; says how many.
+    fn add_record(&mut self, mut entries: &[Entry], values: &mut Vec<(LogKey, Vec<u8>)>) -> io::Result<usize> {
+        let mut bytes = encode_record(entries).map_err(codec_error)?;
+        while bytes.len() > self.record_bytes_max() && entries.len() > 1 {
+            entries = &entries[..entries.len() / 2];
+            bytes = encode_record(entries).map_err(codec_error)?;
+        }
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+            return Ok(0);
+        };
+        let (first_index, last) = (first.log_id.index, last.log_id);
+        let part_bytes = match self.format {
+            Format::LargeInParts => value_bytes_max(),
+            Format::LargeAside | Format::Packed => bytes.len(),
+        };
+        let split = split_record(bytes, part_bytes);
+        let parts = u16::try_from(split.len()).expect("checked by split_record");
+        values.extend((0..parts).map(|part| keys::log_key(first_index, part)).zip(split).rev());
+        self.records.insert(first_index, Record { last, parts });
+        Ok(entries.len())
+    }
+
+    /// Unless a record has a single entry.
+    fn record_bytes_max(&self) -> usize {
+        match self.format {
+            Format::LargeInParts | Format::LargeAside => value_bytes_max(),
+            Format::Packed => PACKED_BYTES_MAX,
+        }
+    }
+
+    fn remove_record(&mut self, first_index: u64) -> io::Result<()> {
+        let parts = self.records.remove(&first_index).map_or(0, |record| record.parts);
+        (0..parts).try_for_each(|part| self.change_log(keys::log_key(first_index, part), None))
+    }
+
+    /// Deletes from the end backwards, so that a crash in between leaves no gap; then writes the kept front of the
+    /// record that `from` lies in.
+    fn truncate(&mut self, from: u64) -> io::Result<()> {
+        while let Some((&first_index, &record)) = self.records.last_key_value() {
+            if record.last.index < from {
+                break;
+            }
+            let kept = if first_index < from {
+                let mut entries = read_record(&self.trees, &self.large, first_index)?;
+                entries.retain(|entry| entry.log_id.index < from);
+                entries
+            } else {
+                Vec::new()
+            };
+            if kept.is_empty() {
+                self.remove_record(first_index)?;
+            } else {
+                // A record of several entries is one value, and one of fewer entries takes its place.
+                self.put_records(&kept)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The purged id first, then whole records: the record that `upto` lies in stays until it is covered as a whole.
+    ///
+    /// A crash in between leaves records that nobody looks at; the writes after the next start remove them.
+    fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.put(keys::PURGED, &Some(upto))?;
+        self.purged_upto = self.purged_upto.max(Some(upto.index));
+        self.remove_replaced()
+    }
+
+    /// Whether all records are purged, as when a snapshot has replaced the log: what follows need not join on to them.
+    fn is_replaced(&self) -> bool {
+        let last = self.records.last_key_value().map(|(_, record)| record.last.index);
+        last <= self.purged_upto
+    }
+
+    /// Also precedes each append, since a crash may have cut it short.
+    fn remove_replaced(&mut self) -> io::Result<()> {
+        match self.is_replaced() {
+            true => self.remove_purged(usize::MAX),
+            false => Ok(()),
+        }
+    }
+
+    /// Begins no further record once so many values are removed.
+    fn remove_purged(&mut self, mut values: usize) -> io::Result<()> {
+        while values > 0
+            && let Some((&first_index, &record)) = self.records.first_key_value()
+            && Some(record.last.index) <= self.purged_upto
+        {
+            self.remove_record(first_index)?;
+            values = values.saturating_sub(record.parts.into());
+        }
+        Ok(())
+    }
+}
+
+fn value_bytes_max() -> usize {
+    match is_planted(Bug::LargeRecordsApart) {
+        true => FORMER_VALUE_BYTES_MAX,
+        false => VALUE_BYTES_MAX,
+    }
+}
+
+/// How many of the entries may fit into one value; at least one.
+fn record_length(entries: &[Entry], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = entries.iter().take(RECORD_ENTRIES_MAX).take_while(|entry| {
+        bytes += entry_bytes(entry);
+        bytes <= bytes_max
+    });
+    fitting.count().max(1)
+}
+
+fn codec_error(error: CodecError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}
+
+fn record_error(error: RecordError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}
