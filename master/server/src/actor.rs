@@ -76,7 +76,7 @@ pub(crate) enum Input {
 
 /// Looks at the leadership; dropped unused when this replica does not lead.
 pub(crate) struct Reader {
-    read: Box<dyn FnOnce(&mut Leadership) + Send>,
+    pub(crate) read: Box<dyn FnOnce(&mut Leadership) + Send>,
     /// The framework whose earlier calls it must not overtake.
     behind: Option<FrameworkId>,
 }

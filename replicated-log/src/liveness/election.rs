@@ -25,8 +25,7 @@ use super::report::{Report, conditions};
 use crate::NodeId;
 use crate::log::Raft;
 use crate::network::{Peers, parse_log_id, proto};
-use crate::raft::type_config;
-use crate::raft::type_config::{LogId, TypeConfig, Vote};
+use crate::raft::type_config::{self, LogId, TypeConfig, Vote};
 use crate::status::Status;
 use crate::status::counters::Cause;
 

@@ -11,8 +11,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::{ChangeMembers, Instant as _, Precondition};
 use tokio::time::Instant;
 
-use super::removed;
-use super::removed::{Annotations, REMOVED, members, removed_ids};
+use super::removed::{self, Annotations, REMOVED, members, removed_ids};
 use super::start::LAG_MAX;
 use crate::NodeId;
 use crate::error::MembershipError;

@@ -7,8 +7,7 @@ use tonic::Status;
 use super::proto;
 use crate::integrity::incarnation::Incarnation;
 use crate::raft::codec::{decode_entry, encode_entry};
-use crate::raft::type_config;
-use crate::raft::type_config::{LogId, TypeConfig, Vote, checksum, payload_bytes};
+use crate::raft::type_config::{self, LogId, TypeConfig, Vote, checksum, payload_bytes};
 
 pub(crate) fn log_id(log_id: &LogId) -> proto::LogId {
     proto::LogId {

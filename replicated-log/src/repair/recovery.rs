@@ -30,8 +30,7 @@ use crate::raft::erased::ViewFormat;
 use crate::raft::type_config;
 use crate::status::notices::{Matter, Notices};
 use crate::storage::directory::{Directory, LOG, SNAPSHOTS};
-use crate::storage::log_store;
-use crate::storage::log_store::ClusterRecord;
+use crate::storage::log_store::{self, ClusterRecord};
 use crate::storage::snapshot::SnapshotStore;
 
 const RETRY_MIN: Duration = Duration::from_millis(100);

@@ -7,8 +7,7 @@ use std::{fs, io};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
-use super::durable;
-use super::durable::with_descriptor;
+use super::durable::{self, with_descriptor};
 use super::log_store::memory::{Inode, Mount};
 
 /// The log below the data directory.

@@ -24,7 +24,7 @@ pub(super) fn prepare(context: &Context, state: &mut State, queue: &mut Queue) {
         let ticket = context.mailbox.ticket(&input);
         queue.push(input, ticket);
     }
-    queue.set_congested(leadership.is_congested());
+    queue.set_congested(leadership.proposer().is_congested());
 }
 
 pub(super) fn run(context: &Context, state: &mut State, queue: &mut Queue) {
@@ -87,21 +87,5 @@ pub(super) fn handle(state: &mut State, input: Input) {
         }
         return;
     };
-    let _span = leadership.enter();
-    match input {
-        Input::Scheduler(call) => leadership.scheduler_call(call),
-        Input::Message(message, token) => leadership.receive(&message, token),
-        Input::StreamClosed(framework_id, stream) => {
-            leadership.framework_handler().stream_closed(&framework_id, stream)
-        }
-        Input::StreamHasRoom(framework_id, stream) => {
-            leadership.framework_handler().stream_has_room(&framework_id, stream)
-        }
-        Input::Reconcile(framework_id) => leadership.framework_handler().resume_reconciliation(&framework_id),
-        Input::Read(reader) => (reader.read)(leadership),
-        Input::Teardown(framework_id, reply) => leadership.operator_teardown(&framework_id, reply),
-        Input::Change(change) => leadership.change_settings(*change),
-        Input::Operation(operation) => leadership.operator_operation(*operation),
-    }
-    leadership.offering().note_requested_runs();
+    leadership.handle(input);
 }

@@ -11,8 +11,7 @@ use master_core::Registry;
 use metrics::Sample;
 use seams::{Seams, stalls};
 
-use super::snapshot_file;
-use super::snapshot_file::{Head, current_snapshot, inspect_snapshot};
+use super::snapshot_file::{self, Head, current_snapshot, inspect_snapshot};
 use crate::actor::Context;
 use crate::config::ConfigError;
 

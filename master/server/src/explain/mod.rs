@@ -108,7 +108,7 @@ async fn tally<'a>(
     };
     let (demand, mut tally) = (demand.clone(), Tally::new(registry, question));
     let (impaired, whitelist) = (context.impaired_agents.load_full(), context.whitelist.hostnames());
-    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.explain(&demand, ids);
+    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.explainer().explain(&demand, ids);
     scan(context, registry, look, |agents, findings| {
         for (&agent, found) in agents.iter().zip(findings) {
             let lacking = (!wanted.is_empty()).then(|| lacks(agent.record())).flatten();
@@ -150,7 +150,7 @@ pub(crate) async fn framework_offers(
         roles.insert(role.to_owned(), why_not(context, &question, rights).await?.summary);
     }
     let (id, mut ends) = (framework_id.clone(), Vec::new());
-    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.filter_ends(&id, ids);
+    let look = move |leadership: &mut Leadership, ids: &[&AgentId]| leadership.explainer().filter_ends(&id, ids);
     scan(context, &registry, look, |agents, found| {
         ends.extend(
             found
@@ -170,7 +170,12 @@ pub(crate) async fn framework_offers(
         .map(|(.., agent)| agent.id.clone())
         .collect();
     let (id, first) = (framework_id.clone(), Vec::from_iter(first));
-    let read = move |leadership: &mut Leadership| (leadership.offer_history(&id), leadership.declined(&id, &first));
+    let read = move |leadership: &mut Leadership| {
+        (
+            leadership.explainer().offer_history(&id),
+            leadership.explainer().declined(&id, &first),
+        )
+    };
     let (history, mut declined) = actor::ask(context, read).await.ok_or(Error::NotLeading)?;
     declined.retain(|filter| rights.sees_role(&filter.role));
     declined.sort_by_key(|filter| filter.until);

@@ -57,7 +57,7 @@ async fn a_fleet_that_takes_several_turns_is_counted_whole_and_listed_in_pages()
                 .await
                 .unwrap();
         }
-        while actor::ask(context, |it| it.soft_state().agents.len()).await != Some(AGENTS) {
+        while actor::ask(context, |it| it.view().soft_state().agents.len()).await != Some(AGENTS) {
             tokio::task::yield_now().await;
         }
     };

@@ -128,7 +128,11 @@ pub(crate) async fn collect(context: &Context) -> Vec<Sample> {
     // Before the actor is asked: by the time it answers, what waited is through.
     all.extend(context.mailbox.samples());
     all.extend(context.metrics.allocation_runs.samples(tokio::time::Instant::now()));
-    let read = actor::ask(context, |it| (it.soft_state(), it.samples(), it.framework_metrics())).await;
+    let read = actor::ask(context, |it| {
+        let view = it.view();
+        (view.soft_state(), view.samples(), view.framework_metrics())
+    })
+    .await;
     all.extend(
         gauges::cluster(read.as_ref().map(|(state, ..)| state))
             .into_iter()

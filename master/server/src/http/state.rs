@@ -48,5 +48,5 @@ pub(super) async fn confirm_lead(context: &Context) -> Result<(), Answer> {
 
 /// The soft state without a confirmation: what this replica believes. `None` when it does not lead.
 pub(super) async fn local_state(context: &Context) -> Option<SoftState> {
-    actor::ask(context, |leadership| leadership.soft_state()).await
+    actor::ask(context, |leadership| leadership.view().soft_state()).await
 }

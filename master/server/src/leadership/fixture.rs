@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use libprocess::{HttpRequest, HttpResponse, Limits, Server, Service, StreamItem, Upid};
+use libprocess::{HttpRequest, HttpResponse, Limits, Message, Server, Service, StreamItem, Upid};
 use master_core::command::{AdmitAgent, AgentFacts};
 use master_core::fixture::{Fixture, understanding, uuid_of};
 use master_core::ids::{AgentId, FrameworkId};

@@ -2,13 +2,12 @@
 //! dropped when it stops leading.
 //!
 //! Connections, offers, the allocator, timers and waiting callers live here and nowhere else. Dropping the value ends
-//! every event stream; the callers outlive it in [`retired`] until their fate is known. Replicated facts are only read, from the
-//! registry as of the last batch; they change by proposing a command and seeing it come back in [`Leadership::batch`].
-//! What happens to a call is in the file named after it; [`effects`] is the only place that talks to agents and
-//! frameworks on behalf of a committed command.
+//! every event stream; the callers outlive it in [`proposals::retired`] until their outcome is known. Replicated facts are
+//! only read, from the registry as of the last batch; they change by proposing a command and seeing it come back in
+//! [`Leadership::batch`].
 //!
-//! The state is divided into parts that keep their fields to themselves, most of them in [`state`]. [`handlers`] lists who may
-//! read and change each of them.
+//! [`Leadership`] owns the state and only [routes](routing). Each subject has a folder with its state and its handlers,
+//! and [`handlers`] lists what each handler may read and change.
 
 pub(crate) mod agents;
 #[cfg(test)]
@@ -34,12 +33,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::sessions::Sessions;
-use libprocess::{Exited, Message};
 use master_core::Registry;
 use master_core::allocator::Allocator;
-use planted::{Bug, is_planted};
 use recurring::RecurringBy;
-use replicated_log::ProposeError;
 use tokio::time::Instant;
 
 use crate::actor::Context;
@@ -56,6 +52,7 @@ use frameworks::drivers::throttling::state::Throttle;
 use frameworks::state::Frameworks;
 pub(crate) use frameworks::subscribe::stream_response;
 use launches::state::Launches;
+use master_core::ids::FrameworkId;
 pub(crate) use offers::accept::launched_by;
 pub(crate) use offers::history::Fate;
 use offers::inverse::state::InverseOffers;
@@ -113,7 +110,7 @@ pub(crate) struct Leadership {
     /// The list that the allocator has.
     whitelist: Option<crate::config::whitelist::Hostnames>,
     /// The last framework that was checked for starvation; `None`: begin with the first.
-    starvation_cursor: Option<master_core::ids::FrameworkId>,
+    starvation_cursor: Option<FrameworkId>,
     proposals: Proposals,
     roll_call: RollCall,
     claims: Claims,
@@ -173,11 +170,11 @@ impl Leadership {
             .timers
             .at(now + agents::nudge::FIRST_NUDGE, Timer::Nudge(None));
         leadership.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
-        leadership.recover_lockouts();
+        leadership.revocation().recover_lockouts();
         leadership.framework_handler().recover_frameworks(now);
-        leadership.schedule_outage_check(now);
-        leadership.recover_settings();
-        leadership.begin_policy(now);
+        leadership.outage_handler().schedule_outage_check(now);
+        leadership.settings().recover_settings();
+        leadership.settings().begin_policy(now);
         leadership
     }
 
@@ -187,82 +184,13 @@ impl Leadership {
     }
 
     /// The framework that subscribed from there last.
-    pub(crate) fn framework_of_driver(&self, pid: &libprocess::Upid) -> Option<&master_core::ids::FrameworkId> {
+    pub(crate) fn framework_of_driver(&self, pid: &libprocess::Upid) -> Option<&FrameworkId> {
         self.frameworks.of_driver(pid)
     }
 
     /// Marks what is logged until the result is dropped.
     pub(crate) fn enter(&self) -> tracing::span::EnteredSpan {
         self.span.clone().entered()
-    }
-
-    /// When [`Leadership::run_timers`] wants to be called next.
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.timers
-            .next_deadline()
-            .into_iter()
-            .chain(self.roll_call.offers_due())
-            .min()
-    }
-
-    /// Does everything that is due.
-    pub(crate) fn run_timers(&mut self, now: Instant) {
-        let _span = self.enter();
-        while let Some(due) = self.timers.next_deadline()
-            && let Some(timer) = self.timers.pop_due(now)
-        {
-            match timer {
-                Timer::Allocate => {
-                    self.follow_whitelist();
-                    self.offering().allocate_periodically(due, now);
-                    self.check_starvation();
-                }
-                Timer::Disconnected(id) if self.frameworks.subscriber(&id).is_none() => {
-                    self.framework_handler().disconnect_framework(&id)
-                }
-                Timer::Disconnected(_) => {}
-                Timer::CheckOutage => self.check_outage(now),
-                Timer::PruneAgents => self.prune_agents(now),
-                Timer::Heartbeat(framework_id, stream) => {
-                    self.framework_handler().heartbeat(&framework_id, stream, now)
-                }
-                Timer::FailoverTimeout(framework_id, due) => {
-                    // Its disconnection may complete the evidence, and a timeout of 0 does not wait for the next check.
-                    self.detect_outage(now);
-                    self.framework_handler().failover_timeout(&framework_id, due, now)
-                }
-                Timer::Ping(agent_id, generation) => self.agent_handler().ping_due(&agent_id, generation, now),
-                Timer::ReregisterTimeout(agent_id, generation) => {
-                    self.agent_handler().reregister_timeout(&agent_id, generation, now)
-                }
-                Timer::RecoveredAgents => self.removals().recovered_agents_due(now),
-                Timer::Nudge(after) => self.agent_handler().nudge_due(after.as_ref(), now),
-                Timer::CheckAgent(agent_id) => self.confirmations().check_agent(&agent_id, now),
-                Timer::Retry(call) => self.retry(call),
-                Timer::OfferTimeout(offer_id) => self.offering().rescind(&offer_id),
-                Timer::Authentication(number) => self.authentication_timeout(number),
-                Timer::CheckPeers => {
-                    self.check_sessions(now);
-                    self.check_unregistered(now);
-                    self.publish_weak_peers();
-                    self.timers.at(now + PEER_CHECK_INTERVAL, Timer::CheckPeers);
-                }
-                Timer::Throttle(queue) => self.throttle_due(queue, now),
-                Timer::SweepProposals => {
-                    self.proposals.sweep(now, self.context.config.propose_timeout);
-                    self.settle_doubtful();
-                    self.confirmations().sweep_unconfirmed(now);
-                    self.sweep_deliveries();
-                    self.sweep_executor_messages();
-                    self.displaced_offers.expire(now);
-                    if let Some(report) = self.roll_call.report(&self.registry, now) {
-                        self.proposer().propose_unattended(report);
-                    }
-                    self.timers.at(now + proposals::SWEEP_INTERVAL, Timer::SweepProposals);
-                    self.tenure.expire_refusal(now);
-                }
-            }
-        }
     }
 
     /// Whether calls can be carried out: the log has not just refused a command because another replica shall lead.
@@ -299,78 +227,16 @@ impl Leadership {
         self.tenure.confirm(moment);
     }
 
-    /// Takes in what was committed and applied, in log order, and performs its effects.
-    pub(crate) fn batch(&mut self, batch: Batch) {
-        let _span = self.enter();
-        self.led_at(self.led_when_committing(&batch));
-        self.measure_batch(&batch);
-        let before = std::mem::replace(&mut self.registry, batch.registry);
-        self.follow_local_region(&before);
-        self.applied_index = batch.upto.index;
-        for command in batch.commands {
-            let mut id = command.id;
-            id.number += u64::from(is_planted(Bug::ReplyToWrongCaller));
-            let pending = self.proposals.take(id);
-            for overtaken in self.proposals.overtaken_by(id) {
-                let reason = "it was never appended to the log".to_owned();
-                self.proposal_failed(overtaken, &ProposeError::Unavailable { reason });
-            }
-            self.outcome(pending, command.applied, &before);
-        }
-        // Only now: the registry is that of the end of the batch.
-        self.agent_handler().recount_agents();
-    }
-
-    /// A proposal that will not come back in a batch, or a confirmed read.
-    pub(crate) fn completion(&mut self, completion: Completion) {
-        let _span = self.enter();
-        match completion {
-            Completion::Failed(id, error) => {
-                if matches!(error, ProposeError::NotLeader { .. }) {
-                    self.tenure.refuse(Instant::now());
-                }
-                self.proposal_ended(id, &error);
-            }
-            Completion::Confirmed(id) => {
-                if let Some(asked) = self.proposals.made_at(id) {
-                    self.led_at(asked);
-                }
-                if let Some(pending) = self.proposals.take(id) {
-                    self.confirmed(pending);
-                }
-            }
-        }
-    }
-
-    /// A libprocess message whose sender was checked, once rate limits have let it through.
-    fn handle_message(&mut self, message: &Message) {
-        if !self
-            .names
-            .hear(message, |address| self.context.links.is_linked(address))
-        {
-            tracing::debug!(to = message.to, term = self.term(), from = ?message.from,
-                "dropping a message addressed to the leader of another term");
-            self.context.metrics.dropped_message();
-        } else {
-            self.agent_message(message);
-        }
-    }
-
-    /// The outbound connection to `exited.address` broke.
-    pub(crate) fn exited(&mut self, exited: &Exited) {
-        let _span = self.enter();
-        // A new link means that the peer has come back, and proved itself again.
-        if !self.context.links.is_linked(exited.address) {
-            self.sessions.forget_proofs(exited.address);
-        }
-        self.agent_handler().agent_connection_exited(exited);
-        self.driver_connection_exited(exited);
+    /// Each needs one [`Input::Reconcile`](crate::actor::Input::Reconcile).
+    pub(crate) fn take_deferred_reconciliations(&mut self) -> impl Iterator<Item = FrameworkId> + use<> {
+        self.frameworks.take_deferred().into_iter()
     }
 
     /// Called once after each turn of the actor, so that bursts coalesce.
     pub(crate) fn end_turn(&mut self) {
         let _span = self.enter();
-        self.ask_for_confirmation();
+        let is_in_burst = self.roll_call.is_in_burst(Instant::now());
+        self.proposer().ask_for_confirmation(is_in_burst);
         self.agent_handler().recount_agents();
         self.offering().allocate_requested();
     }

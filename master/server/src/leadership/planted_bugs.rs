@@ -9,7 +9,7 @@ use master_core::{Effect, Position, Timestamp};
 use proto::internal::StatusUpdate;
 use proto::v1::offer::Operation;
 
-use super::Leadership;
+use super::handlers::{AcceptHandler, Messenger};
 use super::launches::former_tasks::acknowledgement_of;
 use super::offers::accept::launched_by;
 use super::offers::allocation::roles_of;
@@ -18,7 +18,7 @@ use crate::actor::reply::Reply;
 
 /// An ACCEPT as if whatever its tasks ask for had been offered.
 pub(super) fn accept_unchecked(
-    leadership: &mut Leadership,
+    handler: &mut AcceptHandler<'_>,
     framework_id: &FrameworkId,
     peer: std::net::SocketAddr,
     operations: Vec<Operation>,
@@ -34,39 +34,37 @@ pub(super) fn accept_unchecked(
     let offer = Offer {
         framework_id: framework_id.clone(),
         agent_id: AgentId::from(&first.agent_id),
-        role: roles_of(&leadership.registry, framework_id)
+        role: roles_of(handler.registry, framework_id)
             .into_iter()
             .next()
             .unwrap_or_default(),
         resources: named.iter().sum(),
     };
-    let mut pool = leadership.pool(&offer, peer, offer.resources.clone(), reply);
+    let mut pool = handler.pool(&offer, peer, offer.resources.clone(), reply);
     pool.starting = Default::default();
     for operation in operations {
-        leadership.operation(&mut pool, operation);
+        handler.operation(&mut pool, operation);
     }
 }
 
 /// The effect of a launch before it is in the log.
-pub(super) fn send_at_once(leadership: &Leadership, kind: &CommandKind) {
-    let command = Command::new(Timestamp(leadership.context.seams.clock.now_micros()), kind.clone());
-    for effect in leadership
+pub(super) fn send_at_once(messenger: &Messenger<'_>, kind: &CommandKind) {
+    let command = Command::new(Timestamp(messenger.context.seams.clock.now_micros()), kind.clone());
+    for effect in messenger
         .registry
         .clone()
         .apply_command(Position::default(), &command)
         .effects
     {
         if let Effect::SendTasks(launch) = effect {
-            leadership.messenger().send_tasks(&launch);
+            messenger.send_tasks(&launch);
         }
     }
 }
 
 /// An acknowledgement in place of the framework's.
-pub(super) fn acknowledge(leadership: &Leadership, update: &StatusUpdate) {
+pub(super) fn acknowledge(messenger: &Messenger<'_>, update: &StatusUpdate) {
     if let Some(message) = acknowledgement_of(update) {
-        leadership
-            .messenger()
-            .send_to_agent(&AgentId::from(&message.slave_id), &message);
+        messenger.send_to_agent(&AgentId::from(&message.slave_id), &message);
     }
 }

@@ -227,7 +227,7 @@ impl Scenario {
 
     /// The causes of the stuck requests.
     pub(super) fn stuck(&self) -> Vec<String> {
-        let stuck = self.led.leadership.stuck(self.now);
+        let stuck = self.led.leadership.view().stuck(self.now);
         stuck.into_iter().map(|it| it.cause).collect()
     }
 }

@@ -102,7 +102,7 @@ async fn subscribe(context: Arc<Context>, mut tunnel: Tunnel, next_rank: Rank) -
         postponed: None,
     };
     // Asked first, so that the subscription certainly records the session.
-    let deduplicates = actor::ask(&upstream.context, |it| it.has(RELAY_SESSIONS))
+    let deduplicates = actor::ask(&upstream.context, |it| it.view().has(RELAY_SESSIONS))
         .await
         .ok_or(NOT_LEADING)?;
     let response = match unauthenticated(&upstream.context, &open) {
@@ -231,7 +231,7 @@ impl Upstream {
             && self.opened_at.elapsed() < AGENT_TIMEOUT
         {
             let agent_id = AgentId::from(&source.agent_id);
-            let is_settling = actor::ask(&self.context, move |it| it.is_agent_settling(&agent_id));
+            let is_settling = actor::ask(&self.context, move |it| it.view().is_agent_settling(&agent_id));
             if is_settling.await.ok_or(NOT_LEADING)? {
                 self.postponed = Some((relayed, Instant::now() + AGENT_POLL_INTERVAL));
                 return Ok(());
@@ -263,7 +263,7 @@ impl Upstream {
             (Up::Call(relayed), _) => self.call(relayed).await?,
             (Up::Verify(known), Some((id, stream))) => {
                 let verified = actor::ask_behind(&self.context, Some(id.clone()), move |it| {
-                    it.verify_tasks(&id, &stream, known.tasks)
+                    it.framework_handler().verify_tasks(&id, &stream, known.tasks)
                 });
                 let tasks = verified.await.flatten().ok_or(NOT_LEADING)?;
                 if !tasks.is_empty() {
@@ -272,7 +272,7 @@ impl Upstream {
             }
             (Up::Deactivate(()), Some((id, stream))) => {
                 let deactivated = actor::ask_behind(&self.context, Some(id.clone()), move |it| {
-                    it.deactivate_relayed(&id, &stream)
+                    it.framework_handler().deactivate_relayed(&id, &stream)
                 });
                 deactivated.await.flatten().ok_or(NOT_LEADING)?;
             }

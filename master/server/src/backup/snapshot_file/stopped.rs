@@ -14,8 +14,7 @@ use thiserror::Error;
 
 use super::{Head, SnapshotHead};
 use crate::master::LOG_DIRECTORY;
-use crate::replication::state_machine;
-use crate::replication::state_machine::{Logged, ReplicatedRegistry};
+use crate::replication::state_machine::{self, Logged, ReplicatedRegistry};
 
 /// Why there is no state of a stopped member.
 #[derive(Debug, Error)]

@@ -44,7 +44,7 @@ impl DriverProbes {
             let slot = self.from_actor.clone();
             let asking = actor::ask(context, move |leadership| {
                 slot.store(Some(Arc::new(
-                    leadership.drivers_with_tasks().take(SAMPLE_SIZE).collect(),
+                    leadership.view().drivers_with_tasks().take(SAMPLE_SIZE).collect(),
                 )));
             });
             asking.now_or_never();

@@ -36,8 +36,7 @@ use self::persistence::{Load, Persistence};
 use self::ports::PortProbes;
 use crate::actor::Context;
 use crate::http::detours::Detours;
-use crate::leadership::agents::impaired;
-use crate::leadership::agents::impaired::Reasons;
+use crate::leadership::agents::impaired::{self, Reasons};
 use crate::replication::member_addresses::MemberAddresses;
 
 /// Longer with slow links or long election timers.

@@ -5,8 +5,7 @@ use enrollment::{Bundle, Cause, Change, Denial, Identity, Pems, Review, Role};
 use serde_json::json;
 
 use super::{Handler, forbidden};
-use crate::security::identities;
-use crate::security::identities::{Failure, commit};
+use crate::security::identities::{self, Failure, commit};
 
 impl Handler<'_> {
     pub(super) async fn refresh(

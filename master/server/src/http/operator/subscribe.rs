@@ -163,7 +163,7 @@ fn resume_from(request: &HttpRequest) -> Result<Option<ResumeFrom>, HttpResponse
 }
 
 async fn stream_start(context: &Context) -> Option<StreamStart> {
-    actor::ask(context, |leadership| leadership.stream_start()).await
+    actor::ask(context, |leadership| leadership.view().stream_start()).await
 }
 
 /// Resolves when the leadership has ended.

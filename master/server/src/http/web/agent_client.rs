@@ -11,8 +11,7 @@ use proto::v1::agent::Call;
 use super::Web;
 use super::query::Query;
 use crate::actor::Context;
-use crate::security::identities;
-use crate::security::identities::Failure;
+use crate::security::identities::{self, Failure};
 
 const PROTOBUF: &str = "application/x-protobuf";
 const NEXT_OFFSET_HEADER: &str = "Mesoraft-Next-Offset";

@@ -126,7 +126,7 @@ pub(super) async fn list(scene: Arc<Scene>) -> Result<List<AgentItem>, Answer> {
     let (total, ids) = scene.read(select).await?;
     let (offers, ids) = scene
         .web
-        .ask(move |leadership| (leadership.open_offers_of_agents(&ids), ids))
+        .ask(move |leadership| (leadership.view().open_offers_of_agents(&ids), ids))
         .await?;
     scene
         .read(move |scene| {
@@ -148,7 +148,7 @@ pub(super) async fn one(scene: Arc<Scene>) -> Result<AgentPage, Answer> {
     let ids = [id.clone()];
     let offers = scene
         .web
-        .ask(move |leadership| leadership.open_offers_of_agents(&ids))
+        .ask(move |leadership| leadership.view().open_offers_of_agents(&ids))
         .await?;
     scene.read(move |scene| details(scene, &id, &offers)).await
 }

@@ -83,7 +83,7 @@ pub(super) async fn one(scene: Arc<Scene>) -> Result<FrameworkPage, Answer> {
     let (id, window) = (find(&scene)?.id.clone(), Window::EXCERPT);
     let (total, offers) = scene
         .web
-        .ask(move |leadership| leadership.open_offers_of_framework(&id, window.limit))
+        .ask(move |leadership| leadership.view().open_offers_of_framework(&id, window.limit))
         .await?;
     let offers = window.list(total, offers.iter().filter_map(|offer| scene.offer(offer)));
     scene.read(move |scene| details(scene, offers)).await

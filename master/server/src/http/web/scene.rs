@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::query::Query;
 use super::{Web, locked};
-use crate::actor;
 use crate::actor::reply::Answer;
+use crate::actor::{self};
 use crate::http::sums::Sums;
 use crate::http::visible::Visible;
 use crate::leadership::Leadership;
@@ -54,7 +54,7 @@ impl Web {
         let (mut recent, began) = (locked(&self.census), Instant::now());
         recent.take_if(|recent| recent.good_until <= began);
         let take = || RecentCensus {
-            census: Arc::new(leadership.census()),
+            census: Arc::new(leadership.view().census()),
             good_until: began + (began.elapsed() * REUSE_FACTOR).min(REUSE_MAX),
         };
         recent.get_or_insert_with(take).census.clone()
@@ -63,7 +63,7 @@ impl Web {
     pub(super) async fn scene(self: &Arc<Self>, query: &Query) -> Result<Arc<Scene>, Answer> {
         let (web, query) = (self.clone(), query.clone());
         self.ask(move |leadership| {
-            let (registry, subscriptions) = leadership.glance();
+            let (registry, subscriptions) = leadership.view().glance();
             Arc::new(Scene {
                 census: web.census(leadership),
                 web,

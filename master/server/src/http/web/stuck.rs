@@ -25,7 +25,7 @@ fn framework_id(subject: &Subject) -> Option<&FrameworkId> {
 
 /// Those of all frameworks and operators, unless the query names a framework.
 pub(super) async fn requests(web: &Web, query: &Query) -> Result<StuckRequests, Answer> {
-    let mut stuck = web.ask(|leadership| leadership.stuck(Instant::now())).await?;
+    let mut stuck = web.ask(|leadership| leadership.view().stuck(Instant::now())).await?;
     let registry = &web.context.published.load_full().registry;
     let wanted = query.get("framework").map(FrameworkId::from);
     stuck.retain(|it| {

@@ -188,7 +188,7 @@ pub(super) async fn list(web: &Arc<Web>, query: &Query) -> Result<List<TaskItem>
     });
     let found = found.await?;
     let agents = found.items.iter().map(|found| found.task.agent_id.clone()).collect();
-    let absent = web.ask(move |leadership| leadership.absences(agents)).await?;
+    let absent = web.ask(move |leadership| leadership.view().absences(agents)).await?;
     Ok(found.map(|found| found.item(web, query, &absent)))
 }
 
@@ -206,7 +206,7 @@ pub(super) async fn one(web: &Arc<Web>, query: &Query) -> Result<TaskPage, Answe
     let registry = &web.context.published.load_full().registry;
     let (framework, task) = find(registry, query)?;
     let agents = vec![task.agent_id.clone()];
-    let absent = web.ask(move |leadership| leadership.absences(agents)).await?;
+    let absent = web.ask(move |leadership| leadership.view().absences(agents)).await?;
     let mut page = details(registry, framework, task);
     page.condition = condition::of(web, query, &absent, &page.task, task);
     if let Some(pod) = &page.condition.pod {

@@ -1,5 +1,6 @@
 //! Agents: registration and reregistration, pings, removal, and the requests that they have yet to confirm.
 
+mod admission;
 #[cfg(test)]
 mod burst_tests;
 pub(crate) mod connections;
@@ -8,9 +9,11 @@ pub(crate) mod impaired;
 pub(crate) mod moved;
 pub(crate) mod nudge;
 pub(crate) mod outage;
+mod outcomes;
 pub(crate) mod registration;
 mod removals;
 pub(crate) mod roll_call;
 pub(crate) mod state;
 pub(crate) mod unconfirmed;
 pub(crate) mod unregistered;
+mod updates;

@@ -15,7 +15,7 @@ use proto::internal::{RegisterSlaveMessage, ReregisterSlaveMessage, SlaveRegiste
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::RegistrationHandler;
 use crate::leadership::proposals::Pending;
 use crate::metrics::Event;
 
@@ -38,7 +38,7 @@ pub(crate) struct Reregistering {
     is_short: bool,
 }
 
-impl Leadership {
+impl RegistrationHandler<'_> {
     pub(crate) fn register(&mut self, from: &Upid, message: RegisterSlaveMessage) {
         let _span = crate::leadership::spans::registration(from, None);
         let pid = from.to_string();
@@ -61,21 +61,21 @@ impl Leadership {
             self.answer_registration(agent_id, from);
             return;
         }
-        match decide::registration(&self.registry, &facts) {
+        match decide::registration(self.registry, &facts) {
             decide::Registration::Known(agent_id) => {
                 // Admitted before, but never told so.
                 self.agents.begin_registration(from);
-                self.confirm(Pending::Admitted(agent_id, from.clone()));
+                self.proposer().confirm(Pending::Admitted(agent_id, from.clone()));
             }
             decide::Registration::Refused(refusal) => {
                 tracing::warn!(%from, refusal, "rejecting the registration of an agent");
                 self.agents.begin_registration(from);
-                self.confirm(Pending::Refused(from.clone(), refusal));
+                self.proposer().confirm(Pending::Refused(from.clone(), refusal));
             }
             decide::Registration::Admit { replaces } => {
                 self.agents.begin_registration(from);
                 let command = AdmitAgent { facts, replaces };
-                self.propose(
+                self.proposer().propose(
                     CommandKind::AdmitAgent(command),
                     Pending::Register { pid: from.clone() },
                 );
@@ -84,7 +84,7 @@ impl Leadership {
     }
 
     /// The agent is in the registry, and does not know it yet.
-    pub(crate) fn admitted(&mut self, agent_id: &AgentId, pid: &Upid) {
+    pub(super) fn admitted(&mut self, agent_id: &AgentId, pid: &Upid) {
         let _span = crate::leadership::spans::registration(pid, Some(agent_id));
         self.agents.end_registration(pid);
         tracing::info!(%agent_id, %pid, "agent registered");
@@ -106,11 +106,10 @@ impl Leadership {
         let digest = xxh3_64(&message.body);
         let is_repeated = |from| self.agents.is_registering(from) || self.agents.has_crossed_answer(from, digest);
         if !message.from.as_ref().is_some_and(is_repeated) {
-            let read =
-                |this: &Self| decide::Report::read_limited(&this.registry, &message.body, |id| this.has_lost(id));
-            self.read_with(message, read, |this, from, report| {
-                this.reregister(from, report, message, digest)
-            });
+            let read = decide::Report::read_limited(self.registry, &message.body, |id| self.has_lost(id));
+            if let Some((from, report)) = self.messenger().with_sender(message, read) {
+                self.reregister(from, report, message, digest);
+            }
         }
     }
 
@@ -143,17 +142,17 @@ impl Leadership {
             return;
         }
         let message = &mut report.message;
-        self.forget_former(message);
+        self.launch_handler().forget_former(message);
         let kills = self.kills_of_revived_tasks(&agent_id, message);
         let version = uuid_bytes(message.resource_version_uuid.as_ref().map(|uuid| &*uuid.value));
         let is_continuous = self.messenger().connected_at(&agent_id) == Some(from)
             && (self.registry.agent(&agent_id)).is_some_and(|agent| agent.resource_version == version);
         let master = Upid::new(self.names.known_to(from), self.context.pid.address);
-        let decision = report.decide(&self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
+        let decision = report.decide(self.registry, &pid, &master.to_string(), self.has_lost(&agent_id));
         if let Some(refusal) = &decision.refuse {
             tracing::warn!(%agent_id, %from, refusal, "rejecting the reregistration of an agent");
             self.agents.begin_registration(from);
-            self.confirm(Pending::Refused(from.clone(), refusal.clone()));
+            self.proposer().confirm(Pending::Refused(from.clone(), refusal.clone()));
             return;
         }
         let command = decision.command.clone();
@@ -161,7 +160,7 @@ impl Leadership {
             is_recovered: self.registry.agent(&agent_id).is_some() && !self.agents.contains(&agent_id),
             keeps_resources: is_continuous
                 && !self.unconfirmed.is_abandoning(&agent_id)
-                && decision.keeps_resources(&self.registry),
+                && decision.keeps_resources(self.registry),
             agent_id,
             pid: from.clone(),
             decision,
@@ -174,8 +173,8 @@ impl Leadership {
             self.agents.begin_registration(from);
         }
         match command {
-            Some(command) => self.propose(command, Pending::Reregister(reregistering)),
-            None => self.confirm(Pending::Reregister(reregistering)),
+            Some(command) => self.proposer().propose(command, Pending::Reregister(reregistering)),
+            None => self.proposer().confirm(Pending::Reregister(reregistering)),
         }
         for kill in kills {
             tracing::warn!(%from, task_id = %kill.task_id, "killing a task that runs although it was declared terminal");
@@ -185,7 +184,7 @@ impl Leadership {
 
     /// Completes the report from the registry, or else asks the agent for the full one and returns false.
     fn resolve_digest(&self, agent_id: &AgentId, from: &Upid, report: &mut decide::Report, body: &[u8]) -> bool {
-        if report.resolve_digest(&self.registry, body, self.has_lost(agent_id)) {
+        if report.resolve_digest(self.registry, body, self.has_lost(agent_id)) {
             self.context.metrics.event(Event::DigestMatched);
             return true;
         }
@@ -198,7 +197,7 @@ impl Leadership {
     /// Kills of the reported tasks whose frameworks were promised that they do not run: a report can be older than a launch that
     /// reaches the agent after all. After a restore, the id may belong to a later launch.
     fn kills_of_revived_tasks(&self, agent_id: &AgentId, report: &ReregisterSlaveMessage) -> Vec<KillTask> {
-        let registry = &self.registry;
+        let registry = self.registry;
         if registry.last_record(agent_id).is_none_or(|record| record.is_restored()) {
             return Vec::new();
         }
@@ -220,7 +219,7 @@ impl Leadership {
     }
 
     /// What the agent said is in the registry: it is told so, and gets whatever it missed.
-    pub(crate) fn reregistered(&mut self, reregistering: Reregistering) {
+    pub(super) fn reregistered(&mut self, reregistering: Reregistering) {
         let Reregistering {
             agent_id,
             pid,
@@ -232,9 +231,11 @@ impl Leadership {
         } = reregistering;
         let _span = crate::leadership::spans::registration(&pid, Some(&agent_id));
         let is_connected = self.messenger().connected_at(&agent_id) == Some(&pid);
-        decision.bring_up_to_date(&self.registry, &agent_id);
+        decision.bring_up_to_date(self.registry, &agent_id);
         if self.messenger().is_apache(&agent_id) {
-            self.fence_operations(&agent_id, self.context.links.link(pid.address), &mut decision);
+            let link = self.context.links.link(pid.address);
+            self.operation_handler()
+                .fence_operations(&agent_id, link, &mut decision);
         }
         self.confirmations()
             .conclude_from_report(&agent_id, &mut decision, Instant::now());
@@ -287,11 +288,12 @@ impl Leadership {
         );
         metrics.events(Event::KillRedelivered, decision.kill_again.len());
         // Before the launches, which may need what they make.
-        let operations = decision.operations_to_send(&self.registry, &agent_id);
-        self.bring_reservations_up_to_date(&agent_id, &operations);
+        let operations = decision.operations_to_send(self.registry, &agent_id);
+        self.operation_handler()
+            .bring_reservations_up_to_date(&agent_id, &operations);
         let sends_again = !decision.resend.is_empty();
         for launch in decision.resend {
-            self.deliver_launch(&launch);
+            self.operation_handler().deliver_launch(&launch);
         }
         if sends_again {
             // Drained since that was decided: an agent that had nothing before has ignored it.
@@ -300,7 +302,7 @@ impl Leadership {
         for kill in decision.kill_again {
             self.messenger().send_kill(&kill);
         }
-        self.flush_executor_messages(&agent_id);
+        self.launch_handler().flush_executor_messages(&agent_id);
     }
 }
 
@@ -321,7 +323,7 @@ mod tests {
         let mut led = Led::new(master.context(), log);
         let under_way_after_report = |led: &mut Led| {
             led.leadership.message(&report);
-            led.leadership.soft_state().proposals
+            led.leadership.view().soft_state().proposals
         };
         assert_eq!(
             [under_way_after_report(&mut led), under_way_after_report(&mut led)],

@@ -122,12 +122,12 @@ mod tests {
         admitted(&mut log, &agent, understanding(0));
         let master = master().await;
         let mut led = Led::new(master.context(), log);
-        assert!(led.leadership.note_lockout(&agent.pid));
+        assert!(led.leadership.unregistered().note_lockout(&agent.pid));
         for (hours, proposals) in [(23, 0), (25, 1)] {
             led.leadership
                 .removals()
                 .recovered_agents_due(Instant::now() + Duration::from_secs(hours * 3600));
-            assert_eq!(led.leadership.soft_state().proposals, proposals);
+            assert_eq!(led.leadership.view().soft_state().proposals, proposals);
         }
         master.shutdown(false).await;
     }

@@ -121,7 +121,7 @@ impl FrameworkHandler<'_> {
     }
 
     /// Disconnects the framework, unless its scheduler is behind another link by now.
-    pub(super) fn driver_exited(&mut self, framework_id: &FrameworkId, exited: &Exited) {
+    pub(crate) fn driver_exited(&mut self, framework_id: &FrameworkId, exited: &Exited) {
         if self
             .frameworks
             .subscriber(framework_id)

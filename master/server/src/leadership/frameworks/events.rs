@@ -1,6 +1,6 @@
 //! Sends events to frameworks, and counts them.
 
-use master_core::ids::FrameworkId;
+use master_core::ids::{AgentId, ExecutorId, FrameworkId};
 use proto::internal::StatusUpdate;
 use proto::v1::scheduler::{Event, event};
 use tokio::time::Instant;
@@ -60,5 +60,38 @@ impl EventSender<'_> {
             ..event(event::Type::Update)
         };
         self.send_event(framework_id, &update);
+    }
+
+    /// Tells every framework.
+    pub(crate) fn agent_lost(&mut self, agent_id: &AgentId) {
+        let lost = failure(event::Failure {
+            agent_id: Some(agent_id.to_proto()),
+            ..event::Failure::default()
+        });
+        for framework_id in Vec::from_iter(self.frameworks.subscribers().map(|(id, _)| id.clone())) {
+            self.send_event(&framework_id, &lost);
+        }
+    }
+
+    pub(crate) fn executor_exited(
+        &mut self,
+        framework_id: &FrameworkId,
+        agent_id: &AgentId,
+        executor_id: &ExecutorId,
+        status: i32,
+    ) {
+        let exited = failure(event::Failure {
+            agent_id: Some(agent_id.to_proto()),
+            executor_id: Some(executor_id.to_proto()),
+            status: Some(status),
+        });
+        self.send_event(framework_id, &exited);
+    }
+}
+
+fn failure(failure: event::Failure) -> Event {
+    Event {
+        failure: Some(failure),
+        ..event(event::Type::Failure)
     }
 }

@@ -13,8 +13,7 @@ use proto::v1::TaskState;
 use proto::v1::offer::operation;
 use proto::v1::scheduler::{call, event};
 
-use crate::leadership::Leadership;
-use crate::leadership::handlers::{EventSender, FrameworkHandler};
+use crate::leadership::handlers::{EventSender, FrameworkHandler, View};
 use crate::leadership::offers::history::Fate;
 
 /// Above the numbers of all types and states.
@@ -116,13 +115,13 @@ impl FrameworkHandler<'_> {
     pub(super) fn freeze_counters(&mut self, framework_id: &FrameworkId) {
         let offers = offer_counts(self.offers, framework_id).unwrap_or_default();
         self.events().count(framework_id, |it| it.offers = offers);
-        let registry = &self.registry;
+        let registry = self.registry;
         (self.framework_counters)
             .retain(|id, _| registry.framework(id).is_some() || registry.is_completed_framework(id));
     }
 }
 
-impl Leadership {
+impl View<'_> {
     pub(crate) fn framework_metrics(&self) -> Vec<FrameworkMetrics> {
         if !self.context.config.publish_per_framework_metrics {
             return Vec::new();

@@ -1,5 +1,6 @@
 //! Frameworks and their schedulers: subscriptions, event streams, reconciliation, and v0 drivers.
 
+mod calls;
 mod connections;
 pub(crate) mod drivers;
 mod events;

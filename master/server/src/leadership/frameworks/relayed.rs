@@ -1,9 +1,10 @@
 //! Schedulers behind a [relay](crate::relay): who may resume a subscription, and what they missed meanwhile.
 
 use libprocess::{PeerClosed, Upid};
+use master_core::command::AcceptRelayed;
 use master_core::ids::{AgentId, FrameworkId, TaskId};
+use master_core::machine::CommandKind;
 use master_core::registry::{Claim, RelaySession};
-use master_core::version::Feature;
 use proto::v1::scheduler::{Event, event};
 use proto::v1::task_status::Reason;
 use proto::v1::{TaskInfo, TaskState};
@@ -11,7 +12,9 @@ use proto::v1::{TaskInfo, TaskState};
 use super::reconcile::questions::Question;
 use super::state::FrameworkConnection;
 use super::stream::event;
-use crate::leadership::Leadership;
+use crate::leadership::Pending;
+use crate::leadership::handlers::FrameworkHandler;
+use crate::leadership::offers::accept::Pool;
 use crate::relay::{Attempt, KnownTask, Rank};
 
 /// A scheduler that subscribes through a relay.
@@ -48,11 +51,7 @@ impl Relayed {
     }
 }
 
-impl Leadership {
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.registry.has(feature)
-    }
-
+impl FrameworkHandler<'_> {
     pub(super) fn is_current_stream(&self, framework_id: &FrameworkId, stream_id: Option<&str>) -> bool {
         let subscriber = self.frameworks.subscriber(framework_id);
         subscriber.is_some_and(|subscriber| subscriber.stream_id() == stream_id)
@@ -61,7 +60,7 @@ impl Leadership {
     /// A relayed driver has aborted. `None` if the stream is not the framework's any more.
     pub(crate) fn deactivate_relayed(&mut self, framework_id: &FrameworkId, stream_id: &str) -> Option<()> {
         self.is_current_stream(framework_id, Some(stream_id))
-            .then(|| self.framework_handler().deactivate_framework(framework_id))
+            .then(|| self.deactivate_framework(framework_id))
     }
 
     /// Sends an update for each task whose state is not the one that the scheduler knows. Returns the tasks that are
@@ -80,7 +79,7 @@ impl Leadership {
         let mut awaited = None;
         tasks.retain(|known| {
             let (task_id, agent_id) = (TaskId::from(&known.task_id), known.agent_id.as_ref().map(AgentId::from));
-            let registry = &self.registry;
+            let registry = self.registry;
             let live = registry.task(framework_id, &task_id);
             // The agent repeats the real update, which has more than reconciliation would.
             if live.is_some_and(|task| task.reported_state().is_terminal()) {
@@ -96,7 +95,8 @@ impl Leadership {
                     ..TaskInfo::default()
                 };
                 let message = "The task was not launched: its launch did not reach the leading master";
-                self.drop_task(framework_id, agent_id, &task, Reason::MasterDisconnected, message);
+                self.events()
+                    .drop_task(framework_id, agent_id, &task, Reason::MasterDisconnected, message);
                 return false;
             }
             let question = Question {
@@ -104,10 +104,7 @@ impl Leadership {
                 agent_id,
                 is_implicit: false,
             };
-            let Some(mut status) = self
-                .framework_handler()
-                .answer_question(framework_id, &question, &mut awaited)
-            else {
+            let Some(mut status) = self.answer_question(framework_id, &question, &mut awaited) else {
                 return true;
             };
             if status.state != known.state.unwrap_or(TaskState::TaskStaging.into()) {
@@ -121,6 +118,19 @@ impl Leadership {
             false
         });
         Some(tasks)
+    }
+
+    /// Proposes the command for the pool's present operation.
+    pub(crate) fn propose_accepted(&mut self, pool: &Pool, mut kind: CommandKind, pending: Pending) {
+        let Some(step) = pool.step else {
+            return self.proposer().propose(kind, pending);
+        };
+        self.frameworks.note_accept_step(&pool.framework_id, step);
+        crate::security::secrets::encrypt(self.context, self.registry, &mut kind);
+        self.proposer().propose(
+            AcceptRelayed::new(pool.framework_id.clone(), step, Box::new(kind)),
+            pending,
+        );
     }
 }
 

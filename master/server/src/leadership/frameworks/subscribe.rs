@@ -11,12 +11,12 @@ use std::sync::Arc;
 use libprocess::{HttpResponse, PeerClosed, StreamItem, Upid};
 use master_core::command::{SubscribeFramework, SubscribeRelayed, UpdateFramework};
 use master_core::ids::FrameworkId;
-use master_core::machine::CommandKind;
+use master_core::machine::{CommandKind, Outcome};
 use master_core::registry::{Claim, FAILED_OVER};
 use master_core::version::RELAY_SESSIONS;
-use master_core::{Encoded, validate};
+use master_core::{Encoded, Rejection, validate};
+use proto::v1::FrameworkInfo;
 use proto::v1::scheduler::{OfferConstraints, call, event};
-use proto::v1::{FrameworkInfo, MasterInfo};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -27,8 +27,8 @@ use super::subscriber::Subscriber;
 use crate::actor::Input;
 use crate::actor::reply::Reply;
 use crate::health::rejected_subscriptions::Applicant;
-use crate::leadership::Leadership;
-use crate::leadership::proposals::{Pending, unavailable};
+use crate::leadership::handlers::FrameworkHandler;
+use crate::leadership::proposals::{Pending, rejection_text, unavailable};
 
 pub(crate) const BEING_REPLACED: &str = "another scheduler is subscribing as this framework";
 
@@ -99,7 +99,7 @@ pub(crate) fn stream_response(
     HttpResponse::abortable_stream(media_type.as_str(), body).header("Mesos-Stream-Id", stream_id)
 }
 
-impl Leadership {
+impl FrameworkHandler<'_> {
     pub(crate) fn subscribe(
         &mut self,
         mut subscribe: call::Subscribe,
@@ -112,8 +112,10 @@ impl Leadership {
             subscribe.framework_info.principal = principal.map(str::to_owned);
         }
         let applicant = Applicant::new(peer.ip(), Some(&subscribe.framework_info));
-        let checked = validate::subscribe(&self.registry, &subscribe, &self.context.validation)
-            .and_then(|()| self.authorize_framework(call::Type::Subscribe, &subscribe.framework_info, peer));
+        let checked = validate::subscribe(self.registry, &subscribe, &self.context.validation).and_then(|()| {
+            self.authorizer()
+                .authorize_framework(call::Type::Subscribe, &subscribe.framework_info, peer)
+        });
         if let Err(message) = checked {
             tracing::info!(
                 framework = subscribe.framework_info.name,
@@ -159,7 +161,7 @@ impl Leadership {
             reply,
         });
         if unchanged {
-            return self.confirm(Pending::Subscribe(subscription));
+            return self.proposer().confirm(Pending::Subscribe(subscription));
         }
         let command = SubscribeFramework {
             info: Encoded::new(&info),
@@ -171,14 +173,14 @@ impl Leadership {
         {
             Some(relayed) => {
                 let kind = SubscribeRelayed::new(command, relayed.session(), relayed.claim);
-                self.propose(kind, Pending::Subscribe(subscription));
+                self.proposer().propose(kind, Pending::Subscribe(subscription));
             }
-            None => self.propose(command, Pending::Subscribe(subscription)),
+            None => self.proposer().propose(command, Pending::Subscribe(subscription)),
         }
     }
 
     /// Whether the registry has the caller's relay session for the framework, or none if the caller is direct.
-    pub(crate) fn is_recorded_scheduler(&self, caller: &Caller, framework_id: &FrameworkId) -> bool {
+    fn is_recorded_scheduler(&self, caller: &Caller, framework_id: &FrameworkId) -> bool {
         let recorded = self.registry.relay_session(framework_id);
         !self.registry.has(RELAY_SESSIONS) || recorded == caller.relayed().map(|it| it.attempt.session)
     }
@@ -196,7 +198,7 @@ impl Leadership {
     }
 
     /// Tells whoever wants to subscribe that this is not possible, and why.
-    pub(crate) fn refuse_subscription(&mut self, caller: &Caller, applicant: &Applicant, reply: Reply, message: &str) {
+    pub(super) fn refuse_subscription(&mut self, caller: &Caller, applicant: &Applicant, reply: Reply, message: &str) {
         self.context.rejected_subscriptions.record(applicant.clone(), message);
         self.is_subscribing_no_more(caller);
         match caller {
@@ -205,7 +207,7 @@ impl Leadership {
                 reply.send(refusal(*media_type, stream_id, message));
             }
             Caller::Driver { pid, .. } => {
-                self.end_driver(pid, message);
+                self.messenger().end_driver(pid, message);
             }
         }
     }
@@ -214,6 +216,44 @@ impl Leadership {
     pub(crate) fn is_subscribing_no_more(&mut self, caller: &Caller) {
         if let Caller::Driver { pid, .. } = caller {
             self.frameworks.end_subscription(pid);
+        }
+    }
+
+    pub(crate) fn subscription_committed(&mut self, subscription: Subscription, outcome: &Outcome) {
+        match outcome {
+            Outcome::FrameworkSubscribed { framework_id, .. } => self.subscribed(framework_id, subscription),
+            _ => self.refuse_subscription(
+                &subscription.caller,
+                &subscription.applicant,
+                subscription.reply,
+                &rejection_text(outcome),
+            ),
+        }
+    }
+
+    /// A quorum has confirmed the lead for a subscription that needs no write.
+    pub(crate) fn subscription_confirmed(&mut self, subscription: Subscription) {
+        let Some(framework_id) = subscription.framework_id.clone() else {
+            return;
+        };
+        let is_known = self.registry.framework(&framework_id).is_some();
+        if is_known && !self.is_recorded_scheduler(&subscription.caller, &framework_id) {
+            // The record has changed while the quorum was asked, so the log decides when the caller retries.
+            self.is_subscribing_no_more(&subscription.caller);
+            subscription.reply.send(unavailable(BEING_REPLACED));
+        } else if is_known {
+            self.subscribed(&framework_id, subscription);
+            // Nothing else may be new to agents, but they send at once what the framework has not acknowledged.
+            self.messenger().tell_agents_of_scheduler(&framework_id);
+        } else {
+            // Removed while the quorum was asked.
+            let message = Rejection::FrameworkRemoved.to_string();
+            self.refuse_subscription(
+                &subscription.caller,
+                &subscription.applicant,
+                subscription.reply,
+                &message,
+            );
         }
     }
 
@@ -245,7 +285,7 @@ impl Leadership {
         };
         let (subscriber, answer) = self.connect(framework_id, caller);
         let subscriber_id = subscriber.id();
-        self.framework_handler().replace_subscriber(framework_id, subscriber);
+        self.replace_subscriber(framework_id, subscriber);
         self.frameworks.set_relayed(framework_id, relayed);
         self.frameworks.set_peer(framework_id, peer);
         self.frameworks
@@ -255,11 +295,10 @@ impl Leadership {
             .count(framework_id, |it| it.calls.count(call::Type::Subscribe));
         self.tell_subscribed(framework_id);
         // Also starts the periodic ones.
-        self.framework_handler()
-            .heartbeat(framework_id, subscriber_id, Instant::now());
+        self.heartbeat(framework_id, subscriber_id, Instant::now());
         reply.send(answer);
         tracing::info!(%framework_id, is_resubscription, relay, "framework subscribed");
-        self.framework_handler().framework_to_allocator(framework_id);
+        self.framework_to_allocator(framework_id);
         self.allocator.activate_framework(framework_id);
     }
 
@@ -268,7 +307,7 @@ impl Leadership {
         let subscribed = event::Subscribed {
             framework_id: framework_id.to_proto(),
             heartbeat_interval_seconds: Some(self.context.config.heartbeat_interval.as_secs_f64()),
-            master_info: Some(self.master_info()),
+            master_info: Some(crate::actor::master_info(self.context, self.tenure.master_id())),
         };
         self.events().send_event(
             framework_id,
@@ -327,16 +366,15 @@ impl Leadership {
         });
     }
 
-    pub(crate) fn master_info(&self) -> MasterInfo {
-        crate::actor::master_info(&self.context, self.tenure.master_id())
-    }
-
     pub(crate) fn update_framework(&mut self, peer: SocketAddr, update: call::UpdateFramework, reply: Reply) {
-        if let Err(message) = validate::update_framework(&self.registry, &update, &self.context.validation) {
+        if let Err(message) = validate::update_framework(self.registry, &update, &self.context.validation) {
             reply.send(HttpResponse::text(400, &message));
             return;
         }
-        if let Err(message) = self.authorize_framework(call::Type::UpdateFramework, &update.framework_info, peer) {
+        if let Err(message) =
+            self.authorizer()
+                .authorize_framework(call::Type::UpdateFramework, &update.framework_info, peer)
+        {
             reply.send(HttpResponse::text(403, message));
             return;
         }
@@ -359,14 +397,19 @@ impl Leadership {
         let kind = CommandKind::UpdateFramework(UpdateFramework {
             info: Encoded::new(&update.framework_info),
         });
-        self.propose(
-            kind,
-            Pending::Answered(reply, crate::leadership::routing::effects::update_answer),
-        );
+        self.proposer().propose(kind, Pending::Answered(reply, update_answer));
     }
 }
 
 /// Whether subscribing with `new` would change nothing the registry holds.
 fn same_info(known: &FrameworkInfo, new: &FrameworkInfo) -> bool {
     known == new
+}
+
+/// The answer to UPDATE_FRAMEWORK.
+fn update_answer(outcome: &Outcome) -> HttpResponse {
+    match outcome {
+        Outcome::FrameworkUpdated { .. } => HttpResponse::new(200),
+        outcome => HttpResponse::text(400, rejection_text(outcome)),
+    }
 }

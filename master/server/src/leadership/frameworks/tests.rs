@@ -11,7 +11,7 @@ use master_core::{Encoded, Timestamp};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
 use proto::v1::{self, CommandInfo, Filters, FrameworkInfo, TaskInfo, TaskState};
-use replicated_log::LogPosition;
+use replicated_log::{LogPosition, ProposeError};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -41,7 +41,7 @@ async fn what_took_an_election_to_be_committed_has_no_effect_before_the_lead_is_
         }],
     };
     let began = led.leadership.tenure.started();
-    led.leadership.propose(command(), Pending::Nobody);
+    led.leadership.proposer().propose(command(), Pending::Nobody);
     let proposed = Instant::now();
     let own = batch(&mut led, 1);
     assert!(!led.leadership.may_have_ended(&own, began + election));
@@ -110,6 +110,7 @@ async fn frameworks_that_are_not_there_are_removed_in_time_but_none_by_an_electi
         relayed: None,
     };
     led.leadership
+        .framework_handler()
         .subscribe(again, None, ([127, 0, 0, 1], 1).into(), caller, reply);
     let due = led.leadership.frameworks.get(&patient).unwrap().removal_due().unwrap();
     led.leadership
@@ -130,7 +131,13 @@ fn resubscribe(led: &mut Led, framework: &FrameworkId, name: &str) -> PeerClosed
         closed: closed.clone(),
         relayed: None,
     };
-    (led.leadership).subscribe(subscribe, None, ([127, 0, 0, 1], 1).into(), caller, Reply::to_nobody());
+    led.leadership.framework_handler().subscribe(
+        subscribe,
+        None,
+        ([127, 0, 0, 1], 1).into(),
+        caller,
+        Reply::to_nobody(),
+    );
     closed
 }
 
@@ -265,7 +272,7 @@ fn accept(leadership: &mut Leadership, framework_id: &FrameworkId, task: &TaskIn
             refuse_seconds: Some(0.0),
         }),
     };
-    leadership.accept(
+    leadership.accept_handler().accept(
         framework_id,
         ([127, 0, 0, 1], 1).into(),
         accept,
@@ -365,8 +372,8 @@ async fn a_launch_of_unknown_fate_keeps_its_task_and_resources_until_the_log_has
         assert!(!is_unknown(&mut led, name), "it may still run");
 
         // Something is proposed behind it, so that its fate comes to light.
-        led.leadership.settle_doubtful();
-        led.leadership.settle_doubtful();
+        led.leadership.proposer().settle_doubtful();
+        led.leadership.proposer().settle_doubtful();
         assert_eq!(led.leadership.proposals.len(), 1);
         number += 1;
         if is_in_log {

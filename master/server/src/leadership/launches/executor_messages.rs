@@ -10,7 +10,7 @@ use proto::v1::scheduler::call;
 use recurring::RecurringBy;
 use tokio::time::Instant;
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::LaunchHandler;
 use crate::metrics::Event;
 
 const MESSAGES_PER_AGENT_MAX: usize = 10_000;
@@ -55,7 +55,7 @@ impl Queues {
     }
 }
 
-impl Leadership {
+impl LaunchHandler<'_> {
     pub(crate) fn shutdown_executor(&mut self, framework_id: &FrameworkId, shutdown: &call::Shutdown) {
         let message = ShutdownExecutorMessage {
             executor_id: Some(shutdown.executor_id.clone()),

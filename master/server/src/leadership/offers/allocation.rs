@@ -177,7 +177,7 @@ impl OfferHandler<'_> {
     }
 
     /// An offer's resources return to the allocator, refused for so many microseconds if at all.
-    pub(super) fn take_back(&mut self, offer: &Offer, refuse: Option<u64>) {
+    pub(crate) fn take_back(&mut self, offer: &Offer, refuse: Option<u64>) {
         self.recover_offered(&offer.framework_id, &offer.agent_id, &offer.resources, refuse);
     }
 

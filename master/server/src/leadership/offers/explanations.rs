@@ -6,9 +6,9 @@ use master_core::allocator::{Declined, Demand, Explained, Finding};
 use master_core::ids::{AgentId, FrameworkId};
 
 use super::history::OfferHistory;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::Explainer;
 
-impl Leadership {
+impl Explainer<'_> {
     /// One finding for each agent.
     pub(crate) fn explain(&mut self, demand: &Demand, agents: &[&AgentId]) -> Vec<Explained> {
         let mut explained = self

@@ -7,12 +7,13 @@ use master_core::version::CLUSTER_SETTINGS;
 use master_core::{Registry, Timestamp};
 use tokio::time::Instant;
 
+use crate::leadership::handlers::SettingsHandler;
+use crate::leadership::micros;
 use crate::leadership::timers::Timer;
-use crate::leadership::{Leadership, micros};
 
-impl Leadership {
+impl SettingsHandler<'_> {
     pub(crate) fn begin_policy(&mut self, now: Instant) {
-        self.allocator.set_local_region(local_region(&self.registry));
+        self.allocator.set_local_region(local_region(self.registry));
         self.follow_whitelist();
         self.seed_weights();
         self.schedule_pruning(now);
@@ -41,12 +42,12 @@ impl Leadership {
         let hostnames = self.context.whitelist.hostnames();
         if hostnames.as_ref().map(Arc::as_ptr) != self.whitelist.as_ref().map(Arc::as_ptr) {
             self.allocator.set_whitelist(hostnames.as_deref().cloned());
-            self.whitelist = hostnames;
+            *self.whitelist = hostnames;
         }
     }
 
     pub(crate) fn follow_local_region(&mut self, before: &Registry) {
-        let region = local_region(&self.registry);
+        let region = local_region(self.registry);
         if region == local_region(before) {
             return;
         }

@@ -12,7 +12,7 @@ use master_core::registry::Quota;
 use master_core::resources::{Resources, top_level_role};
 
 use crate::actor::reply::Reply;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::SettingsHandler;
 use crate::leadership::proposals::Pending;
 
 /// What the caller is answered once it is known what came of the command.
@@ -26,7 +26,7 @@ pub(crate) struct Change {
     pub(crate) reply: Reply,
 }
 
-impl Leadership {
+impl SettingsHandler<'_> {
     /// Proposes the change, unless it makes no sense now.
     pub(crate) fn change_settings(&mut self, change: Change) {
         let Change {
@@ -38,7 +38,7 @@ impl Leadership {
             reply.send(answering(&Outcome::Rejected(rejection)));
             return;
         }
-        self.propose(command, Pending::Answered(reply, answering));
+        self.proposer().propose(command, Pending::Answered(reply, answering));
     }
 
     fn check_settings(&self, command: &CommandKind) -> Result<(), Rejection> {

@@ -10,7 +10,7 @@ use pages::text::printable;
 
 use crate::actor::Context;
 use crate::http::visible::Visible;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::Explainer;
 
 /// Agents after which a check takes no further framework. The first agent usually settles one.
 const AGENTS_PER_CHECK: usize = 10_000;
@@ -23,7 +23,7 @@ const NAME_CHARS_MAX: usize = 100;
 /// By framework: the number of agents for each obstacle.
 pub(crate) type Causes = BTreeMap<FrameworkId, BTreeMap<Obstacle, usize>>;
 
-impl Leadership {
+impl Explainer<'_> {
     /// Goes on where the last check stopped.
     pub(crate) fn check_starvation(&mut self) {
         let known = self.context.starved_frameworks.load();
@@ -43,7 +43,7 @@ impl Leadership {
                 false => causes.remove(framework_id),
             };
             if agents_seen >= AGENTS_PER_CHECK {
-                self.starvation_cursor = Some(framework_id.clone());
+                *self.starvation_cursor = Some(framework_id.clone());
                 break;
             }
         }

@@ -18,15 +18,15 @@ use proto::v1::{OperationStatus, ResourceProviderId, offer};
 
 use super::delivery::state::Delivery;
 use super::uuid;
-use crate::leadership::Leadership;
 use crate::leadership::agents::unconfirmed::Request;
+use crate::leadership::handlers::OperationHandler;
 use crate::leadership::offers::accept::allocate_to;
 use crate::leadership::offers::allocation::roles_of;
 
-impl Leadership {
+impl OperationHandler<'_> {
     /// An operation was committed. An agent that is away, or is just coming back, gets it with its answer, behind those it
     /// has missed: without them it could not carry it out.
-    pub(in crate::leadership) fn send_new_operation(&mut self, operation: &Operation) {
+    pub(crate) fn send_new_operation(&mut self, operation: &Operation) {
         self.unconfirmed
             .sent(&operation.agent_id, Request::operation(operation));
         let info = operation.info.decode().unwrap_or_default();
@@ -55,7 +55,7 @@ impl Leadership {
             return;
         };
         if let Some(framework_id) = &operation.framework_id {
-            complete_roles(&mut operation_info, &roles_of(&self.registry, framework_id));
+            complete_roles(&mut operation_info, &roles_of(self.registry, framework_id));
         }
         let provider = operation.provider();
         let version = match provider.as_ref().map(|id| self.registry.provider(&agent.id, id)) {
@@ -79,7 +79,7 @@ impl Leadership {
     }
 
     /// CheckpointResourcesMessage with the whole list, likewise only on the link of the registration.
-    pub(in crate::leadership) fn send_checkpointed_resources(&self, agent_id: &AgentId) {
+    pub(crate) fn send_checkpointed_resources(&self, agent_id: &AgentId) {
         let Some((agent, pid)) = self
             .registry
             .agent(agent_id)
@@ -102,11 +102,7 @@ impl Leadership {
     }
 
     /// An agent is back: it gets the operations it has missed, or the whole list if it does not understand operations.
-    pub(in crate::leadership) fn bring_reservations_up_to_date(
-        &mut self,
-        agent_id: &AgentId,
-        operations: &[Arc<Operation>],
-    ) {
+    pub(crate) fn bring_reservations_up_to_date(&mut self, agent_id: &AgentId, operations: &[Arc<Operation>]) {
         if let Some(last) = operations.last() {
             self.agents.sent_operations_upto(agent_id, last.number);
         }
@@ -127,7 +123,7 @@ impl Leadership {
 
     /// Acknowledges a status of an operation that was in the registry `before`. Any other is acknowledged when the agent repeats
     /// it: only the status says which provider to name, and the agent aborts without that.
-    pub(in crate::leadership) fn acknowledge_recorded(
+    pub(crate) fn acknowledge_recorded(
         &self,
         before: &Registry,
         agent_id: &AgentId,
@@ -141,7 +137,7 @@ impl Leadership {
     }
 
     /// Acknowledges a status that is not recorded, and passes it on without its uuid.
-    pub(in crate::leadership) fn acknowledge_instead_of_framework(
+    pub(super) fn acknowledge_instead_of_framework(
         &mut self,
         agent_id: &AgentId,
         operation: &UuidBytes,
@@ -152,7 +148,7 @@ impl Leadership {
             self.acknowledge_operation(agent_id, &status_uuid, operation, status.resource_provider_id.clone());
         }
         if let Some(listener) = listener {
-            self.forward_operation_status(listener, status);
+            self.events().forward_operation_status(listener, status);
         }
     }
 
@@ -177,7 +173,7 @@ impl Leadership {
     }
 
     /// UpdateOperationStatusMessage.
-    pub(in crate::leadership) fn operation_status(&mut self, from: &Upid, message: UpdateOperationStatusMessage) {
+    pub(crate) fn operation_status(&mut self, from: &Upid, message: UpdateOperationStatusMessage) {
         let Some(agent_id) = message.slave_id.as_ref().map(AgentId::from) else {
             return;
         };
@@ -185,7 +181,7 @@ impl Leadership {
             self.messenger().stray_message(&agent_id, from);
             return;
         }
-        if !self.is_from_agent(&agent_id, from) {
+        if !self.agent_check().is_from_agent(&agent_id, from) {
             return;
         }
         let framework_id = message.framework_id.as_ref().map(FrameworkId::from);
@@ -193,7 +189,7 @@ impl Leadership {
         let Some(operation_uuid) = uuid_bytes(operation_uuid) else {
             // The answer to a framework's reconciliation.
             if let Some(framework_id) = framework_id {
-                self.forward_operation_status(&framework_id, message.status);
+                self.events().forward_operation_status(&framework_id, message.status);
             }
             return;
         };
@@ -214,7 +210,7 @@ impl Leadership {
             && known.latest_status() == message.status
         {
             // On record; its framework has not acknowledged it.
-            self.forward_operation_status(&framework_id, message.status);
+            self.events().forward_operation_status(&framework_id, message.status);
             return;
         }
         let command = UpdateOperationStatus {

@@ -24,11 +24,11 @@ use proto::v1::{self, OperationState, OperationStatus, Uuid, offer};
 use replicated_log::ProposeError;
 
 use self::remainders::{Rest, Settled};
-use super::Leadership;
 use super::frameworks::stream::event;
 use super::offers::accept::{Pool, allocate_to};
 use super::proposals::Pending;
 use crate::actor::reply::{Reply, SharedReply};
+use crate::leadership::handlers::{EventSender, OperationHandler};
 pub(crate) use operator::{HeldOperation, OperatorOperation};
 
 /// An operation of an ACCEPT on its way through the log.
@@ -42,7 +42,7 @@ pub(crate) struct AcceptedOperation {
     pub(crate) reply: SharedReply,
 }
 
-impl Leadership {
+impl OperationHandler<'_> {
     /// One operation of an ACCEPT. Refused without an id it is silent, as in Mesos; the resources return with the rest.
     pub(super) fn offer_operation(&mut self, pool: &mut Pool, mut operation: offer::Operation) {
         match self.check_operation(pool, &mut operation) {
@@ -55,7 +55,7 @@ impl Leadership {
                     "rejected an operation"
                 );
                 if let Some(id) = &operation.id {
-                    self.operation_error(&pool.framework_id, id, &problem);
+                    self.events().operation_error(&pool.framework_id, id, &problem);
                 }
             }
         }
@@ -79,7 +79,7 @@ impl Leadership {
         }
         // Before authorization, which has to see the principal that really created a volume.
         translate(operation, &pool.available);
-        self.authorize_operation(pool, operation)?;
+        self.authorizer().authorize_operation(pool, operation)?;
         let (Some(agent), Some(framework)) = (
             self.registry.agent(&pool.agent_id),
             self.registry.framework(&pool.framework_id),
@@ -135,10 +135,11 @@ impl Leadership {
             conversions,
             reply: pool.reply.for_command(),
         };
-        self.propose_accepted(pool, command, Pending::Operation(Box::new(pending)));
+        self.framework_handler()
+            .propose_accepted(pool, command, Pending::Operation(Box::new(pending)));
     }
 
-    pub(super) fn operation_command(
+    fn operation_command(
         &self,
         agent_id: &AgentId,
         framework_id: Option<&FrameworkId>,
@@ -208,7 +209,7 @@ impl Leadership {
     }
 
     /// Rescinds the offers that still hold a copy of a destroyed shared volume.
-    pub(super) fn rescind_destroyed(&mut self, agent_id: &AgentId, conversions: &[Conversion]) {
+    fn rescind_destroyed(&mut self, agent_id: &AgentId, conversions: &[Conversion]) {
         let consumed: Resources = conversions.iter().map(|conversion| &conversion.consumed).sum();
         let destroyed = consumed.unallocated().take_shared();
         if destroyed.is_empty() {
@@ -237,7 +238,8 @@ impl Leadership {
 
     pub(super) fn operation_too_large(&mut self, operation: &AcceptedOperation, error: &ProposeError) {
         if let Some(id) = &operation.id {
-            self.operation_error(&operation.framework_id, id, &error.to_string());
+            self.events()
+                .operation_error(&operation.framework_id, id, &error.to_string());
         }
     }
 
@@ -263,28 +265,8 @@ impl Leadership {
         }
     }
 
-    /// OPERATION_ERROR of an operation that never came to be: no uuid, nothing recorded.
-    pub(super) fn operation_error(&mut self, framework_id: &FrameworkId, id: &v1::OperationId, message: &str) {
-        let status = OperationStatus {
-            operation_id: Some(id.clone()),
-            state: OperationState::OperationError as i32,
-            message: Some(message.to_owned()),
-            ..OperationStatus::default()
-        };
-        self.forward_operation_status(framework_id, status);
-    }
-
-    /// UPDATE_OPERATION_STATUS, if the framework is connected.
-    pub(super) fn forward_operation_status(&mut self, framework_id: &FrameworkId, status: OperationStatus) -> bool {
-        let update = Event {
-            update_operation_status: Some(event::UpdateOperationStatus { status }),
-            ..event(event::Type::UpdateOperationStatus)
-        };
-        self.events().send_event(framework_id, &update)
-    }
-
     /// ACKNOWLEDGE_OPERATION_STATUS; what is not known is passed over.
-    pub(super) fn acknowledge_operation_status(
+    pub(crate) fn acknowledge_operation_status(
         &mut self,
         framework_id: &FrameworkId,
         acknowledge: &call::AcknowledgeOperationStatus,
@@ -300,7 +282,8 @@ impl Leadership {
             agent_id,
             status_uuid,
         };
-        self.propose(CommandKind::AcknowledgeOperationStatus(command), Pending::Call(reply));
+        self.proposer()
+            .propose(CommandKind::AcknowledgeOperationStatus(command), Pending::Call(reply));
     }
 
     /// RECONCILE_OPERATIONS, once the lead is confirmed: one UPDATE_OPERATION_STATUS per operation, without uuid.
@@ -333,7 +316,7 @@ impl Leadership {
                 (None, None) => break,
             };
             status.uuid = None;
-            if !self.forward_operation_status(framework_id, status) {
+            if !self.events().forward_operation_status(framework_id, status) {
                 break;
             }
         }
@@ -366,6 +349,28 @@ impl Leadership {
             resource_provider_id: asked.resource_provider_id.clone(),
             ..OperationStatus::default()
         }
+    }
+}
+
+impl EventSender<'_> {
+    /// OPERATION_ERROR of an operation that never came to be: no uuid, nothing recorded.
+    pub(super) fn operation_error(&mut self, framework_id: &FrameworkId, id: &v1::OperationId, message: &str) {
+        let status = OperationStatus {
+            operation_id: Some(id.clone()),
+            state: OperationState::OperationError as i32,
+            message: Some(message.to_owned()),
+            ..OperationStatus::default()
+        };
+        self.forward_operation_status(framework_id, status);
+    }
+
+    /// UPDATE_OPERATION_STATUS, if the framework is connected.
+    pub(super) fn forward_operation_status(&mut self, framework_id: &FrameworkId, status: OperationStatus) -> bool {
+        let update = Event {
+            update_operation_status: Some(event::UpdateOperationStatus { status }),
+            ..event(event::Type::UpdateOperationStatus)
+        };
+        self.send_event(framework_id, &update)
     }
 }
 

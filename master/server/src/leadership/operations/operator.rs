@@ -15,9 +15,9 @@ use master_core::validate;
 use proto::v1::offer;
 use proto::v1::offer::operation::Type;
 
-use super::super::Leadership;
 use super::super::proposals::{Pending, unknown_outcome};
 use crate::actor::reply::Reply;
+use crate::leadership::handlers::OperationHandler;
 
 /// Stands for operators in the allocator's books; masters mint no such id.
 const HOLDER: &str = "operator";
@@ -65,7 +65,7 @@ impl HeldOperation {
     }
 }
 
-impl Leadership {
+impl OperationHandler<'_> {
     pub(crate) fn operator_operation(&mut self, asked: OperatorOperation) {
         let OperatorOperation {
             agent_id,
@@ -89,7 +89,8 @@ impl Leadership {
             change,
             reply: Some(reply),
         };
-        self.propose(command, Pending::OperatorOperation(Box::new(pending)));
+        self.proposer()
+            .propose(command, Pending::OperatorOperation(Box::new(pending)));
     }
 
     /// Checks the operation and takes offers back until it can be carried out. Errors: the answer.
@@ -170,7 +171,7 @@ impl Leadership {
     }
 
     /// An operator's operation came out of the log.
-    pub(in crate::leadership) fn account_operator(&mut self, operation: &HeldOperation, outcome: &Outcome) {
+    pub(crate) fn account_operator(&mut self, operation: &HeldOperation, outcome: &Outcome) {
         let was_held = self.release_held(operation);
         if !matches!(outcome, Outcome::OperationApplied { .. }) || !self.allocator.knows_agent(&operation.agent_id) {
             return;
@@ -189,7 +190,7 @@ impl Leadership {
     }
 
     /// What was held for an operation is free again; whether all of it was still held.
-    pub(in crate::leadership) fn release_held(&mut self, operation: &HeldOperation) -> bool {
+    pub(crate) fn release_held(&mut self, operation: &HeldOperation) -> bool {
         let holder = FrameworkId::from(HOLDER);
         let missing = self
             .allocator

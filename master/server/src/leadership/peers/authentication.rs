@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use super::senders::is_agent;
 use super::senders::state::Origin;
 use crate::actor::Context;
-use crate::leadership::Leadership;
 use crate::leadership::frameworks::drivers::{Named, named};
+use crate::leadership::handlers::Gate;
 use crate::leadership::timers::Timer;
 
 const AGENT_UPDATES: [&str; 4] = [
@@ -114,34 +114,36 @@ pub(crate) fn driver_principal(
     }
 }
 
-impl Leadership {
-    /// Takes a message that is part of an authentication. Returns whether it was one.
-    pub(crate) fn authenticate(&mut self, message: &Message, origin: Origin) -> bool {
+impl Gate<'_> {
+    /// `None` unless the message is part of an authentication. Otherwise the messages that have waited for its end.
+    pub(crate) fn authenticate(&mut self, message: &Message, origin: Origin) -> Option<Vec<Message>> {
         if let Some(number) = sessions::session_of(&message.to) {
-            self.session_message(number, message, origin);
-            return true;
+            return Some(self.session_message(number, message, origin).unwrap_or_default());
         }
-        if message.name != "mesos.internal.AuthenticateMessage" {
-            return false;
-        }
+        (message.name == "mesos.internal.AuthenticateMessage").then(|| {
+            self.request(message, origin);
+            Vec::new()
+        })
+    }
+
+    fn request(&mut self, message: &Message, origin: Origin) {
         if self.names.is_of_other(&message.to) {
-            self.context.metrics.dropped_message();
-            return true;
+            return self.context.metrics.dropped_message();
         }
         self.context.metrics.message(&message.name);
-        self.decoded::<AuthenticateMessage>(message, |this, pid, asked| {
-            // A pid that names nobody is authenticated as little as in Mesos: nobody can register under it.
-            let client = Upid::parse(&asked.pid).unwrap_or_else(|| pid.clone());
-            let may_claim = |host| crate::security::agent_names::may_claim(&this.registry, &client, host);
-            if !pid.claimed_host().is_none_or(may_claim) {
-                this.reject(message, "an agent with another host name is registered at its address");
-            } else if may_authenticate_for(pid, &client) {
-                this.begin_session(&client, Authenticatee { pid, origin });
-            } else {
-                this.reject(message, "it tries to authenticate a process at another address");
-            }
-        });
-        true
+        let Some((pid, asked)) = self.messenger().decode::<AuthenticateMessage>(message) else {
+            return;
+        };
+        // A pid that names nobody is authenticated as little as in Mesos: nobody can register under it.
+        let client = Upid::parse(&asked.pid).unwrap_or_else(|| pid.clone());
+        let may_claim = |host| crate::security::agent_names::may_claim(self.registry, &client, host);
+        if !pid.claimed_host().is_none_or(may_claim) {
+            self.reject(message, "an agent with another host name is registered at its address");
+        } else if may_authenticate_for(pid, &client) {
+            self.begin_session(&client, Authenticatee { pid, origin });
+        } else {
+            self.reject(message, "it tries to authenticate a process at another address");
+        }
     }
 
     /// Keeps a registration until the open session of its sender ends. Returns whether it did.
@@ -181,27 +183,28 @@ impl Leadership {
         links.send_with_token(actor, peer.pid, &name, body, peer.origin.token());
     }
 
-    fn session_message(&mut self, number: u64, message: &Message, origin: Origin) {
+    fn session_message(&mut self, number: u64, message: &Message, origin: Origin) -> Option<Vec<Message>> {
         match message.name.as_str() {
             "mesos.internal.AuthenticationStartMessage" => {
-                self.decoded::<AuthenticationStartMessage>(message, |this, pid, start| {
-                    let challenge = challenge(&this.context);
-                    let step = this
-                        .sessions
-                        .start(number, &origin.qualify(pid), &start.mechanism, challenge);
-                    this.session_step(number, Authenticatee { pid, origin }, step);
-                });
+                let (pid, start) = self.messenger().decode::<AuthenticationStartMessage>(message)?;
+                let challenge = challenge(self.context);
+                let step = self
+                    .sessions
+                    .start(number, &origin.qualify(pid), &start.mechanism, challenge);
+                self.session_step(number, Authenticatee { pid, origin }, step)
             }
             "mesos.internal.AuthenticationStepMessage" => {
-                self.decoded::<AuthenticationStepMessage>(message, |this, pid, step| {
-                    this.check_answer(number, Authenticatee { pid, origin }, &step.data);
-                });
+                let (pid, step) = self.messenger().decode::<AuthenticationStepMessage>(message)?;
+                self.check_answer(number, Authenticatee { pid, origin }, &step.data)
             }
-            _ => self.context.metrics.dropped_message(),
+            _ => {
+                self.context.metrics.dropped_message();
+                None
+            }
         }
     }
 
-    fn check_answer(&mut self, number: u64, peer: Authenticatee<'_>, data: &[u8]) {
+    fn check_answer(&mut self, number: u64, peer: Authenticatee<'_>, data: &[u8]) -> Option<Vec<Message>> {
         let known = &self.context.authentication.candidates(data);
         // A restore may have lost the identity of an agent, which its next refresh brings back.
         let may_have_joined = data.starts_with(b"agent@") && self.registry.enrollment().authority().is_ok();
@@ -218,74 +221,42 @@ impl Leadership {
                     links.is_linked(address)
                 });
             } else if step.as_ref().is_some_and(|it| it.answer == Answer::Failed)
-                && (self.note_lockout(&client) || may_have_joined)
+                && (self.unregistered().note_lockout(&client) || may_have_joined)
             {
                 // On a failure the agent would exit, with the tasks that do not checkpoint. On an error it retries.
-                record_failure(&self.context, peer.pid);
+                record_failure(self.context, peer.pid);
                 let error =
                     Some("the principal is not in the leader's --credentials, or the secret differs".to_owned());
-                return self.reply(
+                self.reply(
                     &sessions::actor(number),
                     peer,
                     named(&AuthenticationErrorMessage { error }),
                 );
+                return None;
             }
         }
-        self.session_step(number, peer, step);
+        self.session_step(number, peer, step)
     }
 
-    fn session_step(&mut self, number: u64, peer: Authenticatee<'_>, step: Option<Step>) {
+    fn session_step(&mut self, number: u64, peer: Authenticatee<'_>, step: Option<Step>) -> Option<Vec<Message>> {
         let authenticatee = peer.pid;
         let Some(Step { answer, released }) = step else {
             tracing::debug!(%authenticatee, number, "ignoring a step of a finished authentication session");
-            return;
+            return None;
         };
         self.reply(
             &sessions::actor(number),
             peer,
-            report(&self.context, authenticatee, answer),
+            report(self.context, authenticatee, answer),
         );
-        self.release(released);
+        Some(released)
     }
 
-    pub(crate) fn authentication_timeout(&mut self, number: u64) {
-        if let Some(released) = self.sessions.expire(number) {
-            tracing::info!(number, "authentication timed out");
-            self.release(released);
-        }
-    }
-
-    /// What waited runs now, whatever came of the authentication: it is refused where it has to be.
-    fn release(&mut self, messages: Vec<Message>) {
-        for message in messages {
-            if let Some((from, origin)) = message.from.as_ref().and_then(Origin::split) {
-                let from = Some(from);
-                self.receive(&Message { from, ..message }, origin.token());
-            }
-        }
-    }
-
-    /// What the origin that `pid` is bound to has proved.
-    fn standing(&self, pid: &Upid) -> Standing {
-        let binding = self.senders.get(pid).filter(|_| !self.senders.is_revoked(pid));
-        binding.map_or(Standing::Unproved, |binding| {
-            self.context
-                .authentication
-                .standing(&self.sessions, &binding.origin.qualify(pid))
-        })
-    }
-
-    /// The agent's principal, if it has proved one. Errors: it has not, though it has to.
-    pub(super) fn agent_principal(&self, pid: &Upid) -> Result<Option<Arc<str>>, String> {
-        match self.standing(pid) {
-            Standing::Proved(principal) => Ok(Some(principal)),
-            _ if !self.context.config.authenticate_agents => Ok(None),
-            _ => Err(format!("Agent at {pid} is not authenticated")),
-        }
-    }
-
-    /// [`driver_principal`], to be asked when it subscribes; SUBSCRIBE itself has waited for an open session by then.
-    pub(crate) fn framework_principal(&self, pid: &Upid, claimed: Option<&str>) -> Result<Option<Arc<str>>, String> {
-        driver_principal(&self.context, pid, self.standing(pid), claimed)
+    /// Returns the messages that have waited for the session.
+    pub(crate) fn authentication_timeout(&mut self, number: u64) -> Vec<Message> {
+        let released = self.sessions.expire(number);
+        released
+            .inspect(|_| tracing::info!(number, "authentication timed out"))
+            .unwrap_or_default()
     }
 }

@@ -4,26 +4,27 @@
 //! A framework acts as the principal of its `FrameworkInfo`, which has been held against the proved one where there is one.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use audit::Entry;
 use authorization::{Action, Rights, launch_users};
+use credentials::sessions::Standing;
 use libprocess::Upid;
 use master_core::allocator::framework_roles;
 use master_core::ids::FrameworkId;
-use master_core::resources::WireText;
 use master_core::validate::Refusal;
 use proto::v1::offer::Operation;
 use proto::v1::scheduler::{Call, call};
 use proto::v1::task_status::Reason;
-use proto::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskInfo};
+use proto::v1::{ExecutorInfo, FrameworkInfo, TaskInfo};
 use serde_json::{Value, json};
 
-use crate::leadership::Leadership;
-use crate::leadership::agents::unregistered::state::Cause;
+use super::authentication::driver_principal;
+use crate::leadership::handlers::Authorizer;
 use crate::leadership::offers::accept::Pool;
 use crate::security::audited;
 
-impl Leadership {
+impl Authorizer<'_> {
     fn rights(&self, principal: Option<&str>) -> Rights {
         self.context.rights(principal)
     }
@@ -207,61 +208,27 @@ impl Leadership {
         }
     }
 
-    /// Whether the agent at `from` has proved what it has to and may (re)register. If not, it is not told and tries again.
-    pub(crate) fn may_register(&mut self, from: &Upid, info: &AgentInfo, is_known: bool) -> bool {
-        if self.context.config.require_agent_domain && info.domain.as_ref().is_none_or(|it| it.fault_domain.is_none()) {
-            tracing::warn!(%from, "dropping the registration of an agent without --domain, because of --require_agent_domain");
-            self.note_unregistered(from, Cause::Rejected("it has no --domain"));
-            self.context.metrics.dropped_message();
-            return false;
+    /// What the origin that `pid` is bound to has proved.
+    fn standing(&self, pid: &Upid) -> Standing {
+        let binding = self.senders.get(pid).filter(|_| !self.senders.is_revoked(pid));
+        binding.map_or(Standing::Unproved, |binding| {
+            self.context
+                .authentication
+                .standing(&self.sessions, &binding.origin.qualify(pid))
+        })
+    }
+
+    /// The agent's principal, if it has proved one. Errors: it has not, though it has to.
+    pub(crate) fn agent_principal(&self, pid: &Upid) -> Result<Option<Arc<str>>, String> {
+        match self.standing(pid) {
+            Standing::Proved(principal) => Ok(Some(principal)),
+            _ if !self.context.config.authenticate_agents => Ok(None),
+            _ => Err(format!("Agent at {pid} is not authenticated")),
         }
-        let proof = self.agent_principal(from);
-        let principal = proof.as_ref().ok().and_then(Option::as_deref);
-        let has_joined =
-            crate::security::identities::check_agent(&self.registry, principal, from, info.id.as_ref().map(Into::into));
-        // The permission for static reservations would let a machine reserve the resources of others too.
-        let resources = if has_joined == Ok(true) {
-            &[]
-        } else {
-            &info.resources[..]
-        };
-        let allowed = proof.is_ok() && has_joined.is_ok() && self.rights(principal).allows_agent(resources);
-        // Every agent comes back after every failover, which is no change.
-        if !(allowed && is_known) {
-            self.context.config.audit_log.record(|| Entry {
-                principal: principal.map(str::to_owned),
-                peer: from.address.to_string(),
-                call: "REGISTER_AGENT".to_owned(),
-                object: json!({"hostname": info.hostname, "agent_id": info.id.as_ref().map(|id| &id.value)}),
-                allowed,
-                ..Entry::default()
-            });
-        }
-        if allowed {
-            crate::security::agent_names::declare(&*self.context.seams.network, &self.registry, from, &info.hostname);
-            return true;
-        }
-        self.context.metrics.dropped_message();
-        if let Err(problem) = &proof {
-            tracing::warn!(%from, problem, "dropping the registration of an agent; was it started with --credential?");
-            self.note_unregistered(from, Cause::Rejected("it is not authenticated"));
-            return false;
-        }
-        if let Err(problem) = has_joined {
-            tracing::warn!(%from, problem, "dropping the registration of an agent");
-            self.note_unregistered(from, Cause::Rejected(problem));
-            return false;
-        }
-        self.note_unregistered(from, Cause::Rejected("the ACLs do not allow it"));
-        let resources: Vec<_> = info.resources.iter().map(|it| WireText(it).to_string()).collect();
-        tracing::warn!(
-            "Refusing registration of agent at {from} ({}): Not authorized to register agent providing resources '{}' {}",
-            info.hostname.escape_debug(),
-            resources.join("; ").escape_debug(),
-            principal.map_or("without a principal".to_owned(), |name| format!(
-                "with principal '{name}'"
-            ))
-        );
-        false
+    }
+
+    /// [`driver_principal`], to be asked when it subscribes; SUBSCRIBE itself has waited for an open session by then.
+    pub(crate) fn framework_principal(&self, pid: &Upid, claimed: Option<&str>) -> Result<Option<Arc<str>>, String> {
+        driver_principal(self.context, pid, self.standing(pid), claimed)
     }
 }

@@ -15,6 +15,7 @@ use proto::v1::TaskInfo;
 use proto::v1::agent_info::capability::Type as Capability;
 
 use crate::leadership::agents::registration::NO_PID;
+use crate::leadership::frameworks::drivers::send_error;
 use crate::leadership::handlers::Messenger;
 use crate::leadership::launches::messages::{Circumstances, Launch};
 use crate::metrics::Event;
@@ -188,7 +189,7 @@ impl<'a> Messenger<'a> {
     }
 
     /// Where executors may write to a framework directly: the address of its driver, or the empty one.
-    pub(super) fn pid_for_agents(&self, framework_id: &FrameworkId) -> String {
+    fn pid_for_agents(&self, framework_id: &FrameworkId) -> String {
         let driver = self.frameworks.get(framework_id).and_then(|it| it.driver());
         driver.map_or_else(|| NO_PID.to_owned(), Upid::to_string)
     }
@@ -250,5 +251,10 @@ impl<'a> Messenger<'a> {
         if !self.linked_addresses().any(|needed| needed == address) {
             self.context.links.unlink(address);
         }
+    }
+
+    /// Ends a driver, with the reason.
+    pub(crate) fn end_driver(&self, driver: &Upid, message: &str) {
+        send_error(&self.context.links, self.names.known_to(driver), driver, message);
     }
 }

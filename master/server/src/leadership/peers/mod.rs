@@ -2,6 +2,7 @@
 
 pub(crate) mod authentication;
 mod authorization;
+mod decoding;
 mod messenger;
 pub(crate) mod names;
 pub(crate) mod revocation;

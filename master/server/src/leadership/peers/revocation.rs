@@ -1,6 +1,6 @@
 //! Ends the sessions of agents and frameworks whose secrets were removed, and keeps their tasks.
 //!
-//! [`Leadership::revoke`] ends the session of an agent or a driver. The HTTP server ends streams by itself.
+//! [`RevocationHandler::revoke`] ends the session of an agent or a driver. The HTTP server ends streams by itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use master_core::ids::FrameworkId;
 use tokio::time::Instant;
 
 use super::senders::state::{Binding, Validity};
-use crate::leadership::{Leadership, is_agent};
+use crate::leadership::handlers::RevocationHandler;
+use crate::leadership::is_agent;
 
 /// What a driver is told.
 pub(crate) const SECRET_REMOVED: &str = "Framework disconnected: its secret was removed from the credentials";
@@ -18,7 +19,7 @@ pub(crate) const SECRET_REMOVED: &str = "Framework disconnected: its secret was 
 /// In a rotation an agent has the new secret already, and proves it without being disconnected.
 const REAUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Leadership {
+impl RevocationHandler<'_> {
     pub(crate) fn check_sessions(&mut self, now: Instant) {
         let Some(known) = self.context.authentication.known() else {
             return;
@@ -109,7 +110,7 @@ impl Leadership {
         if let Some(agent_id) = self.agents.at(pid).filter(|id| self.agents.is_connected(id)).cloned() {
             tracing::warn!(%agent_id, %pid, "disconnecting an agent whose secret was removed; its tasks keep running");
             self.agent_handler().await_reregistration(&agent_id);
-            self.note_lockout(pid);
+            self.unregistered().note_lockout(pid);
         }
         if let Some(id) = self.frameworks.at(pid).cloned() {
             self.revoke_framework(&id);
@@ -118,7 +119,7 @@ impl Leadership {
 
     fn revoke_framework(&mut self, id: &FrameworkId) {
         if let Some(pid) = self.frameworks.get(id).and_then(|it| it.driver()) {
-            self.end_driver(pid, SECRET_REMOVED);
+            self.messenger().end_driver(pid, SECRET_REMOVED);
         }
         self.frameworks.lock_out(id);
         self.framework_handler().disconnect_framework(id);
@@ -141,18 +142,5 @@ impl Leadership {
                 self.frameworks.lock_out(&framework.id);
             }
         }
-    }
-
-    pub(crate) fn revoked_frameworks_warning(&self) -> Option<String> {
-        let mut locked_out = self.frameworks.iter().filter(|(_, it)| it.is_locked_out());
-        let (id, _) = locked_out.next()?;
-        let text = format!(
-            "framework {id} has not subscribed since a secret of its principal was removed; its tasks are kept for at \
-             least a day, or until `mesoraft frameworks teardown`"
-        );
-        Some(match locked_out.count() {
-            0 => text,
-            others => format!("{text}; other such frameworks: {others}"),
-        })
     }
 }

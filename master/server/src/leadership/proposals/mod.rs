@@ -1,4 +1,4 @@
-//! Proposing commands and confirming reads, and what is undone when nothing comes of one.
+//! Proposes commands and confirms reads, and keeps who waits for each.
 
 pub(crate) mod retired;
 pub(crate) mod state;
@@ -9,22 +9,19 @@ use libprocess::HttpResponse;
 use master_core::Timestamp;
 use master_core::command::LoseTasks;
 use master_core::ids::{AgentId, ExecutorId, FrameworkId, TaskId};
-use master_core::machine::{Command, CommandKind};
+use master_core::machine::{Command, CommandKind, Outcome};
 use master_core::resources::Resources;
 use master_core::version::Feature;
-use planted::{Bug, is_planted};
 use proto::v1::TaskState;
 use proto::v1::task_status::Reason;
 use replicated_log::{ProposeError, ReadError};
 
 use self::state::PROPOSALS_IN_FLIGHT;
-use super::Leadership;
-use super::frameworks::subscribe::{Caller, Subscription};
+use super::frameworks::subscribe::Subscription;
 use super::handlers::Proposer;
 use super::offers::settings::Answering;
 use crate::actor::reply::{Reply, SharedReply};
-use crate::replication::state_machine;
-use crate::replication::state_machine::ProposalId;
+use crate::replication::state_machine::{self, ProposalId};
 
 /// How often waiting callers are looked at; their deadline is coarser than a failover takes.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -137,36 +134,68 @@ pub(super) fn too_large(error: &ProposeError) -> HttpResponse {
     HttpResponse::text(413, format!("The call does not fit into the replicated log: {error}"))
 }
 
-impl Leadership {
+impl Proposer<'_> {
+    /// Offers a command to the log. `pending` returns with its outcome or its failure, never before this input is handled.
+    pub(crate) fn propose(&mut self, kind: impl Into<CommandKind>, pending: Pending) {
+        if let Some((pending, reason)) = self.submit(kind.into(), pending) {
+            self.proposals.reject(pending, reason);
+        }
+    }
+
+    /// Confirms with a quorum that this replica still leads, without writing. `pending` returns likewise.
+    pub(super) fn confirm(&mut self, pending: Pending) {
+        match self.proposals.insert(pending) {
+            Ok(id) => self.proposals.ask_later(id),
+            Err(pending) => self.proposals.reject(pending, too_many()),
+        }
+    }
+
+    /// For a command that leaves nothing to undo if it fails.
+    pub(super) fn propose_unattended(&mut self, kind: impl Into<CommandKind>) {
+        if let Some((_, error)) = self.submit(kind.into(), Pending::Nobody) {
+            tracing::info!(error, "a proposal failed");
+        }
+    }
+
+    /// Returns `pending` and the reason if the log does not take the command.
+    #[must_use]
+    pub(crate) fn submit(&mut self, mut kind: CommandKind, pending: Pending) -> Option<(Pending, String)> {
+        let inserted = match kind.feature().filter(|feature| !self.registry.has(*feature)) {
+            Some(missing) => Err((pending, not_yet(missing))),
+            None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
+        };
+        let id = match inserted {
+            Ok(id) => id,
+            Err(rejected) => return Some(rejected),
+        };
+        let now = Timestamp(self.context.seams.clock.now_micros());
+        let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
+        crate::security::secrets::encrypt(self.context, self.registry, &mut kind);
+        #[cfg(test)]
+        self.proposals.proposed.push((id.number, kind.clone()));
+        let entry = state_machine::encode(id, &Command::new(proposed_at, kind));
+        let completions = self.context.completions.clone();
+        let queued = self.context.log.propose_with(entry, move |result| {
+            if let Err(error) = result {
+                // Nobody listens any more only when the master is stopping.
+                completions.send(Completion::Failed(id, error)).ok();
+            }
+        });
+        queued.err().and_then(|_| Some((self.proposals.take(id)?, too_many())))
+    }
+
     /// Whether more proposals are in flight than keep the log busy.
     pub(crate) fn is_congested(&self) -> bool {
         let excess = self.proposals.len().saturating_sub(WINDOW);
         excess > 0 && TIME_PER_PROPOSAL.mul_f64(excess as f64) > self.context.log.shortest_step_time()
     }
 
-    /// Offers a command to the log; `pending` is seen again in [`Leadership::outcome`] or in
-    /// [`Leadership::proposal_failed`].
-    pub(super) fn propose(&mut self, kind: impl Into<CommandKind>, pending: Pending) {
-        if let Some((pending, reason)) = self.proposer().submit(kind.into(), pending) {
-            self.proposal_failed(pending, &ProposeError::Unavailable { reason });
-        }
-    }
-
-    /// Confirms with a quorum that this replica still leads, without writing; `pending` is seen again in
-    /// [`Leadership::confirmed`].
-    pub(super) fn confirm(&mut self, pending: Pending) {
-        match self.proposals.insert(pending) {
-            Ok(id) => self.proposals.ask_later(id),
-            Err(pending) => self.proposal_failed(pending, &ProposeError::Unavailable { reason: too_many() }),
-        }
-    }
-
     /// Asks once for all that were to be confirmed in this turn of the actor: a failover brings them by the thousand.
-    pub(super) fn ask_for_confirmation(&mut self) {
+    pub(super) fn ask_for_confirmation(&mut self, is_in_burst: bool) {
         // The next turn follows at once, and a round costs as much as ten reregistrations.
         if self.proposals.unasked() < READS_PER_BURST_ROUND
             && self.context.mailbox.messages_waiting() >= READS_PER_BURST_ROUND
-            && self.roll_call.is_in_burst(tokio::time::Instant::now())
+            && is_in_burst
         {
             return;
         }
@@ -192,22 +221,6 @@ impl Leadership {
         });
     }
 
-    /// The log knows no more of this proposal, or has refused it.
-    pub(super) fn proposal_ended(&mut self, id: ProposalId, error: &ProposeError) {
-        let Some(pending) = self.proposals.take(id) else {
-            return;
-        };
-        match (&pending, error) {
-            // Without a quorum a leader keeps what it has proposed, and commits it when the quorum is back. Until then its tasks are
-            // neither known nor unknown, and what was offered for them is not free.
-            (Pending::Launch { reply, .. }, ProposeError::Unknown) => {
-                reply.fail(unknown_outcome());
-                self.proposals.doubt(id, pending);
-            }
-            _ => self.proposal_failed(pending, error),
-        }
-    }
-
     /// Sends a command that changes nothing behind doubtful launches: once it is applied, their fate is known.
     pub(super) fn settle_doubtful(&mut self) {
         let Some(Pending::Launch { agent_id, .. }) = self.proposals.unsettled() else {
@@ -221,138 +234,7 @@ impl Leadership {
             reason: Reason::MasterDisconnected,
             message: String::new(),
         };
-        self.proposer().propose_unattended(marker);
-    }
-
-    /// Nothing came of a proposal: callers are told, resources return.
-    pub(super) fn proposal_failed(&mut self, pending: Pending, error: &ProposeError) {
-        tracing::info!(term = self.term(), %error, ?pending, "a proposal failed");
-        let is_too_large = matches!(error, ProposeError::TooLarge { .. });
-        let is_moving = error.is_certainly_not_proposed() && !is_too_large && !self.is_accepting();
-        let asks_leader = is_moving || matches!(error, ProposeError::NotLeader { .. });
-        let is_call = matches!(pending, Pending::Call(_) | Pending::Answered(..));
-        let response = || match error {
-            ProposeError::Unknown if is_planted(Bug::UnknownAsDone) && is_call => HttpResponse::new(202),
-            ProposeError::Unknown | ProposeError::Fatal { .. } => unknown_outcome(),
-            ProposeError::TooLarge { .. } => too_large(error),
-            _ => unavailable(&error.to_string()),
-        };
-        let answer = |reply: Reply| {
-            if asks_leader {
-                reply.ask_leader();
-            } else {
-                reply.send(response());
-            }
-        };
-        match pending {
-            Pending::Subscribe(subscription) => {
-                self.is_subscribing_no_more(&subscription.caller);
-                if is_too_large && let Caller::Driver { pid, .. } = &subscription.caller {
-                    self.end_driver(pid, &error.to_string());
-                }
-                answer(subscription.reply);
-            }
-            Pending::Call(reply)
-            | Pending::Answered(reply, _)
-            | Pending::Reconcile(_, _, reply)
-            | Pending::ReconcileOperations(_, _, reply) => answer(reply),
-            Pending::OperatorOperation(mut operation) => {
-                if let Some(reply) = operation.reply.take() {
-                    answer(reply);
-                }
-                self.release_held(&operation);
-            }
-            Pending::Operation(operation) => {
-                if asks_leader {
-                    operation.reply.ask_leader();
-                } else if is_too_large {
-                    self.operation_too_large(&operation, error);
-                } else {
-                    operation.reply.fail(response());
-                }
-                self.operation_failed(&operation);
-            }
-            Pending::Launch {
-                framework_id,
-                agent_id,
-                tasks,
-                executors,
-                reply,
-            } => {
-                for executor_id in executors {
-                    self.launches.end_executor(&agent_id, &framework_id, &executor_id);
-                }
-                for (task_id, resources) in tasks {
-                    // Other operations of the call may have succeeded, and a 413 would deny that.
-                    if is_too_large || (!reply.is_heard() && error.is_certainly_not_proposed()) {
-                        self.task_not_launched(&framework_id, &agent_id, &task_id, error);
-                    }
-                    self.launches.end_task(&framework_id, &task_id);
-                    self.offering()
-                        .recover_offered(&framework_id, &agent_id, &resources, None);
-                }
-                if asks_leader {
-                    reply.ask_leader();
-                } else if !is_too_large {
-                    reply.fail(response());
-                }
-            }
-            Pending::Register { pid } | Pending::Admitted(_, pid) | Pending::Refused(pid, _) => {
-                // The agent retries.
-                self.agents.end_registration(&pid);
-            }
-            Pending::Reregister(reregistering) => {
-                self.agents.end_registration(&reregistering.pid);
-            }
-            Pending::Unreachable(agent_id) => self.removals().unreachable_not_marked(&agent_id),
-            Pending::StatusUpdate(update) => {
-                // The agent sends it again.
-                self.proposals.end_update(&update);
-            }
-            Pending::DriverCall(call) if !is_too_large => self.retry_later(call),
-            Pending::AgentMessage(agent_id) => self.confirmations().require_report(&agent_id),
-            Pending::Providers(report) if !is_too_large => self.confirmations().require_report(&report.agent_id),
-            Pending::Providers(report) => {
-                tracing::error!(agent_id = %report.agent_id, %error, "the resources of an agent's providers are not offered");
-            }
-            Pending::DriverCall(_) | Pending::Nobody => {}
-        }
-    }
-}
-
-impl Proposer<'_> {
-    /// For a command that leaves nothing to undo if it fails.
-    pub(super) fn propose_unattended(&mut self, kind: impl Into<CommandKind>) {
-        if let Some((_, error)) = self.submit(kind.into(), Pending::Nobody) {
-            tracing::info!(error, "a proposal failed");
-        }
-    }
-
-    /// Returns `pending` and the reason if the log does not take the command.
-    #[must_use]
-    pub(super) fn submit(&mut self, mut kind: CommandKind, pending: Pending) -> Option<(Pending, String)> {
-        let inserted = match kind.feature().filter(|feature| !self.registry.has(*feature)) {
-            Some(missing) => Err((pending, not_yet(missing))),
-            None => self.proposals.insert(pending).map_err(|pending| (pending, too_many())),
-        };
-        let id = match inserted {
-            Ok(id) => id,
-            Err(rejected) => return Some(rejected),
-        };
-        let now = Timestamp(self.context.seams.clock.now_micros());
-        let proposed_at = self.proposals.next_time(now, self.registry.cluster().clock);
-        crate::security::secrets::encrypt(self.context, self.registry, &mut kind);
-        #[cfg(test)]
-        self.proposals.proposed.push((id.number, kind.clone()));
-        let entry = state_machine::encode(id, &Command::new(proposed_at, kind));
-        let completions = self.context.completions.clone();
-        let queued = self.context.log.propose_with(entry, move |result| {
-            if let Err(error) = result {
-                // Nobody listens any more only when the master is stopping.
-                completions.send(Completion::Failed(id, error)).ok();
-            }
-        });
-        queued.err().and_then(|_| Some((self.proposals.take(id)?, too_many())))
+        self.propose_unattended(marker);
     }
 }
 
@@ -375,4 +257,11 @@ pub(super) fn not_yet(missing: Feature) -> String {
 
 fn too_many() -> String {
     format!("{PROPOSALS_IN_FLIGHT} commands are already in flight in the replicated log")
+}
+
+pub(super) fn rejection_text(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Rejected(rejection) => rejection.to_string(),
+        other => format!("unexpected outcome {other:?}"),
+    }
 }

@@ -1,6 +1,6 @@
 //! The table of commands and reads on their way through the log, and who waits for each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use master_core::Timestamp;
@@ -39,6 +39,8 @@ pub(crate) struct Proposals {
     term: u64,
     next: u64,
     waiting: BTreeMap<ProposalId, Waiting>,
+    /// Never entered the log, with the reason. Empty between two inputs.
+    rejected: VecDeque<(Pending, String)>,
     /// Reads for which the log has not been asked yet.
     unasked: Vec<ProposalId>,
     /// Launches that the log gave up waiting for. Their callers know that their fate is unknown, and they may still be applied.
@@ -59,6 +61,7 @@ impl Proposals {
             term,
             next: 0,
             waiting: BTreeMap::new(),
+            rejected: VecDeque::new(),
             unasked: Vec::new(),
             doubtful: BTreeMap::new(),
             holding: BTreeMap::new(),
@@ -86,6 +89,14 @@ impl Proposals {
             },
         );
         Ok(id)
+    }
+
+    pub(crate) fn reject(&mut self, pending: Pending, reason: String) {
+        self.rejected.push_back((pending, reason));
+    }
+
+    pub(crate) fn next_rejected(&mut self) -> Option<(Pending, String)> {
+        self.rejected.pop_front()
     }
 
     pub(crate) fn ask_later(&mut self, read: ProposalId) {

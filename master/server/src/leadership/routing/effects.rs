@@ -1,21 +1,64 @@
-//! What a committed command makes this leadership do. The only place that talks to agents and frameworks on behalf of
-//! the registry; `docs/internals/messages.md` says what can be repeated.
+//! Routes the outcomes and effects of committed commands. `docs/internals/messages.md` says which effects can be repeated.
 
 use libprocess::HttpResponse;
-use master_core::ids::FrameworkId;
 use master_core::machine::{Applied, Outcome};
 use master_core::outcome::StatusChange;
-use master_core::{Effect, Registry, Rejection};
+use master_core::{Effect, Registry};
 use planted::{Bug, is_planted};
 use proto::internal::{ShutdownMessage, StatusUpdateAcknowledgementMessage};
-use proto::v1::scheduler::{Event, event};
+use replicated_log::ProposeError;
+use tokio::time::Instant;
 
-use crate::leadership::frameworks::stream::event;
-use crate::leadership::frameworks::subscribe::BEING_REPLACED;
-use crate::leadership::proposals::{Pending, unavailable};
-use crate::leadership::{Leadership, planted_bugs};
+use crate::leadership::proposals::Pending;
+use crate::leadership::{Completion, Leadership, planted_bugs};
+use crate::replication::state_machine::Batch;
 
 impl Leadership {
+    /// Takes in what was committed and applied, in log order, and performs its effects.
+    pub(crate) fn batch(&mut self, batch: Batch) {
+        let _span = self.enter();
+        self.led_at(self.led_when_committing(&batch));
+        self.view().measure_batch(&batch);
+        let before = std::mem::replace(&mut self.registry, batch.registry);
+        self.settings().follow_local_region(&before);
+        self.applied_index = batch.upto.index;
+        for command in batch.commands {
+            let mut id = command.id;
+            id.number += u64::from(is_planted(Bug::ReplyToWrongCaller));
+            let pending = self.proposals.take(id);
+            for overtaken in self.proposals.overtaken_by(id) {
+                let reason = "it was never appended to the log".to_owned();
+                self.proposal_failed(overtaken, &ProposeError::Unavailable { reason });
+            }
+            self.outcome(pending, command.applied, &before);
+        }
+        // Only now: the registry is that of the end of the batch.
+        self.agent_handler().recount_agents();
+        self.fail_rejected();
+    }
+
+    /// A proposal that will not come back in a batch, or a confirmed read.
+    pub(crate) fn completion(&mut self, completion: Completion) {
+        let _span = self.enter();
+        match completion {
+            Completion::Failed(id, error) => {
+                if matches!(error, ProposeError::NotLeader { .. }) {
+                    self.tenure.refuse(Instant::now());
+                }
+                self.proposal_ended(id, &error);
+            }
+            Completion::Confirmed(id) => {
+                if let Some(asked) = self.proposals.made_at(id) {
+                    self.led_at(asked);
+                }
+                if let Some(pending) = self.proposals.take(id) {
+                    self.confirmed(pending);
+                }
+            }
+        }
+        self.fail_rejected();
+    }
+
     /// First the effects, then the caller's answer: whoever hears `202` finds everything under way.
     ///
     /// `before` is the registry before the command's batch.
@@ -33,13 +76,20 @@ impl Leadership {
                     launched, executors, ..
                 },
             ) => {
-                self.account_launch(pending.as_ref(), launched, executors);
+                self.launch_handler()
+                    .account_launch(pending.as_ref(), launched, executors);
             }
             // The framework was removed meanwhile: nothing was launched.
-            (Some(Pending::Launch { .. }), _) => self.account_launch(pending.as_ref(), &[], &[]),
-            (Some(Pending::Operation(operation)), outcome) => self.account_operation(operation, outcome),
-            (Some(Pending::OperatorOperation(operation)), outcome) => self.account_operator(operation, outcome),
-            (Some(Pending::Providers(report)), outcome) => self.providers_committed(report, outcome),
+            (Some(Pending::Launch { .. }), _) => self.launch_handler().account_launch(pending.as_ref(), &[], &[]),
+            (Some(Pending::Operation(operation)), outcome) => {
+                self.operation_handler().account_operation(operation, outcome)
+            }
+            (Some(Pending::OperatorOperation(operation)), outcome) => {
+                self.operation_handler().account_operator(operation, outcome)
+            }
+            (Some(Pending::Providers(report)), outcome) => {
+                self.operation_handler().providers_committed(report, outcome)
+            }
             // Of an earlier leadership of this replica.
             (_, Outcome::OperationApplied { agent_id }) => self.agent_handler().agent_total_changed(agent_id),
             // Counting the agent again would rescind its offers for nothing.
@@ -66,15 +116,15 @@ impl Leadership {
         match &outcome {
             Outcome::FrameworkRemoved { framework_id, .. } => {
                 self.framework_handler().forget_framework(framework_id);
-                self.forget_idle_principals();
+                self.throttling().forget_idle_principals();
             }
             Outcome::FrameworkUpdated { framework_id, .. } => {
                 self.framework_handler().framework_to_allocator(framework_id);
                 self.offering().rescind_foreign_roles(framework_id);
             }
-            Outcome::QuotaUpdated { roles } => self.quotas_changed(roles),
-            Outcome::WeightsUpdated { roles } => self.weights_changed(roles),
-            Outcome::VersionRaised => self.request_provider_reports(),
+            Outcome::QuotaUpdated { roles } => self.settings().quotas_changed(roles),
+            Outcome::WeightsUpdated { roles } => self.settings().weights_changed(roles),
+            Outcome::VersionRaised => self.operation_handler().request_provider_reports(),
             _ => {}
         }
         let subscribed = match &outcome {
@@ -92,43 +142,15 @@ impl Leadership {
 
     fn answer(&mut self, pending: Pending, outcome: Outcome) {
         match (pending, outcome) {
-            (Pending::Subscribe(subscription), Outcome::FrameworkSubscribed { framework_id, .. }) => {
-                self.subscribed(&framework_id, *subscription);
-            }
             (Pending::Subscribe(subscription), outcome) => {
-                let message = rejection_text(&outcome);
-                self.refuse_subscription(
-                    &subscription.caller,
-                    &subscription.applicant,
-                    subscription.reply,
-                    &message,
-                );
+                self.framework_handler().subscription_committed(*subscription, &outcome)
             }
             (Pending::Call(reply), _) => reply.send(HttpResponse::new(202)),
             (Pending::OperatorOperation(operation), outcome) => operation.answer(&outcome),
             (Pending::Answered(reply, answering), outcome) => reply.send(answering(&outcome)),
-            (Pending::Register { pid }, Outcome::AgentAdmitted { agent_id }) => self.admitted(&agent_id, &pid),
-            (Pending::Register { pid }, outcome) => {
-                self.agents.end_registration(&pid);
-                let problem = rejection_text(&outcome);
-                tracing::warn!(%pid, problem, "agent registration rejected");
-                if is_refused_for_good(&outcome) {
-                    self.messenger()
-                        .send_to_pid(&pid, &ShutdownMessage { message: Some(problem) });
-                }
-            }
-            (Pending::Reregister(reregistering), Outcome::AgentReregistered { .. }) => {
-                self.reregistered(*reregistering);
-            }
+            (Pending::Register { pid }, outcome) => self.registration().registration_committed(&pid, &outcome),
             (Pending::Reregister(reregistering), outcome) => {
-                self.agents.end_registration(&reregistering.pid);
-                let problem = rejection_text(&outcome);
-                let is_refused = is_refused_for_good(&outcome);
-                tracing::warn!(agent_id = %reregistering.agent_id, problem, "agent reregistration rejected");
-                if is_refused {
-                    self.messenger()
-                        .send_to_pid(&reregistering.pid, &ShutdownMessage { message: Some(problem) });
-                }
+                self.registration().reregistration_committed(*reregistering, &outcome)
             }
             (Pending::Unreachable(agent_id), Outcome::Rejected(_)) => self.removals().unreachable_not_marked(&agent_id),
             // A launch is answered when the last command of its ACCEPT is done: its reply is dropped here.
@@ -151,55 +173,19 @@ impl Leadership {
     }
 
     /// A quorum confirmed that this replica led when asked.
-    pub(crate) fn confirmed(&mut self, pending: Pending) {
+    fn confirmed(&mut self, pending: Pending) {
         match pending {
-            Pending::Subscribe(subscription) => {
-                let Some(framework_id) = subscription.framework_id.clone() else {
-                    return;
-                };
-                let is_known = self.registry.framework(&framework_id).is_some();
-                if is_known && !self.is_recorded_scheduler(&subscription.caller, &framework_id) {
-                    // The record has changed while the quorum was asked, so the log decides when the caller retries.
-                    self.is_subscribing_no_more(&subscription.caller);
-                    subscription.reply.send(unavailable(BEING_REPLACED));
-                } else if is_known {
-                    self.subscribed(&framework_id, *subscription);
-                    // Nothing else may be new to agents, but they send at once what the framework has not acknowledged.
-                    self.messenger().tell_agents_of_scheduler(&framework_id);
-                } else {
-                    // Removed while the quorum was asked.
-                    let message = Rejection::FrameworkRemoved.to_string();
-                    self.refuse_subscription(
-                        &subscription.caller,
-                        &subscription.applicant,
-                        subscription.reply,
-                        &message,
-                    );
-                }
-            }
+            Pending::Subscribe(subscription) => self.framework_handler().subscription_confirmed(*subscription),
             Pending::Reconcile(framework_id, tasks, reply) => {
                 self.framework_handler().reconcile(&framework_id, &tasks, reply)
             }
             Pending::ReconcileOperations(framework_id, operations, reply) => {
-                self.reconcile_operations(&framework_id, &operations, reply);
+                self.operation_handler()
+                    .reconcile_operations(&framework_id, &operations, reply);
             }
-            Pending::Admitted(agent_id, pid) if self.registry.agent(&agent_id).is_some() => {
-                if !self.agents.contains(&agent_id) {
-                    self.roll_call.agent_back();
-                }
-                self.admitted(&agent_id, &pid)
-            }
-            Pending::Reregister(reregistering) if self.registry.agent(&reregistering.agent_id).is_some() => {
-                self.reregistered(*reregistering);
-            }
-            // Removed while the quorum was asked: the agent tries again, and is decided about anew.
-            Pending::Admitted(_, pid) => self.agents.end_registration(&pid),
-            Pending::Reregister(reregistering) => self.agents.end_registration(&reregistering.pid),
-            Pending::Refused(pid, refusal) => {
-                self.agents.end_registration(&pid);
-                self.messenger()
-                    .send_to_pid(&pid, &ShutdownMessage { message: Some(refusal) });
-            }
+            Pending::Admitted(agent_id, pid) => self.registration().registration_confirmed(&agent_id, &pid),
+            Pending::Reregister(reregistering) => self.registration().reregistration_confirmed(*reregistering),
+            Pending::Refused(pid, refusal) => self.registration().refusal_confirmed(&pid, refusal),
             other => tracing::error!(pending = ?other, "confirmed a read that was not requested"),
         }
     }
@@ -207,7 +193,7 @@ impl Leadership {
     fn perform(&mut self, effect: Effect, before: &Registry) {
         match effect {
             Effect::SendTasks(launch) => {
-                self.deliver_launch(&launch);
+                self.operation_handler().deliver_launch(&launch);
                 self.confirmations().expect_launches(&launch.tasks);
             }
             Effect::SendKill(kill) => {
@@ -218,7 +204,7 @@ impl Leadership {
                 let is_dropped =
                     is_planted(Bug::TaskUpdateDropped) && self.frameworks.subscriber(&framework_id).is_none();
                 if is_dropped || is_planted(Bug::AcknowledgeForFramework) {
-                    planted_bugs::acknowledge(self, &update);
+                    planted_bugs::acknowledge(&self.messenger(), &update);
                 }
                 self.events().forward_status(&framework_id, *update);
             }
@@ -251,36 +237,16 @@ impl Leadership {
             }
             Effect::AgentLost { agent_id } => {
                 self.agent_handler().forget_agent(&agent_id);
-                let failure = event::Failure {
-                    agent_id: Some(agent_id.to_proto()),
-                    ..event::Failure::default()
-                };
-                let lost = Event {
-                    failure: Some(failure),
-                    ..event(event::Type::Failure)
-                };
-                let frameworks: Vec<FrameworkId> = self.frameworks.subscribers().map(|(id, _)| id.clone()).collect();
-                for framework_id in frameworks {
-                    self.events().send_event(&framework_id, &lost);
-                }
+                self.events().agent_lost(&agent_id);
             }
             Effect::ExecutorExited {
                 framework_id,
                 agent_id,
                 executor_id,
                 status,
-            } => {
-                let failure = event::Failure {
-                    agent_id: Some(agent_id.to_proto()),
-                    executor_id: Some(executor_id.to_proto()),
-                    status: Some(status),
-                };
-                let exited = Event {
-                    failure: Some(failure),
-                    ..event(event::Type::Failure)
-                };
-                self.events().send_event(&framework_id, &exited);
-            }
+            } => self
+                .events()
+                .executor_exited(&framework_id, &agent_id, &executor_id, status),
             Effect::RecoverResources {
                 framework_id,
                 agent_id,
@@ -295,39 +261,18 @@ impl Leadership {
             Effect::AgentUseChanged { agent_id } => self.offering().agent_use_changed(&agent_id),
             Effect::AgentUnavailabilityChanged { agent_id } => self.offering().agent_unavailability_changed(&agent_id),
             Effect::AgentTotalChanged { agent_id } => self.agent_handler().agent_total_changed(&agent_id),
-            Effect::SendOperation { operation } => self.send_new_operation(&operation),
-            Effect::CheckpointResources { agent_id } => self.send_checkpointed_resources(&agent_id),
+            Effect::SendOperation { operation } => self.operation_handler().send_new_operation(&operation),
+            Effect::CheckpointResources { agent_id } => self.operation_handler().send_checkpointed_resources(&agent_id),
             Effect::ForwardOperationStatus { framework_id, status } => {
-                self.forward_operation_status(&framework_id, *status);
+                self.events().forward_operation_status(&framework_id, *status);
             }
             Effect::AcknowledgeOperation {
                 agent_id,
                 status_uuid,
                 operation_uuid,
-            } => self.acknowledge_recorded(before, &agent_id, &status_uuid, &operation_uuid),
+            } => self
+                .operation_handler()
+                .acknowledge_recorded(before, &agent_id, &status_uuid, &operation_uuid),
         }
-    }
-}
-
-/// The answer to UPDATE_FRAMEWORK.
-pub(crate) fn update_answer(outcome: &Outcome) -> HttpResponse {
-    match outcome {
-        Outcome::FrameworkUpdated { .. } => HttpResponse::new(200),
-        outcome => HttpResponse::text(400, rejection_text(outcome)),
-    }
-}
-
-/// The agent is to end instead of trying again.
-fn is_refused_for_good(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Rejected(Rejection::AgentGone | Rejection::MachineDown)
-    )
-}
-
-fn rejection_text(outcome: &Outcome) -> String {
-    match outcome {
-        Outcome::Rejected(rejection) => rejection.to_string(),
-        other => format!("unexpected outcome {other:?}"),
     }
 }

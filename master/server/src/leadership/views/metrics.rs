@@ -5,11 +5,11 @@ use master_core::machine::{Applied, Outcome};
 use metrics::Sample;
 use tokio::time::Instant;
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::View;
 use crate::metrics::Event;
 use crate::replication::state_machine::Batch;
 
-impl Leadership {
+impl View<'_> {
     /// Called before the batch's effects, which forget its proposals and its removed agents.
     pub(crate) fn measure_batch(&self, batch: &Batch) {
         if let Some(proposed) = batch.commands.iter().find_map(|it| self.proposals.made_at(it.id)) {
@@ -46,7 +46,7 @@ impl Leadership {
 
     /// The metrics per principal, agent and role.
     pub(crate) fn samples(&self) -> Vec<Sample> {
-        let mut samples = self.traffic();
+        let mut samples = Vec::from_iter(self.throttle.samples());
         samples.extend(self.stuck_samples(Instant::now()));
         for (role, it) in self.allocator.role_statistics(self.tenure.age_micros()) {
             samples.extend([

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use master_core::Registry;
 use master_core::ids::{AgentId, FrameworkId, OfferId};
 use master_core::resources::Resources;
+use master_core::version::Feature;
 use proto::v1::allocator::InverseOfferStatus;
 use proto::v1::scheduler::OfferConstraints;
 use proto::v1::{InverseOffer, MasterInfo};
 use tokio::sync::watch;
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::View;
 
 /// The leadership as one consistent picture, with the registry it refers to.
 #[derive(Clone, Debug)]
@@ -83,12 +84,12 @@ impl SoftState {
     }
 }
 
-impl Leadership {
+impl View<'_> {
     /// The state as of the last batch, with the index it was applied up to.
     pub(crate) fn stream_start(&self) -> StreamStart {
         StreamStart {
             state: self.soft_state(),
-            applied_index: self.applied_index,
+            applied_index: *self.applied_index,
             leadership: self.tenure.watch_end(),
         }
     }
@@ -97,7 +98,7 @@ impl Leadership {
     pub(crate) fn soft_state(&self) -> SoftState {
         SoftState {
             registry: self.registry.clone(),
-            master_info: self.master_info(),
+            master_info: crate::actor::master_info(self.context, self.tenure.master_id()),
             elected_at: self.tenure.elected_at(),
             frameworks: self
                 .frameworks
@@ -147,5 +148,15 @@ impl Leadership {
             },
             proposals: self.proposals.len(),
         }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.registry.has(feature)
+    }
+
+    /// Whether it will soon be known what is free on the agent, but is not yet.
+    pub(crate) fn is_agent_settling(&self, agent_id: &AgentId) -> bool {
+        self.registry.agent(agent_id).is_some()
+            && (!self.agents.contains(agent_id) || self.proposals.hold_resources_of(agent_id))
     }
 }

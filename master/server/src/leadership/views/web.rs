@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::soft_state::OfferSoftState;
 use crate::http::sums::Sums;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::View;
 
 /// The connection of a framework.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Census {
     pub(crate) offers: usize,
 }
 
-impl Leadership {
+impl View<'_> {
     /// The registry, and the connections of its frameworks.
     pub(crate) fn glance(&self) -> (Registry, BTreeMap<FrameworkId, Subscription>) {
         let now = Instant::now();

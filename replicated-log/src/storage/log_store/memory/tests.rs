@@ -12,8 +12,7 @@ use seams::Peek;
 
 use super::super::{LogStore, NodeRecord, OpenError, Recovered, StorageHealth};
 use super::MemoryStore;
-use crate::raft::type_config;
-use crate::raft::type_config::{CommandGroup, Entry, LogId, TypeConfig, Vote};
+use crate::raft::type_config::{self, CommandGroup, Entry, LogId, TypeConfig, Vote};
 use crate::storage::snapshot::SnapshotStore;
 
 const LATENCY: Duration = Duration::from_millis(10);

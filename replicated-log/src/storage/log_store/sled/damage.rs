@@ -6,8 +6,7 @@ use std::{fs, panic};
 
 use super::super::{Change, ClusterId, ClusterRecord, Disk, Format, NodeRecord, Recovered};
 use super::open;
-use crate::raft::type_config;
-use crate::raft::type_config::{CommandGroup, Entry};
+use crate::raft::type_config::{self, CommandGroup, Entry};
 use crate::storage::log_store::layout::OpenError;
 
 fn node() -> NodeRecord {

@@ -210,7 +210,7 @@ async fn an_agent_that_leaves_before_it_is_back_is_removed_and_nobody_else_can_s
         .into(),
         ..status_update(&id, from)
     };
-    let proposed = |led: &Led| led.leadership.soft_state().proposals;
+    let proposed = |led: &Led| led.leadership.view().soft_state().proposals;
     led.leadership
         .message(&leave(&Upid::new("slave(2)", agent.pid.address)));
     assert_eq!(proposed(&led), 0);

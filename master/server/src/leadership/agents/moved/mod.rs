@@ -13,7 +13,7 @@ use master_core::ids::AgentId;
 use proto::internal::PingSlaveMessage;
 use tokio::time::Instant;
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::RegistrationHandler;
 use crate::leadership::proposals::Pending;
 
 enum Verdict {
@@ -23,10 +23,10 @@ enum Verdict {
     Refuse(String),
 }
 
-impl Leadership {
+impl RegistrationHandler<'_> {
     /// Whether the agent may reregister from `from` now. If not, it has been told why.
     pub(super) fn may_come_from(&mut self, agent_id: &AgentId, from: &Upid, report: &Report, sent: &Message) -> bool {
-        let Some(evidence) = Claim::assess(&self.registry, report, &from.to_string(), &sent.name, &sent.body) else {
+        let Some(evidence) = Claim::assess(self.registry, report, &from.to_string(), &sent.name, &sent.body) else {
             return true;
         };
         let process = report.message.resource_version_uuid.as_ref();
@@ -107,7 +107,7 @@ impl Leadership {
         tracing::warn!(%agent_id, %from, refusal, "rejecting the reregistration of an agent");
         self.claims.forget(agent_id, from);
         self.agents.begin_registration(from);
-        self.confirm(Pending::Refused(from.clone(), refusal));
+        self.proposer().confirm(Pending::Refused(from.clone(), refusal));
     }
 }
 

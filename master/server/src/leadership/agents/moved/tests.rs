@@ -25,7 +25,7 @@ async fn an_agent_may_come_from_elsewhere_once_it_is_gone_from_where_it_was_and_
     let master = master().await;
     let mut led = Led::new(master.context(), log);
     led.leadership.agent_handler().agent_connected(&id, &agent.pid);
-    let proposed = |led: &Led| led.leadership.soft_state().proposals;
+    let proposed = |led: &Led| led.leadership.view().soft_state().proposals;
 
     // It answers where it is.
     led.leadership.message(&from_elsewhere(&id, &other.pid));

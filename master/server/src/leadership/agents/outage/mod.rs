@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use self::state::CHECKS_TO_SILENCE;
 use crate::actor::Context;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::OutageHandler;
 use crate::leadership::timers::Timer;
 
 /// Fewer may well fail together, so a framework has to be missing too.
@@ -33,7 +33,7 @@ pub(crate) fn warning(context: &Context) -> Option<String> {
     context.outage_warning.load().as_deref().map(|text| (*text).to_owned())
 }
 
-impl Leadership {
+impl OutageHandler<'_> {
     pub(crate) fn schedule_outage_check(&mut self, now: Instant) {
         // The verdict has to precede a short ping timeout too.
         let interval = self.context.config.total_ping_timeout() / (CHECKS_TO_SILENCE + 2);

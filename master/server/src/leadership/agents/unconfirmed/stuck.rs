@@ -10,7 +10,8 @@ use tokio::time::Instant;
 pub(crate) use super::state::Subject;
 use super::state::{CONFIRMATION_TIMEOUT, Overdue, Watch};
 use super::{grace_period, is_held, launch_failure};
-use crate::leadership::{Leadership, micros};
+use crate::leadership::handlers::View;
+use crate::leadership::micros;
 
 /// The number of stuck requests on all agents. Every master has this gauge.
 pub(crate) const STUCK_REQUESTS: &str = "master/stuck_requests";
@@ -28,12 +29,12 @@ pub(crate) struct Stuck {
     pub(crate) cause: String,
 }
 
-impl Leadership {
+impl View<'_> {
     /// Ordered by agent. A slow launch that the agent's report confirms never appears, nor a kill within its grace period.
     fn stuck_requests(&self, now: Instant) -> impl Iterator<Item = (&AgentId, &Watch, &Overdue, Subject)> {
         self.unconfirmed.iter().flat_map(move |(agent_id, watch)| {
             watch.requests.iter().filter_map(move |(request, overdue)| {
-                let subject = request.subject(&self.registry, agent_id)?;
+                let subject = request.subject(self.registry, agent_id)?;
                 let grace = match &subject {
                     Subject::Kill(task) => grace_period(task),
                     Subject::Launch(_) | Subject::Operation(_) => Duration::ZERO,
@@ -63,7 +64,7 @@ impl Leadership {
             _ if is_held(&self.deliveries, subject, Instant::now()) => {
                 "An operation may still arrive on an earlier connection"
             }
-            (Subject::Launch(task), 1..) => return launch_failure(&self.context, task),
+            (Subject::Launch(task), 1..) => return launch_failure(self.context, task),
             (Subject::Kill(_), 1..) => "The agent no longer has the task, and has not reported its end",
             (Subject::Operation(_), 1..) => "The agent has not reported the outcome",
             (Subject::Kill(_), 0) => "The task has outlived its grace period",

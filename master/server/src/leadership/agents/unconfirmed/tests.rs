@@ -229,7 +229,7 @@ async fn an_operation_of_a_former_leader_is_fenced_with_everything_that_depends_
             let state = OperationState::OperationFinished;
             it.send(&master_core::fixture::operation_status(&it.agent_id, 1, state, Some(9)));
             it.settle();
-            it.led.leadership.sweep_deliveries();
+            it.led.leadership.operation_handler().sweep_deliveries();
             assert_eq!(it.received().await, ["ApplyOperation", "RunTask"]);
         } else {
             assert_eq!(
@@ -262,8 +262,14 @@ async fn messages_to_executors_wait_for_the_end_of_a_reregistration() {
             agent_id: agent_id.clone(),
             ..Default::default()
         };
-        it.led.leadership.framework_message(&it.framework_id, message);
-        (it.led.leadership).shutdown_executor(&it.framework_id, &call::Shutdown { agent_id, executor_id });
+        it.led
+            .leadership
+            .launch_handler()
+            .framework_message(&it.framework_id, message);
+        it.led
+            .leadership
+            .launch_handler()
+            .shutdown_executor(&it.framework_id, &call::Shutdown { agent_id, executor_id });
         assert_eq!(it.received().await, NOTHING);
         assert_eq!(
             it.report(&it.report_of(&[])).await,

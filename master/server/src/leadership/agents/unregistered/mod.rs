@@ -13,7 +13,7 @@ use proto::internal::PingSlaveMessage;
 use tokio::time::Instant;
 
 use self::state::{Cause, Entry};
-use crate::leadership::Leadership;
+use crate::leadership::handlers::UnregisteredHandler;
 
 /// Our agents respond to such a name without a token, and do not take its pings for their leader's. Apache's respond to nudges.
 pub(crate) const PROBER: &str = "agent-prober(unregistered)";
@@ -31,7 +31,7 @@ pub(crate) struct Excluded {
     pub(crate) warnings: Vec<String>,
 }
 
-impl Leadership {
+impl UnregisteredHandler<'_> {
     pub(crate) fn note_response(&mut self, pong: &Message) {
         if let Some(from) = &pong.from {
             self.note_unregistered(from, Cause::Unknown);
@@ -47,7 +47,7 @@ impl Leadership {
         is_admitted
     }
 
-    pub(crate) fn note_unregistered(&mut self, pid: &Upid, cause: Cause) {
+    pub(super) fn note_unregistered(&mut self, pid: &Upid, cause: Cause) {
         // A revoked machine is meant to stay out, and must not degrade the cluster or delay its own removal.
         let is_revoked = self
             .registry
@@ -159,6 +159,19 @@ impl Leadership {
         Some(match overdue.count() {
             0 => text,
             others => format!("{text}; other such agents: at least {others}"),
+        })
+    }
+
+    pub(crate) fn revoked_frameworks_warning(&self) -> Option<String> {
+        let mut locked_out = self.frameworks.iter().filter(|(_, it)| it.is_locked_out());
+        let (id, _) = locked_out.next()?;
+        let text = format!(
+            "framework {id} has not subscribed since a secret of its principal was removed; its tasks are kept for at \
+             least a day, or until `mesoraft frameworks teardown`"
+        );
+        Some(match locked_out.count() {
+            0 => text,
+            others => format!("{text}; other such frameworks: {others}"),
         })
     }
 }

@@ -3,54 +3,49 @@
 //! Nothing is answered: what a driver has to know is sent to its pid. A message of anybody else than the framework's own
 //! driver is dropped.
 
-use libprocess::{Body, HttpResponse, Message, Upid};
+use libprocess::{Body, HttpResponse, Upid};
 use master_core::ids::FrameworkId;
 use master_core::registry::FAILED_OVER;
 use master_core::validate;
 use proto::ext::scheduler_call::FromDriver;
 use proto::v1::scheduler::{Call, call};
 
-use super::decoding;
-use super::decoding::{DriverMessage, OPERATION_ID, has_id};
+use super::decoding::{self, DriverMessage, OPERATION_ID, has_id};
 use crate::actor::reply::{Answer, Reply};
 use crate::health::rejected_subscriptions::Applicant;
-use crate::leadership::Leadership;
-use crate::leadership::frameworks::drivers;
 use crate::leadership::frameworks::subscribe::Caller;
+use crate::leadership::handlers::FrameworkHandler;
 
-impl Leadership {
-    /// Takes a message that no agent sends.
-    pub(crate) fn driver_message(&mut self, message: &Message) {
-        let Some(decode) = decoding::decoder(&message.name) else {
-            tracing::debug!(message = message.name, from = ?message.from, "dropping a message of unknown name");
-            return self.context.metrics.dropped_message();
-        };
-        self.read_with(
-            message,
-            |_| decode(message),
-            |this, from, decoded| match decoded {
-                DriverMessage::Call(call) => this.driver_call(from, *call),
-                DriverMessage::Register(subscribe, force) => this.driver_subscribes(from, *subscribe, force),
-                DriverMessage::Unregister(framework_id) => this.unregister_framework(from, &framework_id),
-                DriverMessage::Deactivate(framework_id) => this.driver_aborted(from, &framework_id),
-                DriverMessage::Invalid(error) => {
-                    this.context
-                        .rejected_subscriptions
-                        .record(Applicant::new(*from.address.ip(), None), error);
-                    this.end_driver(from, error);
-                }
-            },
-        );
+impl FrameworkHandler<'_> {
+    /// Returns the call if it is one that another subject carries out.
+    pub(crate) fn driver_message(&mut self, from: &Upid, message: DriverMessage) -> Option<(FrameworkId, Call, Reply)> {
+        match message {
+            DriverMessage::Call(call) => return self.driver_call(from, *call),
+            DriverMessage::Register(subscribe, force) => self.driver_subscribes(from, *subscribe, force),
+            DriverMessage::Unregister(framework_id) => self.unregister_framework(from, &framework_id),
+            DriverMessage::Deactivate(framework_id) => self.driver_aborted(from, &framework_id),
+            DriverMessage::Invalid(error) => {
+                self.context
+                    .rejected_subscriptions
+                    .record(Applicant::new(*from.address.ip(), None), error);
+                self.messenger().end_driver(from, error);
+            }
+        }
+        None
     }
 
-    fn driver_call(&mut self, from: &Upid, FromDriver { mut call, force }: FromDriver) {
+    fn driver_call(
+        &mut self,
+        from: &Upid,
+        FromDriver { mut call, force }: FromDriver,
+    ) -> Option<(FrameworkId, Call, Reply)> {
         if let Err(problem) = validate::call(&call, None) {
             tracing::info!(%from, problem, "dropping a scheduler driver call");
             self.context
                 .rejected_subscriptions
                 .record(Applicant::of_call(*from.address.ip(), &call), &problem);
             self.context.metrics.dropped_message();
-            return;
+            return None;
         }
         let kind = call.r#type();
         self.context.metrics.scheduler_call(&call);
@@ -58,44 +53,30 @@ impl Leadership {
             if let Some(subscribe) = call.subscribe {
                 self.driver_subscribes(from, subscribe, force);
             }
-            return;
+            return None;
         }
-        let Some(framework_id) = call.framework_id.as_ref().map(FrameworkId::from) else {
-            return;
-        };
+        let framework_id = FrameworkId::from(call.framework_id.as_ref()?);
         if !self.is_driver_of(&framework_id, from, kind.as_str_name()) {
-            return;
+            return None;
         }
         if self.frameworks.subscriber(&framework_id).is_none() {
             // Its link broke, and it does not know: nothing else would tell it.
-            self.end_driver(from, "Framework disconnected");
-            return;
+            self.messenger().end_driver(from, "Framework disconnected");
+            return None;
         }
         let reply = match kind {
             _ if !decoding::is_for_drivers(kind) => {
                 tracing::info!(%framework_id, call = kind.as_str_name(), "dropping a call that drivers cannot make");
                 self.context.metrics.dropped_message();
-                return;
+                return None;
             }
             call::Type::UpdateFramework => self.refusals_to(from),
             _ => Reply::to_nobody(),
         };
         if decoding::remove_feedback_requests(&mut call) {
-            self.end_driver(from, OPERATION_ID);
+            self.messenger().end_driver(from, OPERATION_ID);
         }
-        self.dispatch(
-            &framework_id,
-            from.address.into(),
-            kind,
-            call,
-            Default::default(),
-            reply,
-        );
-    }
-
-    /// Ends a driver, with the reason.
-    pub(crate) fn end_driver(&self, driver: &Upid, message: &str) {
-        drivers::send_error(&self.context.links, self.names.known_to(driver), driver, message);
+        Some((framework_id, call, reply))
     }
 
     /// Whether a message about a framework comes from its driver.
@@ -121,7 +102,7 @@ impl Leadership {
                 ..
             })) = answer.await
             {
-                drivers::send_error(&links, &master, &driver, &String::from_utf8_lossy(&text));
+                super::send_error(&links, &master, &driver, &String::from_utf8_lossy(&text));
             }
         });
         reply
@@ -130,7 +111,7 @@ impl Leadership {
     /// The driver stopped for good. It may say so although its link broke.
     fn unregister_framework(&mut self, from: &Upid, framework_id: &FrameworkId) {
         if self.is_driver_of(framework_id, from, "UnregisterFrameworkMessage") {
-            self.audit_ending(
+            self.authorizer().audit_ending(
                 framework_id,
                 from.address.into(),
                 call::Type::Teardown,
@@ -144,7 +125,7 @@ impl Leadership {
         if self.is_driver_of(framework_id, from, "DeactivateFrameworkMessage")
             && self.frameworks.subscriber(framework_id).is_some()
         {
-            self.framework_handler().deactivate_framework(framework_id);
+            self.deactivate_framework(framework_id);
         }
     }
 
@@ -161,7 +142,7 @@ impl Leadership {
         };
         let applicant = Applicant::new(*from.address.ip(), Some(&subscribe.framework_info));
         let claimed = subscribe.framework_info.principal.as_deref();
-        let principal = match self.framework_principal(from, claimed) {
+        let principal = match self.authorizer().framework_principal(from, claimed) {
             Ok(principal) => principal,
             Err(problem) => {
                 tracing::info!(%from, problem, "subscription rejected");

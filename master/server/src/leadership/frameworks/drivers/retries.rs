@@ -8,7 +8,7 @@ use master_core::ids::FrameworkId;
 use tokio::time::Instant;
 
 use crate::actor::reply::Reply;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::FrameworkHandler;
 use crate::leadership::proposals::Pending;
 use crate::leadership::timers::Timer;
 
@@ -22,7 +22,7 @@ pub(crate) enum DriverCall {
     Teardown(FrameworkId),
 }
 
-impl Leadership {
+impl FrameworkHandler<'_> {
     pub(crate) fn propose_kill(&mut self, kill: KillTask, reply: Reply) {
         let pending = if reply.is_heard() {
             Pending::Call(reply)
@@ -31,7 +31,7 @@ impl Leadership {
             let called_at = self.proposals.next_time(now, self.registry.cluster().clock);
             Pending::DriverCall(Box::new(DriverCall::Kill(kill.clone(), called_at)))
         };
-        self.propose(kill, pending);
+        self.proposer().propose(kill, pending);
     }
 
     pub(crate) fn retry_later(&mut self, call: Box<DriverCall>) {
@@ -49,7 +49,7 @@ impl Leadership {
                 let task = self.registry.task(framework_id, task_id);
                 let task = task.or_else(|| self.registry.unreachable_task(framework_id, task_id));
                 if task.is_some_and(|task| task.launched_at < *called_at) {
-                    self.propose(kill.clone(), Pending::DriverCall(call));
+                    self.proposer().propose(kill.clone(), Pending::DriverCall(call));
                 }
             }
             // A scheduler that has subscribed since keeps the framework.

@@ -17,18 +17,10 @@ use proto::v1::{TaskState, TaskStatus};
 use self::questions::Question;
 use super::stream::event;
 use crate::actor::reply::Reply;
-use crate::leadership::Leadership;
 use crate::leadership::handlers::FrameworkHandler;
 
 /// Answers after which other clients get their turn.
 const ANSWERS_PER_TURN: usize = 256;
-
-impl Leadership {
-    /// Each needs one call of [`FrameworkHandler::resume_reconciliation`].
-    pub(crate) fn take_deferred_reconciliations(&mut self) -> impl Iterator<Item = FrameworkId> + use<> {
-        self.frameworks.take_deferred().into_iter()
-    }
-}
 
 impl FrameworkHandler<'_> {
     /// The lead is confirmed: begins to send one UPDATE per task, and answers the call.

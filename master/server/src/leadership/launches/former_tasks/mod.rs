@@ -7,9 +7,9 @@ use libprocess::Upid;
 use master_core::ids::{FrameworkId, TaskId};
 use proto::internal::{ReregisterSlaveMessage, StatusUpdate, StatusUpdateAcknowledgementMessage, StatusUpdateMessage};
 
-use crate::leadership::Leadership;
+use crate::leadership::handlers::LaunchHandler;
 
-impl Leadership {
+impl LaunchHandler<'_> {
     /// Whether a task was launched again since `launched_at`, and its agent has not spoken of the new one yet.
     fn was_launched_since(&self, framework_id: &FrameworkId, task_id: &TaskId, launched_at: u64) -> bool {
         let task = self.registry.task(framework_id, task_id);
@@ -17,7 +17,7 @@ impl Leadership {
     }
 
     /// Acknowledges an update of a former task, which is long over for its framework. False if it is no such update.
-    pub(crate) fn acknowledge_former(&self, from: &Upid, message: &StatusUpdateMessage) -> bool {
+    pub(super) fn acknowledge_former(&self, from: &Upid, message: &StatusUpdateMessage) -> bool {
         let update = &message.update;
         let (framework_id, task_id) = (&update.framework_id, &update.status.task_id);
         let is_former = message

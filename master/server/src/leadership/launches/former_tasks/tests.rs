@@ -50,7 +50,7 @@ async fn what_is_said_of_a_former_task_is_not_taken_for_news_of_the_one_that_has
         body: report.encode_to_vec().into(),
         ..reregistration(&id, &agent.pid)
     });
-    led.leadership.forget_former(&mut report);
+    led.leadership.launch_handler().forget_former(&mut report);
     assert_eq!(report.tasks, []);
     let pid = agent.pid.to_string();
     let decision = decide::reregistration(&led.log.registry, &report, &pid, MASTER_PID, false);
@@ -79,13 +79,13 @@ async fn what_is_said_of_a_former_task_is_not_taken_for_news_of_the_one_that_has
         pid: Some(agent.pid.to_string()),
         launched_at: Some(launched_at),
     };
-    let proposed = led.leadership.soft_state().proposals;
+    let proposed = led.leadership.view().soft_state().proposals;
     for (launched_at, news) in [(first, 0), (second, 1)] {
         led.leadership.message(&Message {
             body: update(launched_at).encode_to_vec().into(),
             ..status_update(&id, &agent.pid)
         });
-        assert_eq!(led.leadership.soft_state().proposals, proposed + news);
+        assert_eq!(led.leadership.view().soft_state().proposals, proposed + news);
     }
     let acknowledged = loop {
         let message = agent.next().await;

@@ -3,20 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use master_core::command::AcceptRelayed;
 use master_core::ids::{AgentId, FrameworkId, OfferId};
-use master_core::machine::CommandKind;
 use master_core::registry::AcceptStep;
-use master_core::resources::{Descriptions, Resources};
 use proto::v1::offer::{Operation, operation};
 use proto::v1::scheduler::call;
-use proto::v1::task_status::Reason;
-use proto::v1::{ExecutorInfo, TaskInfo};
 use tokio::time::Instant;
 
-use super::{Pool, launched_by};
+use super::launched_by;
 use crate::actor::reply::Reply;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::AcceptHandler;
 use crate::leadership::offers::allocation::roles_of;
 use crate::leadership::offers::state::Offer;
 use crate::leadership::proposals::Pending;
@@ -61,13 +56,7 @@ fn top_level(role: &str) -> &str {
     role.split_once('/').map_or(role, |(top, _)| top)
 }
 
-impl Leadership {
-    /// Whether it will soon be known what is free on the agent, but is not yet.
-    pub(crate) fn is_agent_settling(&self, agent_id: &AgentId) -> bool {
-        self.registry.agent(agent_id).is_some()
-            && (!self.agents.contains(agent_id) || self.proposals.hold_resources_of(agent_id))
-    }
-
+impl AcceptHandler<'_> {
     /// Takes out the operations that this leader has proposed, or an earlier one has committed.
     pub(super) fn skip_proposed(
         &mut self,
@@ -93,25 +82,12 @@ impl Leadership {
         }
         // An error may have been lost with the tunnel. The relay itself asks about the tasks.
         if !with_feedback.is_empty() {
-            self.confirm(Pending::ReconcileOperations(
+            self.proposer().confirm(Pending::ReconcileOperations(
                 framework_id.clone(),
                 with_feedback,
                 Reply::to_nobody(),
             ));
         }
-    }
-
-    /// Proposes the command for the pool's present operation.
-    pub(in crate::leadership) fn propose_accepted(&mut self, pool: &Pool, mut kind: CommandKind, pending: Pending) {
-        let Some(step) = pool.step else {
-            return self.propose(kind, pending);
-        };
-        self.frameworks.note_accept_step(&pool.framework_id, step);
-        crate::security::secrets::encrypt(&self.context, &self.registry, &mut kind);
-        self.propose(
-            AcceptRelayed::new(pool.framework_id.clone(), step, Box::new(kind)),
-            pending,
-        );
     }
 
     /// Books what is free on the agent of voided offers. Resources that are merely on offer count as free.
@@ -126,7 +102,7 @@ impl Leadership {
         let (agent_id, role, expiry) = match source {
             _ if accept.operations.iter().all(is_empty) => return None,
             Some(OfferSource { agent_id, role }) => {
-                let role = role.or_else(|| roles_of(&self.registry, framework_id).pop())?;
+                let role = role.or_else(|| roles_of(self.registry, framework_id).pop())?;
                 (AgentId::from(&agent_id), role, Instant::now() + VOIDED_OFFER_LIFETIME)
             }
             // The expiry is inherited, so that frameworks cannot displace each other for ever.
@@ -168,27 +144,5 @@ impl Leadership {
             displaced.remove(id);
         }
         Some((one, expiry))
-    }
-
-    /// Drops rejected tasks if their resources have been taken since the offer. TASK_ERROR would tell the framework not to retry.
-    pub(super) fn drop_if_taken(&mut self, pool: &Pool, tasks: &[TaskInfo], executor: Option<&ExecutorInfo>) -> bool {
-        let lists = tasks
-            .iter()
-            .map(|it| &it.resources)
-            .chain(executor.map(|it| &it.resources));
-        let is_taken = pool.is_substitute && {
-            let mut needed = Resources::new();
-            lists
-                .flat_map(|it| Resources::from_proto(it))
-                .for_each(|it| needed.add(&it));
-            !pool
-                .available
-                .contains(&Descriptions::of(&pool.available).translate(&needed).unwrap_or(needed))
-        };
-        for task in tasks.iter().filter(|_| is_taken) {
-            let message = "Task launched with invalid offers: their resources are no longer available after a failover";
-            self.drop_task(&pool.framework_id, &pool.agent_id, task, Reason::InvalidOffers, message);
-        }
-        is_taken
     }
 }

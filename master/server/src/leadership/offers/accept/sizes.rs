@@ -11,7 +11,7 @@ use proto::v1::{ExecutorInfo, TaskInfo};
 use replicated_log::{COMMAND_BYTES_MAX, ProposeError};
 
 use super::launched_by;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::AcceptHandler;
 use crate::leadership::proposals::too_large;
 use crate::security::secrets;
 
@@ -32,7 +32,7 @@ pub(super) struct Oversized {
     pub(crate) operation: Option<usize>,
 }
 
-impl Leadership {
+impl AcceptHandler<'_> {
     pub(super) fn check_sizes(&self, framework_id: &FrameworkId, accept: &mut Accept) -> Result<(), Oversized> {
         let framework = self.registry.framework(framework_id);
         let each = framework.map_or(0, |framework| framework.info.encoded().as_bytes().len());

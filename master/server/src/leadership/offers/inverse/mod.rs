@@ -20,7 +20,7 @@ use self::state::Asked;
 use super::allocation::agent_url;
 use crate::leadership::agents::connections::used_by_framework;
 use crate::leadership::frameworks::stream::event;
-use crate::leadership::handlers::OfferHandler;
+use crate::leadership::handlers::{OfferHandler, View};
 
 impl OfferHandler<'_> {
     /// The schedule, or whether the agent is here, may have changed.
@@ -117,12 +117,12 @@ impl OfferHandler<'_> {
     }
 }
 
-impl crate::leadership::Leadership {
+impl View<'_> {
     pub(crate) fn outstanding_inverse_offers(&self) -> BTreeMap<FrameworkId, Vec<InverseOffer>> {
         let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
         for (id, asked) in self.inverse_offers.outstanding() {
             let offers = by_framework.entry(asked.1.clone()).or_default();
-            offers.extend(inverse_offer(&self.registry, &self.agents, id, asked));
+            offers.extend(inverse_offer(self.registry, &self.agents, id, asked));
         }
         by_framework
     }

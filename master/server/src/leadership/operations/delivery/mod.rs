@@ -1,5 +1,5 @@
 //! Gives each operation to an Apache Mesos agent once, in order, and before the launches that may need it.
-//! [`deliveries`](state) has the reason.
+//! [`state`] has the reason.
 
 pub(crate) mod state;
 
@@ -12,7 +12,7 @@ use planted::Defect;
 use tokio::time::Instant;
 
 use self::state::Delivery;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::OperationHandler;
 
 /// The pending operations that the agent itself carries out, in order.
 fn pending<'a>(registry: &'a Registry, agent_id: &'a AgentId) -> impl Iterator<Item = &'a Operation> {
@@ -20,14 +20,9 @@ fn pending<'a>(registry: &'a Registry, agent_id: &'a AgentId) -> impl Iterator<I
     operations.filter(|it| it.is_pending() && it.provider().is_none())
 }
 
-impl Leadership {
+impl OperationHandler<'_> {
     /// Decides which of the operations that a committed report lacks can be sent.
-    pub(in crate::leadership) fn fence_operations(
-        &mut self,
-        agent_id: &AgentId,
-        link: u64,
-        decision: &mut Reregistration,
-    ) {
+    pub(crate) fn fence_operations(&mut self, agent_id: &AgentId, link: u64, decision: &mut Reregistration) {
         let (registry, now) = (self.registry.clone(), Instant::now());
         let missing = decision.operations_to_send(&registry, agent_id);
         for operation in pending(&registry, agent_id) {
@@ -53,7 +48,7 @@ impl Leadership {
     }
 
     /// Sends what no fenced operation precedes.
-    pub(in crate::leadership) fn deliver_operations(&mut self, agent_id: &AgentId) {
+    pub(super) fn deliver_operations(&mut self, agent_id: &AgentId) {
         if self.messenger().connected_at(agent_id).is_none() || !self.agents.awaits_operation(agent_id, u64::MAX) {
             return;
         }
@@ -71,14 +66,14 @@ impl Leadership {
     }
 
     /// A fence also ends when the late copy arrives, and the agent reports its outcome.
-    pub(in crate::leadership) fn sweep_deliveries(&mut self) {
-        for agent_id in self.deliveries.prune(&self.registry) {
+    pub(crate) fn sweep_deliveries(&mut self) {
+        for agent_id in self.deliveries.prune(self.registry) {
             self.deliver_operations(&agent_id);
         }
     }
 
     /// Sends a launch, or holds it while the agent's reservations and volumes are not those that it expects.
-    pub(in crate::leadership) fn deliver_launch(&mut self, launch: &SendTasks) {
+    pub(crate) fn deliver_launch(&mut self, launch: &SendTasks) {
         let (agent_id, framework_id) = (&launch.agent_id, &launch.framework_id);
         let held = self.deliveries.held_launches(agent_id);
         let is_behind = |it| {
@@ -102,7 +97,7 @@ impl Leadership {
                         || earlier.any(|it| it.executor_id == task.executor_id)
                 })
         };
-        let is_blocked = !held.is_empty() || pending(&self.registry, agent_id).any(is_behind);
+        let is_blocked = !held.is_empty() || pending(self.registry, agent_id).any(is_behind);
         match is_blocked && launch.tasks.iter().any(|task| must_wait(task)) {
             true => self.deliveries.hold(launch.clone()),
             false => self.messenger().send_tasks(launch),

@@ -22,9 +22,8 @@ use proto::v1::{OperationState, OperationStatus, ResourceProviderId, offer};
 use tokio::time::Instant;
 
 use super::uuid;
-use crate::leadership::Leadership;
 use crate::leadership::agents::unconfirmed::{CONFIRMATION_TIMEOUT, Request};
-use crate::leadership::handlers::AgentHandler;
+use crate::leadership::handlers::{AgentHandler, OperationHandler};
 use crate::leadership::proposals::{Pending, not_yet};
 
 /// A report on its way through the log.
@@ -54,9 +53,9 @@ impl AgentHandler<'_> {
     }
 }
 
-impl Leadership {
+impl OperationHandler<'_> {
     /// The agent's providers are not used until its next report is committed.
-    pub(super) fn outdate_providers(&mut self, agent_id: &AgentId) {
+    fn outdate_providers(&mut self, agent_id: &AgentId) {
         if self.provider_reports.outdate(agent_id) {
             self.agent_handler().agent_total_changed(agent_id);
         }
@@ -92,7 +91,7 @@ impl Leadership {
             operations: operations.filter_map(|it| uuid_bytes(Some(&it.uuid.value))).collect(),
         };
         let command = UpdateProviders::new(agent_id.clone(), Encoded::new(report));
-        self.propose(command, Pending::Providers(Box::new(pending)));
+        self.proposer().propose(command, Pending::Providers(Box::new(pending)));
     }
 
     pub(crate) fn providers_committed(&mut self, report: &ReportedProviders, outcome: &Outcome) {
@@ -214,7 +213,7 @@ impl Leadership {
         if !status.state().is_terminal() {
             self.acknowledge_instead_of_framework(&operation.agent_id, &operation.uuid, listener.as_ref(), status);
         } else if let Some(listener) = listener.filter(|_| operation.latest_status() == status) {
-            self.forward_operation_status(&listener, status);
+            self.events().forward_operation_status(&listener, status);
         } else {
             self.end_provider_operation(operation, message);
         }
@@ -237,6 +236,7 @@ impl Leadership {
             agent_id: agent_id.clone(),
             update: Encoded::new(update),
         };
-        self.propose(command, Pending::AgentMessage(agent_id.clone()));
+        self.proposer()
+            .propose(command, Pending::AgentMessage(agent_id.clone()));
     }
 }

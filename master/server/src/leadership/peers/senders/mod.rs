@@ -13,11 +13,11 @@ use master_core::ids::AgentId;
 use serde_json::json;
 
 use self::state::Origin;
-use crate::leadership::Leadership;
+use crate::leadership::handlers::{AgentCheck, Gate};
 use crate::security::exposure::WeakPeers;
 
 /// Our agents send it after each authentication, unless they run with `--authenticate_http_executors`.
-const OPEN_EXECUTOR_API: &str = "mesoraft.OpenExecutorApi";
+pub(crate) const OPEN_EXECUTOR_API: &str = "mesoraft.OpenExecutorApi";
 
 /// What an agent sends in good faith to a leader that does not know it yet.
 const STRAY: [&str; 4] = [
@@ -44,31 +44,9 @@ pub(crate) fn is_agent(pid: &Upid) -> bool {
     pid.id.starts_with("slave")
 }
 
-impl Leadership {
-    /// A libprocess message for the actor `master`, or for one of its authentication sessions.
-    pub(crate) fn receive(&mut self, message: &Message, token: Option<Token>) {
-        if message.to == crate::leadership::agents::unregistered::PROBER {
-            return self.note_response(message);
-        }
-        let origin = Origin::of(message, token);
-        if self.authenticate(message, origin) || self.hold(message, origin) || !self.check_sender(message, token) {
-            return;
-        }
-        if let (OPEN_EXECUTOR_API, Some(from)) = (message.name.as_str(), &message.from) {
-            self.senders.note_open_executor_api(from);
-        } else if self.admit(message) {
-            self.handle_message(message);
-        }
-    }
-
-    /// The same without a token.
-    #[cfg(test)]
-    pub(crate) fn message(&mut self, message: &Message) {
-        self.receive(message, None);
-    }
-
+impl Gate<'_> {
     /// Whether the message may be handled. If not, it has been counted.
-    fn check_sender(&mut self, message: &Message, token: Option<Token>) -> bool {
+    pub(crate) fn check_sender(&mut self, message: &Message, token: Option<Token>) -> bool {
         let config = &self.context.config;
         let (checks_agents, checks_drivers) = (config.authenticate_agents, config.authenticate_frameworks);
         // A message without a sender is dropped when it is decoded.
@@ -96,28 +74,6 @@ impl Leadership {
             self.reject(message, "its sender is not authenticated under this name");
         }
         may_pass
-    }
-
-    /// Whether a message about an agent comes from that agent. If not, it has been reported.
-    pub(crate) fn is_from_agent(&mut self, agent_id: &AgentId, from: &Upid) -> bool {
-        if !self.context.config.authenticate_agents {
-            return true;
-        }
-        let pid = self.agents.get(agent_id).map(|agent| agent.pid());
-        let is_own = pid == Some(from) && self.senders.get(from).is_some();
-        if !is_own {
-            self.context.metrics.dropped_message();
-            if self.rejections.is_due_at_once(&(*from.address.ip()).into()) {
-                tracing::warn!(%from, %agent_id, "rejected a message about an agent not registered at that address");
-            }
-            self.context.config.audit_log.record(|| audit::Entry {
-                peer: from.address.to_string(),
-                call: "MESSAGE".to_owned(),
-                object: json!({"from": from.to_string(), "agent_id": agent_id.to_string()}),
-                ..audit::Entry::default()
-            });
-        }
-        is_own
     }
 
     /// Counts, logs and audits a message that is not handled because of its sender.
@@ -149,5 +105,29 @@ impl Leadership {
             }
         }
         self.context.weak_peers.store(Arc::new(weak));
+    }
+}
+
+impl AgentCheck<'_> {
+    /// Whether a message about an agent comes from that agent. If not, it has been reported.
+    pub(crate) fn is_from_agent(&mut self, agent_id: &AgentId, from: &Upid) -> bool {
+        if !self.context.config.authenticate_agents {
+            return true;
+        }
+        let pid = self.agents.get(agent_id).map(|agent| agent.pid());
+        let is_own = pid == Some(from) && self.senders.get(from).is_some();
+        if !is_own {
+            self.context.metrics.dropped_message();
+            if self.rejections.is_due_at_once(&(*from.address.ip()).into()) {
+                tracing::warn!(%from, %agent_id, "rejected a message about an agent not registered at that address");
+            }
+            self.context.config.audit_log.record(|| audit::Entry {
+                peer: from.address.to_string(),
+                call: "MESSAGE".to_owned(),
+                object: json!({"from": from.to_string(), "agent_id": agent_id.to_string()}),
+                ..audit::Entry::default()
+            });
+        }
+        is_own
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn heard(peer: &mut Peer) {
 }
 
 pub(super) async fn is_connected(master: &Master, id: &v1::FrameworkId) -> Option<bool> {
-    let state = ask(master.context(), |it| it.soft_state()).await.unwrap();
+    let state = ask(master.context(), |it| it.view().soft_state()).await.unwrap();
     state.frameworks.get(&FrameworkId::from(id)).map(|it| it.connected)
 }
 

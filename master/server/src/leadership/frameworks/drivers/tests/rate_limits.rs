@@ -72,7 +72,7 @@ async fn beyond_the_capacity_of_its_principal_a_driver_is_ended_and_others_go_on
     let three_turns = tokio::time::Instant::now() + std::time::Duration::from_secs(30_000);
     let pass_time = move |it: &mut crate::leadership::Leadership| {
         let queue = it.throttle.queue_of(Some("batch")).unwrap();
-        (0..3).for_each(|_| it.throttle_due(queue, three_turns));
+        (0..3).for_each(|_| it.release_throttled(queue, three_turns));
     };
     ask(master.context(), pass_time).await.unwrap();
     assert_eq!(error(&mut second).await, "Framework disconnected");

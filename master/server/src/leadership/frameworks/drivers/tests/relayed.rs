@@ -152,7 +152,7 @@ async fn a_removed_secret_disconnects_a_driver_with_or_without_a_relay_and_keeps
         master.reload_credentials().unwrap();
         assert!(error(&mut driver).await.contains("its secret was removed"));
         until_connected_is(&master, &id, Some(false)).await;
-        let warning = crate::actor::ask(master.context(), |it| it.revoked_frameworks_warning()).await;
+        let warning = crate::actor::ask(master.context(), |it| it.unregistered().revoked_frameworks_warning()).await;
         assert!(warning.unwrap().unwrap().contains(&id.value));
         driver.send(&register(None));
         assert!(error(&mut driver).await.ends_with("is not authenticated"));

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use libprocess::{Exited, HttpResponse, Message};
 use master_core::ids::FrameworkId;
-use metrics::Sample;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use self::state::QueueId;
+use crate::leadership::SchedulerCall;
 use crate::leadership::frameworks::stream::error_event;
+use crate::leadership::handlers::ThrottleHandler;
 use crate::leadership::timers::Timer;
-use crate::leadership::{Leadership, SchedulerCall};
 
 /// What waits for its turn.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ enum Admission {
     Rejected(String),
 }
 
-impl Leadership {
+impl ThrottleHandler<'_> {
     /// Counts a message of a registered driver, and decides when it is handled.
     fn admission(&mut self, framework_id: &FrameworkId, principal: Option<&str>, name: &str) -> Admission {
         self.throttle.count_received(principal);
@@ -63,7 +63,7 @@ impl Leadership {
         let principal = self.principal_of(&framework_id);
         match self.admission(&framework_id, principal.as_deref(), &message.name) {
             Admission::Now => return true,
-            Admission::Rejected(error) => self.end_driver(from, &error),
+            Admission::Rejected(error) => self.messenger().end_driver(from, &error),
             Admission::Later(queue) => {
                 // A copy, so that a short message does not keep the whole buffer it was read into.
                 let body = Bytes::copy_from_slice(&message.body);
@@ -89,7 +89,10 @@ impl Leadership {
         match self.admission(&framework_id, principal.as_deref(), "mesos.scheduler.Call") {
             Admission::Now => return Some(call),
             Admission::Rejected(error) => {
-                if self.is_current_stream(&framework_id, call.stream_id.as_deref()) {
+                if self
+                    .framework_handler()
+                    .is_current_stream(&framework_id, call.stream_id.as_deref())
+                {
                     self.events().send_event(&framework_id, &error_event(&error));
                 }
                 call.reply.send(HttpResponse::text(429, error));
@@ -103,7 +106,7 @@ impl Leadership {
     }
 
     /// The link to the framework's driver broke: that counts once the messages that wait are through.
-    pub(super) fn exit_in_turn(&mut self, framework_id: FrameworkId, exited: &Exited) {
+    fn exit_in_turn(&mut self, framework_id: FrameworkId, exited: &Exited) {
         let queue = self.throttle.queue_of(self.principal_of(&framework_id).as_deref());
         match queue.filter(|queue| !self.throttle.is_empty(*queue)) {
             Some(queue) => self.wait_in(queue, Throttled::Exit(framework_id, *exited), 0),
@@ -117,24 +120,16 @@ impl Leadership {
         }
     }
 
-    pub(crate) fn throttle_due(&mut self, queue: QueueId, now: Instant) {
-        let Some((item, next)) = self.throttle.pop(queue, now) else {
-            return;
-        };
+    /// The item whose turn has come.
+    pub(crate) fn throttle_due(&mut self, queue: QueueId, now: Instant) -> Option<Throttled> {
+        let (item, next) = self.throttle.pop(queue, now)?;
         if let Some(due) = next {
             self.timers.at(due, Timer::Throttle(queue));
         }
-        match item {
-            Throttled::Message(message, principal) => {
-                self.throttle.count_processed(principal.as_deref());
-                self.handle_message(&message);
-            }
-            Throttled::Call(call, principal) => {
-                self.throttle.count_processed(principal.as_deref());
-                self.admitted_call(*call);
-            }
-            Throttled::Exit(framework_id, exited) => self.framework_handler().driver_exited(&framework_id, &exited),
+        if let Throttled::Message(_, principal) | Throttled::Call(_, principal) = &item {
+            self.throttle.count_processed(principal.as_deref());
         }
+        Some(item)
     }
 
     /// A principal's counters go with its last framework.
@@ -145,11 +140,6 @@ impl Leadership {
             .filter_map(|it| it.info.principal.as_deref())
             .collect();
         self.throttle.retain_counters(|principal| in_use.contains(principal));
-    }
-
-    /// Messages received and processed, by principal.
-    pub(crate) fn traffic(&self) -> Vec<Sample> {
-        self.throttle.samples().collect()
     }
 
     fn principal_of(&self, framework_id: &FrameworkId) -> Option<String> {
