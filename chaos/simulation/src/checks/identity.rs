@@ -32,6 +32,11 @@ impl Identity {
         !self.retired.is_empty()
     }
 
+    /// Whether a restore has begun, and no master has its cluster yet.
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.was_restored() && self.cluster.is_none()
+    }
+
     pub(crate) fn is_retired(&self, machine: &Machine) -> bool {
         machine.status.cluster_id.is_some() && self.retired.contains(&machine.status.cluster_id)
     }
