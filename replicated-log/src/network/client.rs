@@ -316,7 +316,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
                         self.peers.guard().suspect_snapshot()
                     }
                 })?;
-            wire::parse_vote(reply.into_inner().vote)
+            let theirs = wire::parse_vote(reply.into_inner().vote)?;
+            screening::rival(self.target, vote, theirs).map(|()| theirs)
         };
         tokio::select! {
             biased;

@@ -65,6 +65,9 @@ pub(super) fn append_reply(
     reply: proto::AppendReply,
 ) -> Result<AppendResult<TypeConfig>, Status> {
     let result = wire::parse_append_reply(reply)?;
+    if let (Err(AppendError::HigherVote(theirs)), Some(own)) = (&result, peers.store().vote()) {
+        rival(from, own, *theirs)?;
+    }
     if let Err(AppendError::Conflict { log_id, .. }) = &result
         && let Some(acknowledged) = peers.acknowledged(from).filter(|it| log_id.index <= it.entry.index)
         && !peers.guard().reverts().observe(from, acknowledged)
@@ -75,6 +78,19 @@ pub(super) fn append_reply(
         )));
     }
     Ok(result)
+}
+
+/// Rejects a reply that names another leader of this leader's term, as an older image that leads alone can. openraft would
+/// wait for ever to be deposed by that vote, and send the member nothing more. It would also take its snapshot for installed.
+pub(super) fn rival(from: NodeId, own: Vote, theirs: Vote) -> Result<(), Status> {
+    let (own, theirs) = (own.leader_id, theirs.leader_id);
+    if theirs.term == own.term && theirs.voted_for != own.voted_for {
+        return Err(unavailable(format!(
+            "node {from} follows node {} in term {}",
+            theirs.voted_for, theirs.term
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects every call once a member knows that this replica has gone back.
