@@ -27,7 +27,8 @@ pub(crate) struct Quorum {
     former: Vec<(BTreeSet<u64>, u64)>,
     have_voted: BTreeSet<u64>,
     has_swapped: bool,
-    restore_waited_at: u64,
+    /// A quorum may exist only since the operator changed the voters, or since a restore had all its members.
+    formed_at: u64,
 }
 
 impl Quorum {
@@ -66,7 +67,7 @@ impl Run {
         };
         match mechanism {
             Mechanism::Swap => quorum.former.extend((!was_joint).then_some((former, now_micros()))),
-            _ => quorum.former.clear(),
+            _ => (quorum.former, quorum.formed_at) = (Vec::new(), now_micros()),
         }
         quorum.has_swapped |= is_spare;
         quorum.have_voted.extend(&quorum.voters);
@@ -108,9 +109,9 @@ impl Run {
         if self.machines.iter().any(|it| it.leads() && awaits_restore(it))
             && self.machines.iter().any(|it| it.is_member && it.well_since.is_none())
         {
-            self.checks.quorum.restore_waited_at = now;
+            self.checks.quorum.formed_at = now;
         }
-        if self.checks.quorum.restore_waited_at > deadline {
+        if self.checks.quorum.formed_at > deadline {
             return;
         }
         let is_well = |node: u64, since: u64| {

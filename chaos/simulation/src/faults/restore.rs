@@ -137,12 +137,13 @@ impl Run {
 
     /// Restores a host that was overlooked, if the others wait for it, and those that have joined its old cluster meanwhile.
     pub(super) fn complete_restore(&mut self, host: HostId) -> Result<()> {
-        // A single master that the old one has called waits for a repair, until it is restarted.
+        // A single master that the old one has called waits for a repair. With outdated flags, it has even joined it.
         if let [single] = self.intended_voters()[..]
             && self.checks.identity.is_restoring()
+            && let Some(state) = self.machines[single].config.initial_state.clone()
         {
-            self.kill(single);
-            self.start(single)?;
+            let voters = self.machines[single].config.initial_cluster.clone();
+            self.install_restored(single, &voters, &state)?;
         }
         let node = self.machines[host].node();
         let mut configs = self
