@@ -59,7 +59,7 @@ pub enum StartError {
     #[error(
         "data directory {directory} is damaged: {reason}. Do not edit it. If other members work, remove member \
          {node_id} from the cluster, empty the directory, and add the member again under a new id; otherwise restore a \
-         backup, or what `mesoraft snapshot save --work_dir --salvage` can read"
+         backup, or what `mesoraft snapshot save FILE --work_dir=DIR --salvage` can read"
     )]
     Damaged {
         /// The directory.

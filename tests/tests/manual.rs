@@ -1,5 +1,7 @@
 //! The manual against the product: links lead somewhere, and commands, flags and metrics that are named exist.
 
+mod runbook;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -158,6 +160,18 @@ fn command_of<'a>(typed: &'a str, known: &BTreeMap<Vec<String>, String>) -> (Vec
     (words, None)
 }
 
+/// The subcommands and flags after `mesoraft` that do not exist.
+fn mistakes(typed: &str, known: &BTreeMap<Vec<String>, String>) -> Vec<String> {
+    let (words, rest) = command_of(typed, known);
+    let help = &known[&words];
+    let has_commands = !words.is_empty() && help.contains(COMMANDS);
+    let command = rest.filter(|word| has_commands && word.starts_with(|c: char| c.is_ascii_lowercase()));
+    let unknown = command.into_iter().chain(flags(typed).filter(|flag| !has(help, flag)));
+    unknown
+        .map(|word| format!("'mesoraft {}' has no {word}", words.join(" ")))
+        .collect()
+}
+
 #[test]
 fn every_command_and_flag_exists() -> Result<()> {
     let mut known = BTreeMap::new();
@@ -179,17 +193,8 @@ fn every_command_and_flag_exists() -> Result<()> {
                     continue;
                 };
                 let typed = typed.split([';', '|', '&']).next().unwrap_or_default();
-                let (words, rest) = command_of(typed, &known);
                 seen += 1;
-                let help = &known[&words];
-                if !words.is_empty()
-                    && help.contains(COMMANDS)
-                    && let Some(rest) = rest.filter(|word| word.starts_with(|c: char| c.is_ascii_lowercase()))
-                {
-                    wrong.push(format!("{path}: 'mesoraft {}' has no '{rest}'", words.join(" ")));
-                }
-                let unknown = flags(typed).filter(|flag| !has(help, flag));
-                wrong.extend(unknown.map(|flag| format!("{path}: 'mesoraft {}' has no {flag}", words.join(" "))));
+                wrong.extend(mistakes(typed, &known).into_iter().map(|it| format!("{path}: {it}")));
             }
         }
     }
@@ -227,7 +232,7 @@ fn every_metric_exists() -> Result<()> {
         known.extend(answer.as_object().context("no object")?.keys().cloned());
     }
     let for_prometheus = http::get(master, "/metrics", PATIENCE)?.text();
-    let page = fs::read_to_string(root().join("docs/operating/monitoring.md"))?;
+    let page = fs::read_to_string(root().join("docs/reference/metrics.md"))?;
     let (_, code) = split_code(&page);
     let families = [
         "master/",
@@ -254,7 +259,7 @@ fn every_metric_exists() -> Result<()> {
         .collect();
     ensure!(
         missing.is_empty(),
-        "docs/operating/monitoring.md names what is not there: {missing:?}"
+        "docs/reference/metrics.md names what is not there: {missing:?}"
     );
 
     let alerts = fs::read_to_string(root().join("docs/monitoring/alerts.yaml"))?;

@@ -35,8 +35,6 @@ pub(crate) fn main(args: Args) -> anyhow::Result<ExitCode> {
         Form::Json => say_json(&report)?,
         Form::Table => report.lines().iter().for_each(|line| say(line)),
     }
-    for sentence in report.problems.iter().chain(&report.notes) {
-        complain(sentence);
-    }
+    report.findings().iter().for_each(|line| complain(line));
     Ok(ExitCode::from(report.exit_code()))
 }

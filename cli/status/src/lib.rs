@@ -2,6 +2,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod began_with;
+mod findings;
 mod members;
 pub mod ports;
 mod quorum;
@@ -9,7 +10,6 @@ mod replica;
 mod report;
 mod split;
 mod upgrade;
-mod warnings;
 
 use std::time::Duration;
 

@@ -32,6 +32,7 @@ pub(super) struct RaftStatus {
     fatal: Option<String>,
     notices: Vec<String>,
     warnings: Vec<String>,
+    warning_topics: Vec<String>,
     state_hash: StateHash,
     versions: Versions,
     began_with: Option<BeganWith>,
@@ -125,6 +126,8 @@ pub(super) struct Replica {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) local_region: Option<String>,
     #[serde(skip)]
+    pub(super) warning_topics: Vec<String>,
+    #[serde(skip)]
     pub(super) cluster_id: Option<String>,
     #[serde(skip)]
     pub(super) history: Option<History>,
@@ -188,6 +191,7 @@ impl Replica {
             began_with: status.began_with,
             notices: status.notices,
             warnings: status.warnings,
+            warning_topics: status.warning_topics,
             health: status.health,
             region: status.region,
             zone: status.zone,

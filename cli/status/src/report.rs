@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use client::{Operator, OperatorError};
-use master_server::health::{self, Member, assess};
+use master_server::health::{self, Member, Topic, assess};
 use pages::terminal::{shown, table};
 use pages::text::duration;
 use proto::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
+use super::findings::{self, Line};
 use super::quorum::{Quorum, leader, mark_removed};
 use super::replica::{Replica, not_asked};
-use super::{began_with, members, split, upgrade, warnings};
+use super::{began_with, members, split, upgrade};
 
 /// What the leader knows of agents, frameworks and tasks, as counts.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -134,6 +135,9 @@ pub struct Report {
     pub problems: Vec<String>,
     /// What else an operator should know; the verdict does not depend on it.
     pub notes: Vec<String>,
+    /// Both of them, with their entries in the manual.
+    #[serde(skip)]
+    findings: Vec<Line>,
 }
 
 impl Report {
@@ -146,10 +150,11 @@ impl Report {
     ) -> Report {
         let leader = leader(&replicas).cloned();
         let mut problems = split::problems(&replicas);
-        let mut notes = warnings::notes(&replicas);
+        let mut notes = findings::warnings(&replicas);
         let others = relayed.as_deref().unwrap_or_default();
         if let Some(leader) = &leader {
-            notes.extend(mark_removed(leader, &mut replicas));
+            let removed = mark_removed(leader, &mut replicas);
+            notes.extend(removed.into_iter().map(|text| Line::new(Topic::Removed, text)));
             complete(&mut replicas, leader, others);
         }
         let quorum = Quorum::of(leader.as_ref(), &replicas);
@@ -157,21 +162,22 @@ impl Report {
         // One that lost its majority goes on calling itself leader, but has nothing left to decide.
         let leader = leader.filter(|_| fleet.is_ok() || quorum.is_there());
         let assessment = assess(leader.as_ref().map(|leader| leader.node_id), &members);
-        problems.extend(reported_problems(&replicas));
+        problems.extend(findings::reported(&replicas));
         for finding in (assessment.findings.iter()).filter(|finding| !members::is_repeated(finding, &replicas)) {
             match finding.degrades {
-                true => problems.push(finding.text.clone()),
-                false => notes.push(format!("warning: {}", finding.text)),
+                true => problems.push(Line::new(finding.kind.into(), finding.text.clone())),
+                false => notes.push(Line::new(finding.kind.into(), format!("warning: {}", finding.text))),
             }
         }
-        problems.extend(
-            relayed
-                .err()
-                .map(|error| format!("the health of the other masters is not known: {error}")),
-        );
+        let incomplete = |text| Line::new(Topic::Incomplete, text);
+        if let Err(error) = relayed {
+            problems.push(incomplete(format!(
+                "the health of the other masters is not known: {error}"
+            )));
+        }
         let is_hidden = leader.is_none() && replicas.iter().any(Replica::refuses);
         if is_hidden {
-            problems.insert(0, "the masters did not report their status".to_owned());
+            problems.insert(0, incomplete("the masters did not report their status".to_owned()));
         } else if leader.is_none() {
             let Quorum {
                 present,
@@ -179,16 +185,22 @@ impl Report {
                 needed,
             } = quorum;
             let text = format!("no leader: {present} of {voters} masters respond, {needed} are needed");
-            problems.insert(0, text);
+            problems.insert(0, Line::new(Topic::NoLeader, text));
         }
         let fleet = match fleet {
             Ok(fleet) => Some(fleet),
             Err(Unseen::Refused(reason)) => {
-                notes.push(format!("agents and tasks are not shown: {reason}"));
+                notes.push(incomplete(format!("agents and tasks are not shown: {reason}")));
                 None
             }
             Err(Unseen::Failed(reason)) => {
-                problems.push(format!("agents and tasks are not known: {reason}"));
+                let is_explained = leader.is_none() && !is_hidden;
+                let topic = if is_explained {
+                    Topic::NoLeader
+                } else {
+                    Topic::Incomplete
+                };
+                problems.push(Line::new(topic, format!("agents and tasks are not known: {reason}")));
                 None
             }
         };
@@ -210,8 +222,9 @@ impl Report {
             survives_leader_loss: assessment.survives_leader_loss,
             replicas,
             fleet,
-            problems,
-            notes,
+            problems: problems.iter().map(|line| line.text.clone()).collect(),
+            notes: notes.iter().map(|line| line.text.clone()).collect(),
+            findings: [problems, notes].concat(),
         }
     }
 
@@ -223,6 +236,11 @@ impl Report {
             Verdict::NoLeader => 2,
             Verdict::Unknown => super::UNKNOWN,
         }
+    }
+
+    /// The problems and the notes, with references to the entries of the manual that explain them.
+    pub fn findings(&self) -> Vec<String> {
+        findings::with_references(&self.findings)
     }
 
     /// For people.
@@ -290,27 +308,6 @@ fn complete(replicas: &mut Vec<Replica>, leader: &Replica, relayed: &[Member]) {
         other.health = member.and_then(|member| member.health.clone());
         replicas.push(other);
     }
-}
-
-/// What only this command can see, one sentence each: errors of its requests, and notices.
-fn reported_problems(replicas: &[Replica]) -> Vec<String> {
-    let mut problems = Vec::new();
-    for replica in replicas {
-        let name = &replica.address;
-        match &replica.error {
-            Some(error) if replica.role == "absent" => {
-                problems.push(format!("master {name} does not respond: {error}"))
-            }
-            Some(error) if replica.refuses() => problems.push(format!("master {name} denies access: {error}")),
-            Some(error) => problems.push(format!("master {name} is not participating: {error}")),
-            None => {}
-        }
-        if replica.role == "removed" {
-            continue;
-        }
-        problems.extend(replica.notices.iter().map(|notice| format!("master {name}: {notice}")));
-    }
-    problems
 }
 
 fn replica_row(replica: &Replica, leader: Option<&String>) -> Vec<String> {

@@ -1,21 +1,29 @@
 //! Whether the masters that respond are one cluster, with one history and one leader. They may not know of each other.
 
+use master_server::health::Topic;
 use replicated_log::History;
 
+use super::findings::Line;
 use super::replica::Replica;
 
 /// For each master, its first conflict with an earlier one.
-pub(super) fn problems(replicas: &[Replica]) -> Vec<String> {
+pub(super) fn problems(replicas: &[Replica]) -> Vec<Line> {
     let first = |(index, replica)| replicas[..index].iter().find_map(|other| conflict(other, replica));
     replicas.iter().enumerate().filter_map(first).collect()
 }
 
-fn conflict(one: &Replica, other: &Replica) -> Option<String> {
-    let text = clusters(one, other)
-        .or_else(|| histories(one, other))
-        .or_else(|| leaders(one, other))
-        .or_else(|| states(one, other))?;
-    Some(format!("masters {} and {} {text}", one.address, other.address))
+fn conflict(one: &Replica, other: &Replica) -> Option<Line> {
+    let found = [
+        (Topic::TwoClusters, clusters(one, other)),
+        (Topic::Disputed, histories(one, other)),
+        (Topic::Links, leaders(one, other)),
+        (Topic::Disputed, states(one, other)),
+    ];
+    let (topic, text) = found.into_iter().find_map(|(topic, text)| Some((topic, text?)))?;
+    Some(Line::new(
+        topic,
+        format!("masters {} and {} {text}", one.address, other.address),
+    ))
 }
 
 fn clusters(one: &Replica, other: &Replica) -> Option<String> {

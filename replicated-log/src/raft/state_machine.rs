@@ -230,7 +230,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let index = self.applied.map_or(0, |id| id.index);
             io::Error::other(format!(
                 "{APPLY_PANICKED} {index}. If it does on every member, restore the state before it: `mesoraft snapshot save \
-                 --work_dir --before_index={index}`"
+                 FILE --work_dir=DIR --before_index={index}`"
             ))
         })
     }

@@ -68,7 +68,7 @@ enum Failure {
 fn no_leader(responding: usize) -> String {
     format!(
         "waiting for a leader of release 0.5.0 or later ({responding} other members respond). If no majority is left, \
-         restore a backup or use `mesoraft snapshot save --work_dir --salvage`"
+         restore a backup, or stop the masters and run `mesoraft snapshot save FILE --work_dir=DIR --salvage`"
     )
 }
 

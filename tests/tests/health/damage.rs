@@ -79,9 +79,9 @@ fn flip(cluster: &Cluster, index: usize, directory: &str, number: u8) -> Result<
     Ok(())
 }
 
-/// Flips a bit of a value wherever the first master has it in memory.
-fn flip_in_memory(cluster: &mut Cluster, number: u8) -> Result<()> {
-    let (master, marker) = (&mut cluster.masters[0], &value(number)[..11]);
+/// Flips a bit of `marker`, which starts with `<`, wherever the first master has it in memory.
+fn flip_in_memory(cluster: &mut Cluster, marker: &[u8]) -> Result<()> {
+    let master = &mut cluster.masters[0];
     let process = PathBuf::from(format!("/proc/{}", master.pid().context("it does not run")?));
     master.pause()?;
     let memory = fs::File::options().read(true).write(true).open(process.join("mem"))?;
@@ -171,7 +171,12 @@ fn two_damaged_masters_repair_each_other_without_the_third() -> Result<()> {
     cluster.masters[1].start()?;
     (0..2).try_for_each(|index| serves(&cluster, index, VALUES))?;
     cluster.masters[2].start()?;
-    status_becomes(&cluster, ALL, 0, &["was repaired within the last day"])?;
+    status_becomes(
+        &cluster,
+        ALL,
+        0,
+        &["was repaired within the last day", "#data-was-repaired"],
+    )?;
     shows(&cluster, 0, "/metrics", &["\nmesoraft_raft_recent_repairs 1\n"])?;
     cluster.passed()
 }
@@ -185,7 +190,7 @@ fn a_master_recovers_from_a_missing_volume_and_from_its_return() -> Result<()> {
     cluster.masters[0].start()?;
     // It does not make a quorum with the only other master that runs.
     let waits = "needs repair: its data directory is empty; waiting for a leader";
-    status_becomes(&cluster, ALL, 2, &[waits])?;
+    status_becomes(&cluster, ALL, 2, &[waits, "#data-is-damaged"])?;
     shows(&cluster, 2, "/ui/masters", &[waits])?;
     shows(
         &cluster,
@@ -247,12 +252,34 @@ fn a_scrub_rewrites_the_files_of_a_single_master_three_times_a_day() -> Result<(
 #[test]
 fn a_scrub_finds_a_flipped_bit_in_memory_and_even_a_single_master_recovers() -> Result<()> {
     let mut cluster = filled(1, &["--snapshot_every=60"])?;
-    flip_in_memory(&mut cluster, 3)?;
+    flip_in_memory(&mut cluster, &value(3)[..11])?;
     ensure!(session(&cluster, 0)?.get("/3")? != value(3));
     run(&cluster, "mesoraft members scrub", false, "node 1: failed")?;
     serves(&cluster, 0, VALUES)?;
     status_becomes(&cluster, &[0], 0, &["its state is damaged in memory"])?;
     run(&cluster, "mesoraft members scrub", true, "node 1: no damage")?;
+    cluster.passed()
+}
+
+#[test]
+fn a_scrub_ends_a_dispute_that_a_flipped_bit_has_caused() -> Result<()> {
+    let mut cluster = zookeeper::store().own_timers().start()?;
+    cluster.masters[2].kill9()?;
+    let (weight, master) = (*b"<weigh\xf0\x3f", cluster.port(0));
+    let set = |weight: f64| format!("mesoraft weights set web={weight} --master=127.0.0.1:{master}");
+    run(&cluster, &set(f64::from_le_bytes(weight)), true, "")?;
+    // The master has applied the weight once it has served a later write.
+    write(&cluster, 0, 0..1)?;
+    flip_in_memory(&mut cluster, &weight)?;
+    // The hash notices the bit once the weight is taken out of it.
+    run(&cluster, &set(2.0), true, "")?;
+    status_becomes(&cluster, &[0, 1], 1, &["none has a majority", "#the-masters-disagree"])?;
+    let scrub = section("troubleshooting.md", "The masters disagree")?.block(0)?;
+    run(&cluster, &scrub, false, "node 1: failed")?;
+    status_becomes(&cluster, &[0, 1], 1, &["its state is damaged in memory"])?;
+    cluster.masters[2].start()?;
+    status_becomes(&cluster, ALL, 0, &[])?;
+    serves(&cluster, 0, 1)?;
     cluster.passed()
 }
 

@@ -11,6 +11,7 @@ mod framework;
 mod masters;
 mod migration;
 pub(crate) mod page;
+mod remedies;
 mod site;
 mod workloads;
 mod zookeeper;

@@ -264,6 +264,12 @@ impl Site {
         Ok(self.services.get(host).context("no such service")?.1.clone())
     }
 
+    /// Edits the service's settings, without a restart.
+    pub(crate) fn set_command(&mut self, host: &str, command: &str) -> Result<()> {
+        command.clone_into(&mut self.services.get_mut(host).context("no such service")?.1);
+        Ok(())
+    }
+
     pub(crate) fn start_again(&mut self, host: &str) -> Result<()> {
         self.start(host, &self.command(host)?)
     }
@@ -286,7 +292,11 @@ impl Site {
 
     pub(crate) fn systemctl(&mut self, host: &str, command: &str) -> Result<()> {
         match command.split(' ').collect::<Vec<_>>()[..] {
-            ["systemctl", "restart", ..] => self.reconfigure(host, &self.command(host)?),
+            ["systemctl", "restart", ..] if self.service(host)?.is_running() => {
+                self.reconfigure(host, &self.command(host)?)
+            }
+            ["systemctl", "start" | "restart", ..] => self.start_again(host),
+            ["systemctl", "disable", "--now", ..] => self.stop(host),
             ["systemctl", "reload", ..] => self.signal(host, Signal::SIGHUP),
             _ => bail!("no stand-in for: {command}"),
         }

@@ -191,3 +191,31 @@ fn a_member_that_was_not_asked_counts_with_what_the_leader_relays() {
     let unreadable = relayed(serde_json::json!("no map"));
     assert_eq!(unreadable.exit_code(), 1);
 }
+
+#[test]
+fn each_group_of_findings_is_followed_by_its_entry_in_the_manual() {
+    let said = serde_json::json!({
+        "notices": ["the members have different settings, and any of them may lead: --acls"],
+        "warnings": ["a", "b"], "warning_topics": ["backups-fail", "backups-fail"],
+    });
+    let former = serde_json::json!({"warnings": ["b", "c"]});
+    let report = report(vec![
+        with(1, "leader", 100, said),
+        with(2, "follower", 100, former),
+        absent("c:1"),
+    ]);
+    let findings = report.findings().join("\n").replace(Topic::PAGE, "");
+    let expected = [
+        "master a:1: the members have different settings, and any of them may lead: --acls",
+        "  see #settings-differ-between-masters",
+        "master c:1 does not respond: refused",
+        "  see #a-master-is-down",
+        NO_FAILOVER,
+        "  see #no-failover-is-possible",
+        "warning: a:1: a",
+        "warning: a:1, b:1: b",
+        "  see #backups-fail",
+        "warning: b:1: c",
+    ];
+    assert_eq!(findings, expected.join("\n"));
+}

@@ -60,7 +60,7 @@ mod tests {
             assert!(served.contains(&format!("# TYPE {name} ")), "{name}");
         }
         for (suffix, _) in super::GAUGES {
-            let manual = include_str!("../../../../docs/operating/monitoring.md");
+            let manual = include_str!("../../../../docs/reference/metrics.md");
             assert!(manual.contains(&format!("`cluster_{suffix}`")), "{suffix}");
         }
     }

@@ -8,9 +8,12 @@ pub(crate) mod rejected_subscriptions;
 mod report;
 pub(crate) mod samples;
 pub(crate) mod service;
+mod topic;
 mod verdict;
+pub(crate) mod warnings;
 
 pub use monitor::CertificateSource;
 pub(crate) use monitor::{Monitor, Responses, own_report};
 pub use report::{Certificates, Member, Port, Report};
+pub use topic::Topic;
 pub use verdict::{Assessment, Finding, Kind, assess};

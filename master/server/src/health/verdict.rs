@@ -76,7 +76,7 @@ impl Kind {
             Kind::Down => "Start it, or check the network. If its host is lost, replace the member.",
             Kind::Damaged => "Repair is automatic. If it waits, remove the cause that it names.",
             Kind::Repaired => "Check the disk and the memory of that host.",
-            Kind::StateDisputed => "Start the missing voters. If all differ, back each one up and restore the best.",
+            Kind::StateDisputed => "Start the missing voters, and run `mesoraft members scrub`.",
             Kind::DiskFull => "Free space on the disk of its --work_dir; it resumes automatically.",
             Kind::DiskHangs => "Check the disk of its --work_dir.",
             Kind::NoLeaderContact | Kind::Unreachable => "Check the network and TLS between their Raft ports.",

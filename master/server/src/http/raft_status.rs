@@ -11,10 +11,8 @@ use serde::Serialize;
 
 use super::answer::{json, parameters};
 use crate::actor::Context;
+use crate::health::warnings::Warnings;
 use crate::health::{self, Member, Report, Responses};
-use crate::leadership::agents::impaired;
-use crate::leadership::offers::starvation;
-use crate::security::exposure;
 
 #[derive(Serialize)]
 struct PositionJson {
@@ -125,6 +123,9 @@ struct StatusJson<'a> {
     /// Open ports, certificates, agents, quotas and backups that need attention, a sentence each. The cluster works all the same.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The entry of the troubleshooting page for each of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warning_topics: Vec<&'static str>,
     /// The region and the zone of this master's `--domain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<&'a str>,
@@ -207,6 +208,7 @@ fn status_json<'a>(
         fatal: status.fatal.as_deref(),
         notices: &status.notices,
         warnings: Vec::new(),
+        warning_topics: Vec::new(),
         region: None,
         zone: None,
         local_region: None,
@@ -258,31 +260,12 @@ pub(super) async fn status(
     };
     let applied = (published.applied.index, published.registry.state_hash());
     let began_with = published.registry.restoration();
-    let mut warnings = exposure::warnings(&context.config);
-    warnings.extend(exposure::open_store(context));
-    warnings.extend(context.weak_peers.load().warnings(&context.config));
-    warnings.extend(impaired::warning(context));
-    warnings.extend(starvation::warnings(context, rights));
-    warnings.extend(context.rejected_subscriptions.warnings(rights));
-    warnings.extend(context.overload.usage.warnings(&published.registry, rights));
-    warnings.extend(crate::replication::agreement::warnings(context));
-    warnings.extend(context.whitelist.warning());
-    warnings.extend(context.acls.load().as_ref().and_then(|acls| acls.warning()));
-    warnings.extend(context.authentication.principals.warnings());
-    warnings.extend(context.authentication.identities.warning());
-    warnings.extend(context.service.excluded.load().warnings.iter().cloned());
-    warnings.extend(context.config.warnings.iter().cloned());
-    warnings.extend(impaired::settings_warning(context));
-    warnings.extend(crate::zookeeper::store::quota_warning(published.registry.zookeeper()));
-    warnings.extend(context.backups.as_ref().and_then(|backups| backups.warning()));
-    warnings.extend((context.config.encryption.certificate_warnings)());
-    let paused =
-        "the autopilot is paused, so nothing is handed over, replaced or repaired: run `mesoraft autopilot resume`";
-    warnings.extend(context.log.autopilot().paused.then(|| paused.to_owned()));
+    let warnings = Warnings::collect(context, rights);
     let (region, zone) = context.config.location().unzip();
     let answer = StatusJson {
         history: Some(context.log.history()),
-        warnings,
+        warnings: warnings.texts,
+        warning_topics: warnings.topics,
         region,
         zone,
         local_region: published.registry.local_domain().map(|local| &*local.region),

@@ -202,10 +202,13 @@ pub(crate) fn locations(context: &Context) -> impl Iterator<Item = (u64, (String
 
 /// For `mesoraft status`; empty unless this master leads.
 pub(crate) fn warnings(context: &Context) -> Vec<String> {
+    differences(&voters(context).0)
+}
+
+/// Likewise.
+pub(crate) fn zone_warning(context: &Context) -> Option<String> {
     let (answers, count) = voters(context);
-    let mut warnings = differences(&answers);
-    warnings.extend(crowded_zone(&answers, count));
-    warnings
+    crowded_zone(&answers, count)
 }
 
 fn node_list<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {

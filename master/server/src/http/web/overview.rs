@@ -187,6 +187,7 @@ fn setting_problems(scene: &Scene) -> Vec<Problem> {
     let starved = starvation::warnings(context, &scene.query.rights).into_iter();
     let flags = agreement::warnings(context)
         .into_iter()
+        .chain(agreement::zone_warning(context))
         .chain(context.whitelist.warning())
         .chain(context.config.warnings.iter().cloned());
     starved

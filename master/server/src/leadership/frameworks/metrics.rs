@@ -130,7 +130,7 @@ impl View<'_> {
         let completed = completed.filter(|id| self.framework_counters.contains_key(*id));
         let of = |id: &FrameworkId| {
             let mut counters = self.framework_counters.get(id).cloned().unwrap_or_default();
-            counters.offers = offer_counts(&self.offers, id).unwrap_or(counters.offers);
+            counters.offers = offer_counts(self.offers, id).unwrap_or(counters.offers);
             let connection = self.frameworks.get(id);
             FrameworkMetrics {
                 id: id.clone(),

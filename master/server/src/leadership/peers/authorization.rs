@@ -214,7 +214,7 @@ impl Authorizer<'_> {
         binding.map_or(Standing::Unproved, |binding| {
             self.context
                 .authentication
-                .standing(&self.sessions, &binding.origin.qualify(pid))
+                .standing(self.sessions, &binding.origin.qualify(pid))
         })
     }
 

@@ -61,7 +61,7 @@ impl View<'_> {
         let cause = match (subject, overdue.misses) {
             _ if !self.agents.is_connected(agent_id) => "The agent is disconnected",
             _ if watch.ignored > 0 => "The agent responds to pings, but does not reregister",
-            _ if is_held(&self.deliveries, subject, Instant::now()) => {
+            _ if is_held(self.deliveries, subject, Instant::now()) => {
                 "An operation may still arrive on an earlier connection"
             }
             (Subject::Launch(task), 1..) => return launch_failure(self.context, task),

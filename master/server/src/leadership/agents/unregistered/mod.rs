@@ -28,7 +28,10 @@ const NAME_CHARS_MAX: usize = 100;
 pub(crate) struct Excluded {
     /// Degrades the cluster.
     pub(crate) problem: Option<String>,
-    pub(crate) warnings: Vec<String>,
+    /// Agents that were never admitted, while others are connected.
+    pub(crate) strangers: Option<String>,
+    /// Frameworks whose secret was removed.
+    pub(crate) frameworks: Option<String>,
 }
 
 impl UnregisteredHandler<'_> {
@@ -81,8 +84,8 @@ impl UnregisteredHandler<'_> {
     pub(crate) fn check_unregistered(&mut self, now: Instant) {
         self.forget_settled(now);
         let mut excluded = Excluded {
-            problem: None,
-            warnings: Vec::from_iter(self.revoked_frameworks_warning()),
+            frameworks: self.revoked_frameworks_warning(),
+            ..Excluded::default()
         };
         let last_arrival = self.roll_call.latest_agent_at().unwrap_or(self.tenure.started());
         if now >= last_arrival + BACKLOG_TIME {
@@ -91,7 +94,7 @@ impl UnregisteredHandler<'_> {
             let has_agents = self.agents.iter().any(|(_, it)| it.is_connected());
             let degrades = |entry: &Entry| entry.agent_id.is_some() || !has_agents;
             excluded.problem = self.describe_unregistered(degrades);
-            excluded.warnings.extend(self.describe_unregistered(|it| !degrades(it)));
+            excluded.strangers = self.describe_unregistered(|it| !degrades(it));
         }
         self.context.service.excluded.store(Arc::new(excluded));
     }

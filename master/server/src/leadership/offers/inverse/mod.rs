@@ -122,7 +122,7 @@ impl View<'_> {
         let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
         for (id, asked) in self.inverse_offers.outstanding() {
             let offers = by_framework.entry(asked.1.clone()).or_default();
-            offers.extend(inverse_offer(self.registry, &self.agents, id, asked));
+            offers.extend(inverse_offer(self.registry, self.agents, id, asked));
         }
         by_framework
     }

@@ -1,0 +1,84 @@
+//! The entries of the troubleshooting page, one of which explains each line that `mesoraft status` prints as a finding.
+
+use super::Kind;
+
+macro_rules! topics {
+    ($($name:ident = $anchor:literal,)*) => {
+        /// An entry of [`Topic::PAGE`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Topic {
+            $(#[doc = $anchor] $name,)*
+        }
+
+        impl Topic {
+            /// The page, from the root of the source tree.
+            pub const PAGE: &str = "docs/operating/troubleshooting.md";
+            /// All entries that a finding can lead to.
+            pub const ALL: &[Topic] = &[$(Topic::$name,)*];
+
+            /// The anchor of the entry. Masters send it to commands of other releases, so it must not change.
+            pub fn anchor(self) -> &'static str {
+                match self {
+                    $(Topic::$name => $anchor,)*
+                }
+            }
+        }
+    };
+}
+
+topics! {
+    NoLeader = "no-leader",
+    MasterDown = "a-master-is-down",
+    NoFailover = "no-failover-is-possible",
+    EvenVoters = "the-number-of-voters-is-even",
+    Links = "masters-cannot-reach-each-other",
+    Unfit = "a-master-is-unfit-to-lead",
+    Moved = "a-master-has-a-new-address",
+    Removed = "a-removed-master-is-running",
+    TwoClusters = "there-are-two-clusters",
+    Zone = "one-zone-holds-a-majority",
+    Paused = "the-autopilot-is-paused",
+    Incomplete = "the-status-is-incomplete",
+    DiskFull = "a-disk-is-full",
+    SlowDisk = "a-disk-is-slow-or-a-master-lags",
+    Damaged = "data-is-damaged",
+    Repaired = "data-was-repaired",
+    Disputed = "the-masters-disagree",
+    Backup = "backups-fail",
+    Store = "the-zookeeper-store-is-filling-up",
+    CertificateDefect = "a-certificate-is-rejected",
+    CertificateExpiry = "a-certificate-needs-renewal",
+    Authority = "the-authority-needs-attention",
+    Unsecured = "a-port-is-not-secured",
+    SettingsDiffer = "settings-differ-between-masters",
+    SettingMistake = "a-setting-looks-wrong",
+    Host = "a-host-has-a-fault",
+    Load = "the-load-is-heavy",
+    AgentsUnregistered = "agents-do-not-register",
+    AgentsImpaired = "agents-cannot-start-tasks",
+    FrameworkAway = "a-framework-is-disconnected",
+    NoOffers = "a-framework-gets-no-offers",
+}
+
+impl From<Kind> for Topic {
+    fn from(kind: Kind) -> Topic {
+        match kind {
+            Kind::NoFailover => Topic::NoFailover,
+            Kind::EvenVoters => Topic::EvenVoters,
+            Kind::Down => Topic::MasterDown,
+            Kind::DiskFull => Topic::DiskFull,
+            Kind::DiskHangs | Kind::Lag => Topic::SlowDisk,
+            Kind::NoLeaderContact | Kind::Unreachable => Topic::Links,
+            Kind::CertificateDefect => Topic::CertificateDefect,
+            Kind::CertificateWarning | Kind::PeerCertificate => Topic::CertificateExpiry,
+            Kind::Stuck | Kind::PortUnreachable | Kind::AgentsUnreachable | Kind::DriversUnreachable => Topic::Unfit,
+            Kind::AgentsImpaired => Topic::AgentsImpaired,
+            Kind::HostWarning => Topic::Host,
+            Kind::Damaged => Topic::Damaged,
+            Kind::Repaired => Topic::Repaired,
+            Kind::StateDisputed => Topic::Disputed,
+            Kind::AgentsUnregistered => Topic::AgentsUnregistered,
+        }
+    }
+}
