@@ -170,7 +170,8 @@ impl Run {
         let is_over = |harm: &mut Harm| {
             // An error may hit a file that the master can do without.
             let has_survived = harm.severity == Severity::Transient && harm.at + SECOND < now_micros();
-            (has_survived || started_at >= Some(harm.at))
+            // A repair that was in progress has replaced the damaged file too.
+            (has_survived || started_at >= Some(harm.at) || harm.was_repaired)
                 && status.running
                 && status.applied.map(|it| it.index) > harm.last_log
         };

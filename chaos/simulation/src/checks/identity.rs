@@ -37,6 +37,11 @@ impl Identity {
         self.was_restored() && self.cluster.is_none()
     }
 
+    /// Whether a message is about the current cluster.
+    pub(crate) fn is_named_in(&self, message: &str) -> bool {
+        self.cluster.as_ref().is_some_and(|id| message.contains(id))
+    }
+
     pub(crate) fn is_retired(&self, machine: &Machine) -> bool {
         machine.status.cluster_id.is_some() && self.retired.contains(&machine.status.cluster_id)
     }

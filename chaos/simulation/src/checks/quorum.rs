@@ -20,6 +20,7 @@ const RETURN_WITHIN: u64 = 150 * SECOND;
 pub(crate) struct Quorum {
     /// As the latest leader has them.
     voters: BTreeSet<u64>,
+    changed_at: u64,
     members: BTreeSet<u64>,
     is_joint: bool,
     term: u64,
@@ -27,8 +28,7 @@ pub(crate) struct Quorum {
     former: Vec<(BTreeSet<u64>, u64)>,
     have_voted: BTreeSet<u64>,
     has_swapped: bool,
-    /// A quorum may exist only since the operator changed the voters, or since a restore had all its members.
-    formed_at: u64,
+    restore_waited_at: u64,
 }
 
 impl Quorum {
@@ -67,8 +67,9 @@ impl Run {
         };
         match mechanism {
             Mechanism::Swap => quorum.former.extend((!was_joint).then_some((former, now_micros()))),
-            _ => (quorum.former, quorum.formed_at) = (Vec::new(), now_micros()),
+            _ => quorum.former.clear(),
         }
+        quorum.changed_at = now_micros();
         quorum.has_swapped |= is_spare;
         quorum.have_voted.extend(&quorum.voters);
         tracing::info!(?quorum.voters, ?mechanism, "the voters have changed");
@@ -109,9 +110,9 @@ impl Run {
         if self.machines.iter().any(|it| it.leads() && awaits_restore(it))
             && self.machines.iter().any(|it| it.is_member && it.well_since.is_none())
         {
-            self.checks.quorum.formed_at = now;
+            self.checks.quorum.restore_waited_at = now;
         }
-        if self.checks.quorum.formed_at > deadline {
+        if self.checks.quorum.restore_waited_at > deadline {
             return;
         }
         let is_well = |node: u64, since: u64| {
@@ -124,7 +125,8 @@ impl Run {
             .former
             .iter()
             .map(|(voters, until)| (voters, deadline.min(*until)));
-        let mut sets = sets.chain(std::iter::once((&quorum.voters, deadline)));
+        // The change may only just have given them a quorum.
+        let mut sets = sets.chain((quorum.changed_at <= deadline).then_some((&quorum.voters, deadline)));
         if let Some((voters, _)) =
             sets.find(|(voters, since)| 2 * voters.iter().filter(|node| is_well(**node, *since)).count() > voters.len())
         {

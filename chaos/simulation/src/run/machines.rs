@@ -165,11 +165,10 @@ impl Run {
         let machine = &mut self.machines[host];
         machine.may_be_torn |= machine.store.has_lost_power();
         machine.last_exit = format!("{ended:?}");
-        // The only founder of a grown cluster cannot tell the loss of its data from a restore. The operator follows its advice.
-        if machine.config.initial_cluster.len() == 1
-            && !restarts_itself
-            && !self.checks.identity.was_restored()
+        // If no other member has its initial state, it cannot tell the loss of its data from a restore. The operator can.
+        if !restarts_itself
             && machine.last_exit.contains("without an initial state")
+            && self.checks.identity.is_named_in(&machine.last_exit)
         {
             machine.config.initial_state = None;
         }
