@@ -263,13 +263,15 @@ fn a_scrub_finds_a_flipped_bit_in_memory_and_even_a_single_master_recovers() -> 
 
 #[test]
 fn a_scrub_ends_a_dispute_that_a_flipped_bit_has_caused() -> Result<()> {
-    let mut cluster = zookeeper::store().own_timers().start()?;
-    cluster.masters[2].kill9()?;
+    let builder = zookeeper::store().own_timers().master_flag("--snapshot_every=60");
+    let mut cluster = builder.master_flag("--entries_kept=10").start()?;
     let (weight, master) = (*b"<weigh\xf0\x3f", cluster.port(0));
     let set = |weight: f64| format!("mesoraft weights set web={weight} --master=127.0.0.1:{master}");
     run(&cluster, &set(f64::from_le_bytes(weight)), true, "")?;
-    // The master has applied the weight once it has served a later write.
-    write(&cluster, 0, 0..1)?;
+    // The log's copy of the weight has a checksum, so it has to be purged first.
+    write(&cluster, 0, 0..VALUES)?;
+    shows(&cluster, 0, "/raft/status", &["\"purged\":{"])?;
+    cluster.masters[2].kill9()?;
     flip_in_memory(&mut cluster, &weight)?;
     // The hash notices the bit once the weight is taken out of it.
     run(&cluster, &set(2.0), true, "")?;
@@ -279,7 +281,7 @@ fn a_scrub_ends_a_dispute_that_a_flipped_bit_has_caused() -> Result<()> {
     status_becomes(&cluster, &[0, 1], 1, &["its state is damaged in memory"])?;
     cluster.masters[2].start()?;
     status_becomes(&cluster, ALL, 0, &[])?;
-    serves(&cluster, 0, 1)?;
+    serves(&cluster, 0, VALUES)?;
     cluster.passed()
 }
 

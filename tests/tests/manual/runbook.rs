@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use master_server::health::Topic;
 
 use super::{anchors, helps, mistakes, root};
 
+const PAGE: &str = "docs/operating/troubleshooting.md";
 const KUBERNETES: &str = "docs/kubernetes/troubleshooting.md";
 const PRODUCT: [&str; 7] = [
     "agent",
@@ -23,7 +23,7 @@ const PRODUCT: [&str; 7] = [
 /// The text below each heading of the third level, by its path and anchor.
 fn entries() -> Result<BTreeMap<String, String>> {
     let mut entries = BTreeMap::new();
-    for path in [Topic::PAGE, KUBERNETES] {
+    for path in [PAGE, KUBERNETES] {
         let page = fs::read_to_string(root().join(path))?;
         for section in page.split("\n### ").skip(1) {
             let (heading, text) = section.split_once("\n\n").context("an empty entry")?;
@@ -53,11 +53,26 @@ fn complete<'a>(entries: &'a BTreeMap<String, String>, reference: &str) -> Resul
     Ok(entry)
 }
 
+/// The references that `status` can print. The compiler demands one of them for each finding.
+fn references() -> Result<Vec<String>> {
+    let source = fs::read_to_string(root().join("master/server/src/health/topic.rs"))?;
+    let (_, topics) = source.split_once("\ntopics! {").context("no topics")?;
+    let references = Vec::from_iter(
+        topics
+            .split('"')
+            .skip(1)
+            .step_by(2)
+            .map(|anchor| format!("{PAGE}#{anchor}")),
+    );
+    ensure!(source.contains(PAGE) && references.len() > 30, "{references:?}");
+    Ok(references)
+}
+
 #[test]
 fn every_finding_of_status_has_its_entry() -> Result<()> {
     let entries = entries()?;
-    for topic in Topic::ALL {
-        complete(&entries, &format!("{}#{}", Topic::PAGE, topic.anchor()))?;
+    for reference in references()? {
+        complete(&entries, &reference)?;
     }
     Ok(())
 }
@@ -122,8 +137,8 @@ fn product() -> Result<Vec<(String, String)>> {
 #[test]
 fn the_entries_quote_messages_that_the_product_has() -> Result<()> {
     let (entries, code) = (entries()?, product()?);
-    for topic in Topic::ALL {
-        let entry = complete(&entries, &format!("{}#{}", Topic::PAGE, topic.anchor()))?;
+    for reference in references()? {
+        let entry = complete(&entries, &reference)?;
         for phrase in symptoms(entry)
             .split('`')
             .skip(1)
@@ -131,7 +146,7 @@ fn the_entries_quote_messages_that_the_product_has() -> Result<()> {
             .flat_map(|it| it.split('…'))
         {
             let exists = code.iter().any(|(_, code)| code.contains(phrase.trim()));
-            ensure!(exists, "no message has '{phrase}', which {topic:?} quotes");
+            ensure!(exists, "no message has '{phrase}', which {reference} quotes");
         }
     }
     Ok(())

@@ -14,8 +14,6 @@ macro_rules! topics {
         impl Topic {
             /// The page, from the root of the source tree.
             pub const PAGE: &str = "docs/operating/troubleshooting.md";
-            /// All entries that a finding can lead to.
-            pub const ALL: &[Topic] = &[$(Topic::$name,)*];
 
             /// The anchor of the entry. Masters send it to commands of other releases, so it must not change.
             pub fn anchor(self) -> &'static str {
