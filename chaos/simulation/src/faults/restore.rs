@@ -137,14 +137,8 @@ impl Run {
 
     /// Restores a host that was overlooked, if the others wait for it, and those that have joined its old cluster meanwhile.
     pub(super) fn complete_restore(&mut self, host: HostId) -> Result<()> {
-        // A single master that the old one has called waits for a repair. With outdated flags, it has even joined it.
-        if let [single] = self.intended_voters()[..]
-            && self.checks.identity.is_restoring()
-            && let Some(state) = self.machines[single].config.initial_state.clone()
-        {
-            let voters = self.machines[single].config.initial_cluster.clone();
-            self.install_restored(single, &voters, &state)?;
-        }
+        let mut strays = self.members();
+        strays.retain(|it| self.checks.identity.is_retired(&self.machines[*it]));
         let node = self.machines[host].node();
         let mut configs = self
             .machines
@@ -154,13 +148,16 @@ impl Run {
         let waiting = configs.find(|it| it.initial_cluster.contains_key(&node));
         match waiting.and_then(|it| Some((it.initial_cluster.clone(), it.initial_state.clone()?))) {
             Some((voters, state)) => {
-                let strays = self
-                    .members()
-                    .into_iter()
-                    .filter(|it| self.checks.identity.is_retired(&self.machines[*it]));
-                Vec::from_iter(strays.chain([host]))
+                strays.push(host);
+                strays
                     .into_iter()
                     .try_for_each(|it| self.install_restored(it, &voters, &state))
+            }
+            // A single master that the old one has called waits for a repair, and others may have joined the old one.
+            None if self.checks.identity.is_restoring()
+                && (self.intended_voters().len() == 1 || !strays.is_empty()) =>
+            {
+                self.restore(None).map(drop)
             }
             None => Ok(()),
         }
