@@ -159,7 +159,7 @@ fn inspect_and_kill(site: &mut Site, marathon: &Framework) -> Result<()> {
 fn use_the_web_api(site: &mut Site, marathon: &Framework) -> Result<()> {
     start_task(marathon, "web-2")?;
     let block = |heading| {
-        let block = section("web-ui.md", heading)?.block(0)?;
+        let block = section("../reference/web-ui.md", heading)?.block(0)?;
         let block = block.replace("$MASTER", MASTER_URL).replace("TASK_ID", "web-2");
         anyhow::Ok(block.replace("FRAMEWORK_ID", &marathon.id()?))
     };
