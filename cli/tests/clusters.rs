@@ -1,4 +1,4 @@
-//! The clusters of the core suite: the README's demo, which kills three leaders, and a short chaos run.
+//! Clusters of the binary alone: the README's demo, which kills three leaders, and a short chaos run.
 //!
 //! Cargo builds a binary for `cargo test` only if its package has an integration test. The cluster tests rely on that.
 

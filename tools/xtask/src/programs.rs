@@ -172,7 +172,7 @@ fn compile(arguments: &[&str]) -> Result<Vec<Value>> {
         .context("cargo printed something that is not JSON")
 }
 
-/// Fails if the tests recompile a crate that `cargo run` has compiled.
+/// Fails if the tests recompile a library that `cargo run` has compiled, with or without the default features.
 pub(crate) fn check_shared_build() -> Result<()> {
     let crates = |arguments| -> Result<BTreeSet<String>> {
         let messages = compile(arguments)?;
@@ -186,10 +186,12 @@ pub(crate) fn check_shared_build() -> Result<()> {
             .map(str::to_owned)
             .collect())
     };
-    let recompiled = &crates(&["build"])? - &crates(&["test", "--no-run", "--workspace"])?;
+    let built = &crates(&["build", "--bin=mesoraft", "--no-default-features"])? | &crates(&["build"])?;
+    // Last, so that `debug/mesoraft` is the full binary again.
+    let recompiled = &built - &crates(&["test", "--no-run", "--workspace"])?;
     ensure!(
         recompiled.is_empty(),
-        "the tests compile these crates again; see the end of the dependencies in cli/Cargo.toml:\n{}",
+        "the tests compile these crates again; see tools/features, and the end of the dependencies in cli/Cargo.toml:\n{}",
         Vec::from_iter(recompiled).join("\n")
     );
     Ok(())

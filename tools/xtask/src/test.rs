@@ -263,9 +263,9 @@ fn run(tests: impl FnOnce(&mut Tally) -> Result<bool>, with_lints: bool) -> bool
     matches!(passed, Ok(true))
 }
 
-/// What `cargo test --workspace` adds to `cargo test`. With `--exclude`, cargo would select other features and compile it all again.
+/// What `cargo test --workspace` adds to the core suite. With `--exclude`, cargo would select other features and compile it all again.
 fn rest(tally: &mut Tally) -> Result<bool> {
-    let core = programs::build(&[])?;
+    let core = programs::build(&["--no-default-features"])?;
     let mut programs = programs::build(&["--workspace"])?;
     programs.retain(|program| !core.contains(program));
     programs::check_shared_build()?;
