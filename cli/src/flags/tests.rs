@@ -326,6 +326,7 @@ fn the_manual_has_the_table() {
 const RELEASED: &str = include_str!("released-0.1.0.txt");
 
 #[test]
+#[cfg(all(feature = "kubernetes", feature = "chaos"))]
 fn every_released_flag_is_still_there() {
     let root = built();
     for line in RELEASED.lines() {
@@ -483,7 +484,9 @@ fn a_misspelt_variable_is_reported_with_the_nearest_name_and_those_of_other_prog
         ("agent", "MESORAFT_ACLS", "MESOS_ACLS"),
         ("master", "LIBPROCESS_SSL_ENABLE", "LIBPROCESS_SSL_ENABLED"),
         ("master", "MESOS_CREDENTIAL", "MESOS_CREDENTIALS"),
+        #[cfg(feature = "kubernetes")]
         ("kubernetes", "MESOS_TLSDIR", "MESOS_TLS_DIR"),
+        #[cfg(feature = "kubernetes")]
         ("kubernetes manager", "MESOS_ZK_TSL", "MESOS_ZK_TLS"),
         (
             "master",
