@@ -111,10 +111,22 @@ impl Run {
         is_current
     }
 
+    fn has_quorum_in_its_cluster(&self, leader: &Machine) -> bool {
+        let voters = &leader.status.voters;
+        let running = self.machines.iter().filter(|it| {
+            it.master().is_some() && it.status.cluster_id == leader.status.cluster_id && voters.contains_key(&it.node())
+        });
+        running.count() > voters.len() / 2
+    }
+
     /// Long after the faults, no leader is called by another.
     pub(super) fn check_one_leader(&mut self) {
         let leaders = || self.machines.iter().filter(|it| it.is_member && it.leads());
-        let is_split = leaders().any(|one| leaders().any(|other| calls(one, other)));
+        // A master leaves its own cluster only for a leader with a quorum. Any other may be left over from before a restore.
+        let prevails = |one: &Machine, other: &Machine| {
+            one.status.cluster_id == other.status.cluster_id || self.has_quorum_in_its_cluster(one)
+        };
+        let is_split = leaders().any(|one| leaders().any(|other| calls(one, other) && prevails(one, other)));
         self.verdict(
             ONE_CLUSTER,
             is_split.then(|| format!("two masters keep leading: {}", self.describe_members())),
