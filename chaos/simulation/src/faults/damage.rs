@@ -1,5 +1,6 @@
 //! Faults that take data from a master: from its disk or its memory.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -20,6 +21,8 @@ use crate::time::{MILLISECOND, now_micros};
 const BLACKOUT_MAX: u64 = 400;
 /// Where a master keeps the files that its repairs have replaced.
 const REPLACED_FILES: &str = "damaged";
+/// After so many, a master with damaged memory waits for the operator to restart it.
+const REPAIRS_MAX: usize = 3;
 
 /// `db`, `journal`, `large`, `snapshot` and so on.
 fn kind_of(path: &Path) -> String {
@@ -182,8 +185,16 @@ impl Run {
 
     /// As the manual says for a master whose repairs have paused.
     pub(super) fn lift_repair_limit(&self, host: HostId) {
-        if self.machines[host].harm.is_some() {
-            self.machines[host].store.remove_file(REPLACED_FILES.as_ref());
+        let machine = &self.machines[host];
+        let files = machine.store.files();
+        let repairs = files
+            .iter()
+            .filter_map(|it| it.strip_prefix(REPLACED_FILES).ok()?.iter().next());
+        if BTreeSet::from_iter(repairs).len() >= REPAIRS_MAX && self.flipped().contains(&host) {
+            self.ask_to_stop(host);
+        }
+        if machine.harm.is_some() {
+            machine.store.remove_file(REPLACED_FILES.as_ref());
         }
     }
 
