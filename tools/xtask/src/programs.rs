@@ -186,7 +186,8 @@ pub(crate) fn check_shared_build() -> Result<()> {
             .map(str::to_owned)
             .collect())
     };
-    let built = &crates(&["build", "--bin=mesoraft", "--no-default-features"])? | &crates(&["build"])?;
+    let built =
+        &crates(&["build", "--bin=mesoraft", "--no-default-features"])? | &crates(&["build", "--bin=mesoraft"])?;
     // Last, so that `debug/mesoraft` is the full binary again.
     let recompiled = &built - &crates(&["test", "--no-run", "--workspace"])?;
     ensure!(
