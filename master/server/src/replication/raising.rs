@@ -15,7 +15,7 @@ use replicated_log::{ProposeError, Support, Survey};
 use seams::Peek;
 use tokio::time::Instant;
 
-use super::agreement::version_holders;
+use super::agreement::{version_holders, voter_with_initial_state};
 use crate::actor::Context;
 
 use crate::version::VERSION;
@@ -127,6 +127,10 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
         }
         let survey = context.log.survey().peek().clone();
         if survey.term == term {
+            // Only a master that has the backup knows whether to keep its version, and this one is about to yield to it.
+            if context.config.initial_state.is_none() && voter_with_initial_state(context).is_some() {
+                return Ok(());
+            }
             let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
             let is_held = is_held(context, &survey);
             if (is_held || backup_holds == Some(true)) && status.applied.is_none_or(|applied| applied.term < term) {
