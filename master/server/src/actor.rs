@@ -372,7 +372,7 @@ fn raft_changed(context: &Arc<Context>, state: &mut State, retired: &mut Retired
 /// Begins to lead. The first leader of a cluster prepares it before it says that it leads: until then nobody is served, and
 /// whoever leads instead begins anew.
 fn begin(context: &Arc<Context>, term: u64) -> State {
-    if had_a_leader(context) {
+    if context.had_a_leader() {
         return announce(context, term);
     }
     let (context, id) = (context.clone(), ProposalId { term, number: 0 });
@@ -387,53 +387,15 @@ fn begin(context: &Arc<Context>, term: u64) -> State {
     State::Preparing { term }
 }
 
-fn had_a_leader(context: &Context) -> bool {
-    context.published.load().registry.cluster().leader.is_some()
-}
-
 /// Raises the cluster version, then imports the initial state and commits the settings, which may need that version.
 async fn prepare(context: &Context, term: u64) -> Result<(), ProposeError> {
     let initial = context.config.initial_state.as_ref();
     raising::raise_new_cluster(context, term, initial.map_or(0, |it| it.needed_version())).await?;
-    if let Some(initial) = initial.filter(|_| !had_a_leader(context)) {
+    if let Some(initial) = initial.filter(|_| !context.had_a_leader()) {
         tracing::info!(node_id = context.config.node_id, %initial, "importing");
         take_over(context, initial).await?;
-    } else {
-        yield_to_restore(context, term).await?;
     }
     agreement::settle_new_cluster(context, initial.and_then(|it| it.local_domain())).await
-}
-
-/// A master that was restarted without `--initial_state` during a restore must not begin an empty cluster.
-async fn yield_to_restore(context: &Context, term: u64) -> Result<(), ProposeError> {
-    let deadline = Instant::now() + raising::SILENT_MEMBER_TIMEOUT;
-    let is_undecided = || !had_a_leader(context) && context.config.supported_version > 0 && Instant::now() < deadline;
-    while is_undecided() && context.log.survey().peek().term < term {
-        tokio::time::sleep(raising::POLL_INTERVAL).await;
-    }
-    let Some(voter) = agreement::voter_with_initial_state(context).filter(|_| !had_a_leader(context)) else {
-        return Ok(());
-    };
-    // The cluster may only look new until its log is replayed.
-    let unavailable = |reason| ProposeError::Unavailable { reason };
-    context
-        .log
-        .read_barrier()
-        .await
-        .map_err(|error| unavailable(error.to_string()))?;
-    if had_a_leader(context) {
-        return Ok(());
-    }
-    tracing::warn!(
-        voter,
-        "this master lacks the --initial_state of the new cluster; transferring leadership"
-    );
-    context
-        .log
-        .transfer_leadership(Some(voter))
-        .await
-        .map_err(|error| unavailable(error.to_string()))?;
-    Err(ProposeError::NotLeader { leader: Some(voter) })
 }
 
 /// Proposes the parts one after the other.

@@ -13,7 +13,9 @@ const PROFILE: &str = "simulation";
 /// Always the same seeds, so that a failure is one of the change; fewer on a slow machine.
 const SEEDS: &[&str] = &["--seed=1", "--seeds=60", "--minutes=3"];
 /// Seeds that have found faults of the product. A change of the plans gives them other meanings.
-const REGRESSIONS: &[u64] = &[693, 1319, 2588, 3870, 5556, 7835, 10531, 15518, 15546, 23081, 37867];
+const REGRESSIONS: &[u64] = &[
+    693, 1319, 2588, 3870, 5556, 7835, 10531, 15518, 15546, 23081, 37867, 40632,
+];
 /// Planted bugs that few seeds find, and how many seeds they get.
 const CHEAP_BUGS: &[&str] = &[
     "purge-too-much",

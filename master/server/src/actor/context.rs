@@ -86,6 +86,11 @@ impl Context {
         encode(ProposalId::NOBODY, &Command::new(now, kind))
     }
 
+    /// False also while the log is being replayed.
+    pub(crate) fn had_a_leader(&self) -> bool {
+        self.published.load().registry.cluster().leader.is_some()
+    }
+
     pub(crate) fn wall_seconds(&self) -> f64 {
         // Exact below 2^53 microseconds, the year 2255.
         self.seams.clock.now_micros() as f64 / 1e6

@@ -33,8 +33,9 @@ pub(crate) struct Description {
     holds_version: bool,
     /// A summary of the file. Releases up to 0.4.0 send none.
     whitelist: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    has_initial_state: bool,
+    /// A summary of the file, with its hash. Releases up to 0.5.0 send none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    initial_state: Option<String>,
 }
 
 impl Description {
@@ -44,7 +45,7 @@ impl Description {
             location: config.location().map(|(region, zone)| (region.into(), zone.into())),
             local_region: config.local_region.clone(),
             limits: config.limits,
-            has_initial_state: config.initial_state.is_some(),
+            initial_state: config.initial_state.as_ref().map(ToString::to_string),
             holds_version: config.hold_cluster_version,
             whitelist: None,
             flags: flags.map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -81,11 +82,10 @@ pub(crate) fn version_holders(context: &Context, descriptions: &BTreeMap<u64, St
     described.chain(context.log.version_holders()).collect()
 }
 
-pub(crate) fn voter_with_initial_state(context: &Context) -> Option<u64> {
-    voters(context)
-        .0
-        .into_iter()
-        .find_map(|(node_id, it)| it.has_initial_state.then_some(node_id))
+/// The `--initial_state` of each voter that has one; empty unless this master leads.
+pub(super) fn initial_states(context: &Context) -> BTreeMap<u64, String> {
+    let voters = voters(context).0.into_iter();
+    voters.filter_map(|(id, it)| Some((id, it.initial_state?))).collect()
 }
 
 fn all_voters(context: &Context) -> Option<Vec<Description>> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod agreement;
 pub(crate) mod event_log;
+mod first_leader;
 pub(crate) mod member_addresses;
 pub(crate) mod raising;
 pub(crate) mod state_machine;

@@ -15,17 +15,18 @@ use replicated_log::{ProposeError, Support, Survey};
 use seams::Peek;
 use tokio::time::Instant;
 
-use super::agreement::{version_holders, voter_with_initial_state};
+use super::agreement::version_holders;
+use super::first_leader::dissenting_voters;
 use crate::actor::Context;
 
 use crate::version::VERSION;
 
 /// How long the first leader waits for a member's supported version. All members took part in the bootstrap a moment ago, so
 /// one that stays silent has failed since, and must not keep the cluster from serving.
-pub(crate) const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Looks at what the members have answered last.
 pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
@@ -111,7 +112,8 @@ pub(crate) fn propose_entry(context: &Context, name: &'static str, entry: Bytes)
 
 /// Raises the version of a new cluster before its first leader serves anybody, so that no request is handled by the rules of
 /// version 0 only because it came early. Waits at least for the version `needed`. Returns at once if the cluster turns out to
-/// have had a leader: its log had not been replayed yet.
+/// have had a leader: its log had not been replayed yet. Nothing happens while the voters' initial states differ, because the
+/// file decides the version.
 pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32) -> Result<(), ProposeError> {
     let deadline = Instant::now() + SILENT_MEMBER_TIMEOUT;
     let mut warn_at = deadline;
@@ -120,17 +122,28 @@ pub(crate) async fn raise_new_cluster(context: &Context, term: u64, needed: u32)
         if !status.is_leader() || status.term != term {
             return Err(ProposeError::NotLeader { leader: status.leader });
         }
+        let survey = context.log.survey().peek().clone();
+        let dissenting = dissenting_voters(context).await?;
         let published = context.published.load_full();
         let registry = &published.registry;
-        if registry.cluster().leader.is_some() || registry.version() >= context.config.supported_version.max(needed) {
+        let supported = context.config.supported_version;
+        if registry.cluster().leader.is_some() {
             return Ok(());
-        }
-        let survey = context.log.survey().peek().clone();
-        if survey.term == term {
-            // Only a master that has the backup knows whether to keep its version, and this one is about to yield to it.
-            if context.config.initial_state.is_none() && voter_with_initial_state(context).is_some() {
+        } else if !dissenting.is_empty() {
+            if Instant::now() >= warn_at {
+                tracing::warn!(
+                    own = ?context.config.initial_state,
+                    ?dissenting,
+                    "--initial_state differs between the masters; restart those with the wrong file"
+                );
+                warn_at = Instant::now() + WARNING_INTERVAL;
+            }
+        } else if registry.version() >= supported.max(needed) {
+            // An earlier leader has raised it, but the voters' files are only known after a survey.
+            if survey.term == term || supported == 0 || Instant::now() >= deadline {
                 return Ok(());
             }
+        } else if survey.term == term {
             let backup_holds = context.config.initial_state.as_ref().and_then(|it| it.holds_version());
             let is_held = is_held(context, &survey);
             if (is_held || backup_holds == Some(true)) && status.applied.is_none_or(|applied| applied.term < term) {
