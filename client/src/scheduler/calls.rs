@@ -110,7 +110,7 @@ impl Scheduler {
             return;
         };
         let scheduler = self.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let retries = async {
                 let filters = Some(Filters {
                     refuse_seconds: Some(0.0),
@@ -260,10 +260,9 @@ impl Scheduler {
     /// Removes the framework and kills all its tasks. Once accepted, the last notice is
     /// [`Notice::Ended`](crate::Notice::Ended).
     pub async fn teardown(&self) -> CallOutcome {
+        let mut torn_down = self.torn_down.lock().await;
         let outcome = self.call(call(Type::Teardown)).await;
-        if outcome.is_accepted() {
-            self.mark_torn_down();
-        }
+        *torn_down |= outcome.is_accepted();
         outcome
     }
 }

@@ -18,13 +18,12 @@ mod subscription;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::v1::scheduler::{Call, Event, call};
 use proto::v1::{FrameworkId, FrameworkInfo, MasterInfo};
 use seams::{Peek, Seams};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -161,7 +160,8 @@ pub struct Scheduler {
     encoding: Encoding,
     session: watch::Receiver<Option<Arc<Session>>>,
     announced: Announced,
-    torn_down: Arc<AtomicBool>,
+    /// Locked while a teardown awaits its response.
+    torn_down: Arc<Mutex<bool>>,
 }
 
 impl Scheduler {
@@ -180,7 +180,7 @@ impl Scheduler {
         }
         let (session_sender, session) = watch::channel(None);
         let (notices_sender, notices) = mpsc::channel(config.notices_max);
-        let torn_down = Arc::new(AtomicBool::new(false));
+        let torn_down = Arc::new(Mutex::new(false));
         let announced = Announced::new(FrameworkUpdate {
             framework: config.framework.clone(),
             suppressed_roles: config.suppressed_roles.clone(),
@@ -204,7 +204,7 @@ impl Scheduler {
             torn_down,
             subscribed_before: false,
         };
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::select! {
                 () = notices_sender.closed() => {}
                 () = subscription.run() => {}
@@ -326,10 +326,6 @@ impl Scheduler {
         CallOutcome::Unknown {
             reason: format!("disconnected from {} before it responded", session.master),
         }
-    }
-
-    fn mark_torn_down(&self) {
-        self.torn_down.store(true, Ordering::Release);
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use libprocess::Response;
@@ -13,8 +12,8 @@ use proto::v1::scheduler::call::{Subscribe, Type as CallType};
 use proto::v1::scheduler::event::{Subscribed, Type as EventType};
 use proto::v1::scheduler::{Call, Event};
 use seams::Seams;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -29,6 +28,8 @@ use crate::subscribing::{End, GOOD_STREAM, heartbeat_timeout, retry, subscribe_a
 /// Timeout of SUBSCRIBE: at first, and at most. It doubles whenever it expires.
 const SUBSCRIBE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const SUBSCRIBE_TIMEOUT_MAX: Duration = Duration::from_secs(20);
+/// How long the response to a teardown may lag behind the end of the stream, which has another connection.
+const TEARDOWN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Subscription {
     pub(super) finder: LeaderFinder,
@@ -38,7 +39,7 @@ pub(super) struct Subscription {
     pub(super) announced: Announced,
     pub(super) session: watch::Sender<Option<Arc<Session>>>,
     pub(super) notices: mpsc::Sender<Notice>,
-    pub(super) torn_down: Arc<AtomicBool>,
+    pub(super) torn_down: Arc<Mutex<bool>>,
     pub(super) subscribed_before: bool,
 }
 
@@ -257,7 +258,7 @@ impl Subscription {
                     (Ok(permit), Some(notice)) => permit.send(notice),
                     _ => return retry("the notice receiver was dropped"),
                 },
-                next = events.next::<Event>(), if waiting.is_none() => match self.take(next) {
+                next = events.next::<Event>(), if waiting.is_none() => match self.take(next).await {
                     Ok(notice) => waiting = notice,
                     Err(end) => return end,
                 },
@@ -269,11 +270,17 @@ impl Subscription {
         }
     }
 
+    /// A master would reject another subscription after a teardown, and report that to its operators.
+    async fn is_torn_down(&self) -> bool {
+        let torn_down = timeout(TEARDOWN_RESPONSE_TIMEOUT, self.torn_down.lock()).await;
+        torn_down.is_ok_and(|it| *it)
+    }
+
     /// What to make of the next item of the stream: a notice, nothing, or its end.
-    fn take(&self, next: Result<Option<Event>, HttpError>) -> Result<Option<Notice>, End> {
+    async fn take(&self, next: Result<Option<Event>, HttpError>) -> Result<Option<Notice>, End> {
         let event = match next {
             Err(error) => return Err(retry(error.to_string())),
-            Ok(None) if self.torn_down.load(Ordering::Acquire) => {
+            Ok(None) if self.is_torn_down().await => {
                 return Err(End::Final("the framework was torn down".to_owned()));
             }
             Ok(None) => return Err(retry("the master ended the stream")),

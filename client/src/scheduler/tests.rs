@@ -392,6 +392,17 @@ async fn teardown_ends_the_subscription_and_dropping_the_notices_closes_the_stre
 }
 
 #[tokio::test]
+async fn a_stream_that_ends_before_the_response_to_a_teardown_is_not_resubscribed() {
+    let leader = FakeMaster::start(Leads::Itself).await;
+    let (scheduler, mut notices) = start(&[&leader], Encoding::Protobuf);
+    subscribed(&mut notices).await;
+    let (outcome, ()) = tokio::join!(biased; scheduler.teardown(), async { leader.end_stream() });
+    assert!(outcome.is_accepted());
+    let notice = next(&mut notices).await;
+    assert!(matches!(notice, Notice::Ended { .. }), "{notice:?}");
+}
+
+#[tokio::test]
 async fn a_slow_reader_of_notices_does_not_keep_calls_at_a_dead_master() {
     let first = FakeMaster::start(Leads::Itself).await;
     let second = FakeMaster::start(Leads::Other(first.address())).await;
