@@ -212,7 +212,7 @@ impl Checks {
         let limit = SILENT_TICKS * tick_length(context);
         self.ports.start_round(others, &context.seams, limit);
         // A former leader keeps probing, to report its defect until it is repaired.
-        let probes = |defect, is_poor| status.is_leader() || (is_poor && self.persistence.last() == Some(defect));
+        let probes = |defect, is_poor| status.is_leader() || (is_poor && self.persistence.may_remain(defect));
         match self.leader_requests.0 || probes(Defect::Agents, agents.reach().is_poor()) {
             true => agents.start_round(context, status.is_leader()),
             false => agents.stop(),

@@ -99,8 +99,9 @@ impl Persistence {
         }
     }
 
-    pub(super) fn last(&self) -> Option<Defect> {
-        self.last
+    /// Whether its last leadership may have ended with this defect. That is not known until the next tick.
+    pub(super) fn may_remain(&self, defect: Defect) -> bool {
+        self.leads || self.last == Some(defect)
     }
 
     pub(super) fn suspected(&self) -> Option<Defect> {
@@ -148,6 +149,15 @@ mod tests {
             assert_eq!(follow(&mut persistence, &[remaining]), None);
             assert_eq!(persistence.suspected(), suspected);
         }
+    }
+
+    #[test]
+    fn a_defect_may_remain_before_and_after_the_tick_that_notices_the_handover() {
+        let mut persistence = Persistence::default();
+        lead(&mut persistence, Defect::Agents, Load::Idle);
+        assert!(persistence.may_remain(Defect::Agents));
+        follow(&mut persistence, &[]);
+        assert!(persistence.may_remain(Defect::Agents) && !persistence.may_remain(Defect::Drivers));
     }
 
     #[test]
