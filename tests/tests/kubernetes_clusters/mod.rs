@@ -12,6 +12,7 @@ mod machines;
 mod overload;
 mod recovery;
 mod rejections;
+mod runbook;
 mod second_year;
 mod side_by_side;
 mod updates;

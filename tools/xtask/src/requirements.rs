@@ -40,7 +40,7 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         revision::PREVIOUS_BIN,
         revision::previous_release_with_kubernetes,
-        &["kubernetes_clusters::worst_day::"],
+        &["kubernetes_clusters::runbook::", "kubernetes_clusters::worst_day::"],
     ),
     (
         "MESORAFT_NODE_MODULES",
