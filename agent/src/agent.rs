@@ -223,7 +223,7 @@ impl Agent {
         }
         let saving = members::keep(&masters, actor.host().files(), &layout, inputs_sender.clone());
         let following = detector::follow(masters, seams, suspicions, suspicion, leader_sender);
-        let detector = (!cleans_up).then(|| tokio::spawn(select(Box::pin(following), saving).map(drop)));
+        let detector = (!cleans_up).then(|| seams::spawn(select(Box::pin(following), saving).map(drop)));
         let inbox = Inbox {
             inputs,
             leaders,

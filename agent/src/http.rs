@@ -316,7 +316,7 @@ impl Port {
                 records,
             })) => {
                 let inputs = self.inputs.clone();
-                tokio::spawn(async move {
+                seams::spawn(async move {
                     request.closed.closed().await;
                     // Closed only when the agent stops.
                     inputs.send(Input::StreamClosed { container, number }).await.ok();

@@ -28,7 +28,7 @@ fn start() {
     let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
     let watchdog = number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0);
     match open(&name) {
-        Ok((socket, address)) => drop(tokio::spawn(notify(
+        Ok((socket, address)) => drop(seams::spawn(notify(
             socket,
             address,
             watchdog.map(Duration::from_micros),

@@ -47,7 +47,7 @@ impl Directory {
             let detector = Detector::new(self.url.clone(), self.seams.clone());
             Following {
                 leader,
-                task: tokio::spawn(follow(detector, self.seams.clone(), sender, learn)),
+                task: seams::spawn(follow(detector, self.seams.clone(), sender, learn)),
             }
         });
         following.leader.clone()

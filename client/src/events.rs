@@ -72,7 +72,7 @@ impl OperatorEvents {
     pub(crate) fn start(make: impl FnOnce(mpsc::Sender<EventNotice>) -> Following) -> Self {
         let (sender, notices) = mpsc::channel(NOTICES_MAX);
         let following = make(sender.clone());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
                 () = following.run() => {}

@@ -226,7 +226,7 @@ impl LeaderFinder {
         });
         let (finder, witness) = (self.clone(), witness.to_owned());
         let request = Request::get("/redirect").header(WATCH, term.to_string());
-        tokio::spawn(async move { sender.send_replace(Some(finder.redirect(&witness, request, limit).await)) });
+        seams::spawn(async move { sender.send_replace(Some(finder.redirect(&witness, request, limit).await)) });
         outcome(response).await
     }
 

@@ -72,7 +72,7 @@ async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener,
         .map_err(|error| error.to_string())?;
     let address = listener.local_addr().map_err(|error| error.to_string())?;
     let (sender, proved) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let mut failures = recurring::RecurringBy::default();
         loop {
             let (stream, caller) = tokio::select! {
@@ -89,7 +89,7 @@ async fn accept(address: SocketAddr, settings: ServerConfig) -> Result<Listener,
                 },
             };
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
-            tokio::spawn(async move {
+            seams::spawn(async move {
                 match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                     // Not received only while the process ends.
                     Ok(Ok(stream)) => drop(sender.send((stream, caller)).await),

@@ -84,7 +84,7 @@ impl Grants {
         // The server evaluates this only for a response that lasts.
         request.closed.valid_while(move || {
             if !is_watched.swap(true, Ordering::Relaxed) {
-                tokio::spawn(this.clone().keep_reviewing(grant.clone(), is_valid.clone()));
+                seams::spawn(this.clone().keep_reviewing(grant.clone(), is_valid.clone()));
             }
             is_valid.load(Ordering::Relaxed)
         });

@@ -82,7 +82,7 @@ impl Supervisors {
         };
         let (child, held) = assigned.map_err(|error| format!("cannot start a supervisor: {error}"))?;
         self.spare_due = Some(Instant::now() + SPARE_PAUSE);
-        tokio::spawn(reap(child, ipc, spec.container_id.clone(), self.changed.clone()));
+        seams::spawn(reap(child, ipc, spec.container_id.clone(), self.changed.clone()));
         Ok(held)
     }
 
@@ -162,7 +162,7 @@ impl Held {
         self.0.write_all(&[RELEASE]).map_err(lost)?;
         if !secrets.is_empty() {
             let supervisor = pipe::Sender::from_owned_fd(self.0.into()).map_err(lost)?;
-            tokio::spawn(tell_secrets(supervisor, secrets, spec.container_id));
+            seams::spawn(tell_secrets(supervisor, secrets, spec.container_id));
         }
         Ok(())
     }

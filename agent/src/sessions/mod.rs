@@ -152,7 +152,7 @@ impl Sessions {
             new_listeners,
             control: started.control,
         };
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let end = outputs.pass_on(started.process).await;
             place.settle(end);
             // Behind the entry in the table: whoever sees the end of the output can ask how it ended.

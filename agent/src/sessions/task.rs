@@ -18,7 +18,7 @@ pub(crate) async fn listen(directory: &Path, encoding: Encoding) -> io::Result<m
     let mut supervisor = terminal::connect(directory, OUTPUT).await?;
     let (sender, records) = mpsc::channel(PIECES_MAX);
     let listener = Listener::new(encoding, sender);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         loop {
             let mut piece = BytesMut::with_capacity(PIECE_BYTES);
             let read = tokio::select! {
@@ -38,7 +38,7 @@ pub(crate) async fn listen(directory: &Path, encoding: Encoding) -> io::Result<m
 pub(crate) async fn input(directory: &Path) -> io::Result<(Input, watch::Receiver<Option<End>>)> {
     let (mut ending, typing) = terminal::connect(directory, INPUT).await?.into_split();
     let (ended, end) = watch::channel(None);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         // Nothing is ever said here: the connection ends with the task, or with whoever types.
         let mut nothing = [0];
         tokio::select! {

@@ -108,7 +108,7 @@ impl Host {
             mailbox,
             controls,
             _server: server,
-            shard_loop: tokio::spawn(shard.run(mails, exited, leader, commands)),
+            shard_loop: seams::spawn(shard.run(mails, exited, leader, commands)),
         });
         Ok(())
     }

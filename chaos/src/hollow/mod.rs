@@ -219,7 +219,7 @@ impl Fleet {
         }
         let finder = LeaderFinder::new(&common.config.masters, seams.clone()).for_links(hosts.len());
         let sends_digests = Arc::new(AtomicBool::new(true));
-        let follower = tokio::spawn(follow_leader(
+        let follower = seams::spawn(follow_leader(
             finder,
             seams,
             suspicion,

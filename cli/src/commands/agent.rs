@@ -302,14 +302,14 @@ async fn serve(
     if let Some(identity) = identity {
         // The masters no longer connect to a gone agent, so they cannot shut it down.
         let (gone, leave) = (identity.keep_current(None)?, agent.leave());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             if gone.await.is_ok() {
                 leave.await;
             }
         });
     }
     let leave = agent.leave();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         departures.recv().await;
         info!(signal = "SIGUSR1", "unregistering and killing all tasks");
         leave.await;

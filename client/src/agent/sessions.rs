@@ -262,7 +262,7 @@ impl AgentClient {
         // An empty channel has room for it.
         records.try_send(first).ok();
         let agent = self.clone();
-        let answer = tokio::spawn(async move {
+        let answer = seams::spawn(async move {
             let headers = [
                 ("Content-Type", RECORDIO),
                 ("Message-Content-Type", agent.encoding.media_type()),

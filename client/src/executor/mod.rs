@@ -136,7 +136,7 @@ impl Executor {
             unacknowledged: Arc::default(),
         };
         let worker = executor.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
                 () = worker.run(&sender, seams) => {}

@@ -126,7 +126,7 @@ impl LeaderFinder {
 async fn exchange(http: Http, master: &str, request: Request) -> Result<Response, HttpError> {
     let (mut sender, answer) = oneshot::channel();
     let master = master.to_owned();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let answered = async {
             let mut response = http.send(&master, request).await?;
             // Only a connection whose body was read is used again, and a long election is answered with a text.

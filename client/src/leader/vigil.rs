@@ -101,7 +101,7 @@ impl Vigil {
         }
         for endpoint in probed.into_iter().filter(|it| book.begin_probe(it)) {
             let finder = self.finder.clone();
-            tokio::spawn(async move { finder.question(&endpoint, None, HELD_ASK_TIMEOUT).await });
+            seams::spawn(async move { finder.question(&endpoint, None, HELD_ASK_TIMEOUT).await });
         }
         self.turn = self.turn.wrapping_add(1);
         Some(witnesses.swap_remove(self.turn.checked_rem(witnesses.len())?))

@@ -92,7 +92,7 @@ impl Leadership {
             clusters.insert(cluster, (record, status));
             Ok(())
         };
-        tokio::spawn(saving).await?
+        seams::spawn(saving).await?
     }
 
     /// Returns false, and changes nothing, if a command has changed the record since it was read as `old`.

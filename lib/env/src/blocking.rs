@@ -23,7 +23,11 @@ impl Blocking {
     /// Cancel safety: work that has begun runs to its end.
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         match self {
-            Blocking::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
+            Blocking::Threads => {
+                // The task is then compiled once for each type of result.
+                let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+                tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+            }
             Blocking::Inline => Ok(work()),
         }
     }

@@ -5,7 +5,7 @@
 //! process, under a simulator that implements these traits on simulated time and a simulated network.
 //! Monotonic time needs no trait: it is `tokio::time`, which a simulator pauses and advances.
 //! This crate must never know a protocol above TCP; file access has its own seam, the log store of `replicated-log`.
-//! [`Peek`] and [`stalls`] are here because every crate that uses tokio already depends on this one.
+//! [`Peek`], [`spawn`] and [`stalls`] are here because every crate that uses tokio already depends on this one.
 
 pub mod address;
 mod blocking;
@@ -13,6 +13,7 @@ mod name_cache;
 mod peek;
 mod real;
 pub mod stalls;
+mod task;
 
 use std::fmt::Debug;
 use std::io;
@@ -26,6 +27,7 @@ pub use blocking::{Blocking, block_in_place};
 pub use name_cache::NameCache;
 pub use peek::{Peek, PeekAndUpdate, Peeked};
 pub use real::{OsEntropy, SystemClock, TokioNetwork, is_out_of_descriptors, keep_alive};
+pub use task::spawn;
 
 /// Padding that makes a probe fill an Ethernet frame. A path with a wrong MTU passes smaller ones, but no real work.
 pub const PADDING_BYTES: usize = 1500;

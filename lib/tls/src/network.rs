@@ -129,7 +129,7 @@ impl Network for TlsNetwork {
             )?;
             // Only masters report on their peers, and a fleet must not keep dialling them.
             if self.current.is_advertised() {
-                tokio::spawn(recheck_peers(Arc::downgrade(&self.connector)));
+                seams::spawn(recheck_peers(Arc::downgrade(&self.connector)));
             }
             Ok(Box::new(listener) as Box<dyn Listener>)
         })

@@ -96,7 +96,7 @@ impl Spares {
     pub(crate) fn keep(self: &Arc<Self>, address: &str) -> SpareGuard {
         let (guard, released) = oneshot::channel::<()>();
         let key = (address.to_owned(), self.numbers.fetch_add(1, Ordering::Relaxed));
-        tokio::spawn(self.clone().maintain(key, released));
+        seams::spawn(self.clone().maintain(key, released));
         Box::new(guard)
     }
 

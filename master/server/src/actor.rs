@@ -376,7 +376,7 @@ fn begin(context: &Arc<Context>, term: u64) -> State {
         return announce(context, term);
     }
     let (context, id) = (context.clone(), ProposalId { term, number: 0 });
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let completion = match prepare(&context, term).await {
             Ok(()) => Completion::Confirmed(id),
             Err(error) => Completion::Failed(id, error),

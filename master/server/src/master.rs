@@ -238,7 +238,7 @@ impl Master {
             exited,
             announced,
         };
-        let actor = tokio::spawn(actor::run(context.clone(), inbox));
+        let actor = seams::spawn(actor::run(context.clone(), inbox));
         Monitor::start(&context);
         if starting.edge.set(Edge::new(context.clone())).is_err() {
             tracing::error!("the port was assigned to two masters");

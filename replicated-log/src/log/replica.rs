@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use seams::{Peek, Seams};
 use tokio::sync::watch;
@@ -120,7 +121,7 @@ impl Replica {
             status_loop::status_loop(&config, raft.clone(), opened.store.clone(), &peers, stop.clone());
         let status = status_sender.subscribe();
         peers.watch_replica(&raft, status.clone());
-        running.spawn(stop.clone().run_until_cancelled_owned(status_loop));
+        running.spawn(stop.clone().run_until_cancelled_owned(status_loop.boxed()));
         let pause = Pause::default();
         let timeout = config.propose_timeout;
         let (proposer, batcher) = batcher(
@@ -133,7 +134,7 @@ impl Replica {
         );
         running.spawn(batcher.run(stop.clone()));
         let (read_index, rounds) = read_index(&config, raft.clone(), peers.clone(), status.clone());
-        running.spawn(stop.clone().run_until_cancelled_owned(rounds));
+        running.spawn(stop.clone().run_until_cancelled_owned(rounds.boxed()));
         let context = server::Context {
             config: config.clone(),
             raft: raft.clone(),
@@ -228,7 +229,8 @@ impl Replica {
     }
 
     fn keep(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let work = self.stop.clone().run_until_cancelled_owned(work);
+        // Boxed, so that the task is compiled once.
+        let work = self.stop.clone().run_until_cancelled_owned(work.boxed());
         self.running.spawn(work);
     }
 

@@ -113,7 +113,7 @@ impl Admin for AdminService {
         self.check(request.metadata())?;
         let context = self.0.clone();
         // In a task, so that a caller who disconnects does not interrupt a repair. A failed one is retried in the background.
-        let scrubbed = tokio::spawn(async move {
+        let scrubbed = seams::spawn(async move {
             scrub(&context)
                 .await
                 .inspect_err(|_| context.peers.guard().request_scrub())

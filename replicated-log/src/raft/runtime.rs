@@ -58,7 +58,7 @@ impl AsyncRuntime for SeededRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        seams::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -150,7 +150,7 @@ impl Master {
         self.starts.fetch_add(1, Ordering::Relaxed);
         for number in 0..self.proxies.len() {
             let proxies = Arc::clone(&self.proxies);
-            tokio::spawn(async move {
+            seams::spawn(async move {
                 let upstream = proxies[number].upstream();
                 let process = PathBuf::from(format!("/proc/{pid}/fd"));
                 while TcpStream::connect(upstream).await.is_err() {

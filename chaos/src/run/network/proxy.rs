@@ -74,7 +74,7 @@ impl Proxy {
             self.outward,
             self.upstream,
         );
-        *self.accepting() = Some(tokio::spawn(accepting).abort_handle());
+        *self.accepting() = Some(seams::spawn(accepting).abort_handle());
     }
 
     /// Stops to listen: whoever connects is refused, as by a host on which nobody listens.
@@ -126,7 +126,7 @@ async fn accept(
         match listener.accept().await {
             Ok((inbound, peer)) => {
                 let from = switchboard.identities.who(peer, local);
-                tokio::spawn(connection(Arc::clone(&switchboard), inbound, from, host, upstream));
+                seams::spawn(connection(Arc::clone(&switchboard), inbound, from, host, upstream));
             }
             // The connection is gone already, or descriptors are short: neither ends the proxy.
             Err(error) => {

@@ -127,7 +127,7 @@ impl Instance {
     fn keep(&mut self, scheduler: Scheduler, notices: Notices, framework: String) {
         let over = Arc::new(AtomicBool::new(false));
         let (name, scribe) = (self.name.clone(), self.scribe.clone());
-        let reading = tokio::spawn(read(name, framework.clone(), scribe, notices, Arc::clone(&over)));
+        let reading = seams::spawn(read(name, framework.clone(), scribe, notices, Arc::clone(&over)));
         self.current = Some(Current {
             scheduler,
             framework,

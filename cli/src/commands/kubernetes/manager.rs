@@ -290,7 +290,7 @@ async fn serve(config: Config, verifies_clients: bool, backups: Option<BackupSch
     let masters = config.masters.clone();
     let service = Service::start(config).await?;
     members_file::keep(&masters, service.work_dir().join("members"));
-    tokio::spawn(members_file::follow(masters));
+    seams::spawn(members_file::follow(masters));
     let server = kubernetes_manager::serve(service.clone(), verifies_clients).await?;
     tracing::info!(address = %server.local_addr(), "the Kubernetes manager is listening");
     crate::systemd::notify_ready();

@@ -16,7 +16,7 @@ pub(super) fn keep(masters: &MasterList, path: PathBuf) {
     {
         tracing::warn!(path = %path.display(), %error, "ignoring the remembered masters");
     }
-    tokio::spawn(keep_saved(masters.clone(), masters.memory(), path));
+    seams::spawn(keep_saved(masters.clone(), masters.memory(), path));
 }
 
 /// A standby has no subscription from which it would learn of new members.

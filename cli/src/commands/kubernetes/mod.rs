@@ -228,7 +228,7 @@ pub(crate) fn main(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> 
         if let Some(path) = args.members_file {
             members_file::keep(&config.masters, path);
         }
-        tokio::spawn(members_file::follow(config.masters.clone()));
+        seams::spawn(members_file::follow(config.masters.clone()));
         // It may have to wait for the API server or for its turn, and neither must hold up a boot.
         crate::systemd::notify_ready();
         let stop = async {

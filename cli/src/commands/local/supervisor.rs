@@ -113,7 +113,7 @@ impl Supervisor {
             };
             tasks.spawn(keeper.run());
         }
-        tokio::spawn(reap_orphans(Arc::clone(&supervisor.pids), events));
+        seams::spawn(reap_orphans(Arc::clone(&supervisor.pids), events));
         Ok((supervisor, receiver))
     }
 

@@ -222,7 +222,7 @@ impl Endpoints {
 fn start(service: Service, name: String, change: Change) -> HttpResponse {
     let (events, receiver) = mpsc::channel(EVENTS_QUEUED_MAX);
     let line = |event: Event| format!("{}\n", json!(event)).into();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         // A slow reader misses some progress, but not the result.
         let progress = |message| drop(events.try_send(line(Event::Progress { message })));
         let work = async {

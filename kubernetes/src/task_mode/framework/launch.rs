@@ -114,7 +114,7 @@ impl Batch {
         let told: Vec<_> = told.collect();
         if outcome.is_accepted() {
             let cluster = self.cluster.clone();
-            tokio::spawn(async move { cluster.tell_all(told).await });
+            seams::spawn(async move { cluster.tell_all(told).await });
         } else {
             self.scheduler.release_offers(offers);
         }

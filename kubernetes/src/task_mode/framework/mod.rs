@@ -282,7 +282,7 @@ impl Framework {
     /// Runs a request and reports what it came to.
     fn spawn(&self, request: impl Future<Output = Done> + Send + 'static) {
         let done = self.done.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::select! {
                 biased;
                 // A process that has lost the Lease must not continue to write.

@@ -192,7 +192,7 @@ impl Framework {
             refuse_seconds: Some(REFUSE_SECONDS),
         });
         let scheduler = self.scheduler.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let ids: Vec<OfferId> = offers.into_iter().map(|offer| offer.id).collect();
             let outcome = scheduler.decline(ids.clone(), filters).await;
             if !outcome.is_accepted() {

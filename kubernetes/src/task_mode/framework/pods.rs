@@ -219,7 +219,7 @@ impl Framework {
         entry.unplaced = unplaced;
         let (cluster, pod) = (self.cluster.clone(), entry.pod.clone());
         let note = message.to_owned();
-        tokio::spawn(async move { cluster.tell(&pod, true, "FailedScheduling", note).await });
+        seams::spawn(async move { cluster.tell(&pod, true, "FailedScheduling", note).await });
         if entry.intent.is_none() {
             self.consider(uid);
         }
@@ -297,7 +297,7 @@ fn kill(scheduler: &Scheduler, entry: &Entry) {
     let policy = task_group::grace(&entry.pod);
     for (task, agent_id) in entry.open_tasks() {
         let scheduler = scheduler.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let task_id = task.to_string();
             let outcome = scheduler
                 .kill(task_id.as_str().into(), Some(agent_id.into()), Some(policy))
@@ -315,7 +315,7 @@ pub(super) fn acknowledge(scheduler: &Scheduler, statuses: Vec<proto::v1::TaskSt
         return;
     }
     let scheduler = scheduler.clone();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         for status in statuses {
             let outcome = scheduler.acknowledge(&status).await;
             if !outcome.is_accepted() {

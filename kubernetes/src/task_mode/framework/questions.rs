@@ -116,7 +116,7 @@ impl Framework {
             return;
         }
         let scheduler = self.scheduler.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let tasks: Vec<_> = due
                 .iter()
                 .map(|(task, agent_id)| (task.to_string().into(), Some(agent_id.as_str().into())))

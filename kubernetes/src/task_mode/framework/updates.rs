@@ -157,7 +157,7 @@ impl Framework {
             }
             tracing::warn!(task_id, "killing a task that has no pod");
             let scheduler = self.scheduler.clone();
-            tokio::spawn(async move {
+            seams::spawn(async move {
                 let outcome = scheduler.kill(task_id.as_str().into(), agent_id, None).await;
                 tracing::debug!(task_id, %outcome, "kill");
             });

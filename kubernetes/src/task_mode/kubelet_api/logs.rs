@@ -93,7 +93,7 @@ pub(super) async fn logs(
         kubelet,
         left: options.limit_bytes.unwrap_or(u64::MAX),
     };
-    tokio::spawn(reader.read(follows, pieces));
+    seams::spawn(reader.read(follows, pieces));
     let pieces = unfold(body, async |mut body| body.recv().await.map(|piece| (piece, body)));
     Ok(Body::from_stream(pieces).into_response())
 }
@@ -112,7 +112,7 @@ pub(super) async fn from_now(kubelet: &Kubelet, found: &Found) -> Result<[mpsc::
             kubelet: kubelet.clone(),
             left: u64::MAX,
         };
-        tokio::spawn(reader.read(true, pieces));
+        seams::spawn(reader.read(true, pieces));
         Ok::<_, Refusal>(written)
     };
     Ok([follow("stdout").await?, follow("stderr").await?])

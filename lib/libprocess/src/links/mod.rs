@@ -147,7 +147,7 @@ impl Links {
                     generation,
                     queue: queue.clone(),
                 });
-                tokio::spawn(link::run(shared.clone(), address, generation, queue));
+                seams::spawn(link::run(shared.clone(), address, generation, queue));
                 generation
             }
         }
@@ -207,7 +207,7 @@ impl Links {
             }
             Entry::Vacant(entry) => {
                 let queue = Arc::new(Queue::new(QUEUE_BYTES_MAX));
-                tokio::spawn(temporary::run(shared.clone(), entry.key().clone(), queue.clone()));
+                seams::spawn(temporary::run(shared.clone(), entry.key().clone(), queue.clone()));
                 entry.insert(queue)
             }
         };

@@ -70,7 +70,7 @@ impl Server {
             is_full: false,
             failures: RecurringBy::default(),
         };
-        let accept_loop = Some(tokio::spawn(acceptor.run(listener, stopped)));
+        let accept_loop = Some(seams::spawn(acceptor.run(listener, stopped)));
         Ok(Server {
             local_address,
             stop: Some(stop),

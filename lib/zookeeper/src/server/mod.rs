@@ -81,11 +81,11 @@ impl Server {
         let mode = ReadOnly::new(serving.clone(), delegate.clone());
         let statistics = mode.statistics.clone();
         let store = Store::read_only(mode, limits, seams);
-        tokio::spawn(store.clone().follow(serving));
+        seams::spawn(store.clone().follow(serving));
         Ok(Server {
             local_address,
             statistics,
-            accept_loop: tokio::spawn(accept(listener, store, delegate)),
+            accept_loop: seams::spawn(accept(listener, store, delegate)),
         })
     }
 

@@ -336,7 +336,7 @@ impl Store {
             stream,
             buffers: Buffers::default(),
         };
-        tokio::spawn(connection.run(wake));
+        seams::spawn(connection.run(wake));
     }
 
     pub(crate) fn turn(&self, id: ClientId, buffers: &mut Buffers) -> Next {

@@ -57,7 +57,7 @@ impl LoggingLevel {
         (control.set)(level);
         tracing::info!(level, ?duration, "the logging level was changed");
         let (this, control) = (Arc::clone(self), control.clone());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::time::sleep(duration).await;
             if this.changes.load(Ordering::Relaxed) == change {
                 this.level.store(0, Ordering::Relaxed);

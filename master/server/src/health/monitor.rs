@@ -58,7 +58,7 @@ impl Monitor {
     /// Runs the background checks until the log stops.
     pub(crate) fn start(context: &Arc<Context>) {
         let (context, mut status) = (context.clone(), context.log.status());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             tokio::select! {
                 biased;
                 _ = status.wait_for(|status| !status.running) => {}

@@ -167,7 +167,7 @@ pub(super) async fn answer(
         Some(Ok(length)) if length <= WHOLE_BYTES_MAX => Body::Full(response.body.collect(length).await?),
         _ => {
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-            tokio::spawn(pass_chunks(response.body, sender, deposed));
+            seams::spawn(pass_chunks(response.body, sender, deposed));
             Body::AbortableStream(chunks)
         }
     };

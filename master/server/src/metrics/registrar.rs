@@ -44,7 +44,7 @@ impl RegistrarMetrics {
     }
 
     pub(crate) async fn samples(&self, blocking: Blocking, registry: Registry) -> Vec<Sample> {
-        let measurement = tokio::spawn(self.clone().measure_size(blocking, registry));
+        let measurement = seams::spawn(self.clone().measure_size(blocking, registry));
         // After a timeout it continues in the background.
         drop(tokio::time::timeout(SIZE_TIMEOUT, measurement).await);
         let measured = self.lock().clone();

@@ -77,7 +77,7 @@ impl Relay {
         let principal = call.principal;
         self.streams().insert(stream_id.clone(), Stream { requests, principal });
         let relay = self.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             // However it ends, the end of the stream tells the scheduler.
             session.run().await;
             relay.streams().remove(&stream_id);

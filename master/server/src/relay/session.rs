@@ -98,7 +98,7 @@ impl Session {
                     } else {
                         Up::Leave(())
                     };
-                    tokio::spawn(tokio::time::timeout(LEAVE_TIMEOUT, leave(tunnel, frame)));
+                    seams::spawn(tokio::time::timeout(LEAVE_TIMEOUT, leave(tunnel, frame)));
                 }
             }
             _ => tracing::warn!(

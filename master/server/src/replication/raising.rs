@@ -43,7 +43,7 @@ pub(crate) fn consider(context: &Arc<Context>, survey: &Survey) {
     #[cfg(debug_assertions)]
     if let Some(kind) = rehearse(registry, survey.term) {
         propose(context, kind);
-        tokio::spawn(send_rehearsal(context.clone()));
+        seams::spawn(send_rehearsal(context.clone()));
     }
 }
 

@@ -112,7 +112,7 @@ impl Port {
         tracing::info!(node_id = context.config.node_id, %address, directory = %self.directory, "detection port open");
         Detection {
             _server: self.server,
-            keeper: tokio::spawn(keep(context, self.directory, self.serving, self.store)),
+            keeper: seams::spawn(keep(context, self.directory, self.serving, self.store)),
         }
     }
 }

@@ -107,7 +107,7 @@ impl Writer {
     /// A writer in a task of the runtime this is called in, for a disk that never blocks.
     pub(super) fn in_task(disk: impl Disk) -> Self {
         let (writer, work) = Self::new(disk);
-        tokio::spawn(work);
+        seams::spawn(work);
         writer
     }
 

@@ -154,7 +154,7 @@ impl Machines {
             switch,
         };
         match TcpListener::bind((HOST, pulls::PORT)).await {
-            Ok(listener) => drop(tokio::spawn(pulls::serve(listener))),
+            Ok(listener) => drop(seams::spawn(pulls::serve(listener))),
             Err(error) => complain(&format!(
                 "mesoraft local: cannot pull images from registries: port {}: {error}",
                 pulls::PORT
@@ -182,7 +182,7 @@ impl Machines {
                     .raft_address
                     .as_ref()
                     .map(|address| address.replace(LOOPBACK, HOST));
-                tokio::spawn(forward(listener, member.address.clone()));
+                seams::spawn(forward(listener, member.address.clone()));
             }
             member
                 .args
@@ -225,6 +225,6 @@ async fn forward(listener: TcpListener, target: String) {
     while let Ok((mut near, _)) = listener.accept().await {
         let target = target.clone();
         // The caller learns of a failure by its closed connection.
-        tokio::spawn(async move { copy_bidirectional(&mut near, &mut TcpStream::connect(target).await?).await });
+        seams::spawn(async move { copy_bidirectional(&mut near, &mut TcpStream::connect(target).await?).await });
     }
 }

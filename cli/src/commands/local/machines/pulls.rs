@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub(super) async fn serve(listener: TcpListener) {
     while let Ok((near, peer)) = listener.accept().await {
         if peer.ip().to_string().starts_with(&format!("{NETWORK}.")) {
-            tokio::spawn(tunnel(BufReader::new(near)));
+            seams::spawn(tunnel(BufReader::new(near)));
         }
     }
 }

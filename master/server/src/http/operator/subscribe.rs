@@ -107,7 +107,7 @@ pub(super) async fn subscribe(
     let StreamStart { state, leadership, .. } = start;
     let (seams, metrics) = (context.seams.clone(), Arc::clone(&context.metrics));
     let rights = caller.rights.clone();
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let sending = async {
             let first = if resumed.is_some() {
                 Ok(record(

@@ -57,7 +57,7 @@ pub(super) async fn start(web: &Arc<Web>, query: &Query) -> Result<HttpResponse,
         offset,
         end: (!follows).then_some(size),
     };
-    tokio::spawn(async move {
+    seams::spawn(async move {
         let sent = tokio::select! {
             () = pieces.closed() => Ok(()),
             sent = download.send(&pieces) => sent,

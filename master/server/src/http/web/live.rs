@@ -54,7 +54,7 @@ pub(super) fn start(web: &Arc<Web>, query: Query) -> Result<HttpResponse, Answer
     }
     let (permit, web) = (web.admit_stream()?, web.clone());
     let (events, stream) = mpsc::channel(1);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         tokio::select! {
             () = events.closed() => {}
             () = send_leader(&web, &events) => {}

@@ -95,7 +95,7 @@ impl Web {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             context,
         });
-        tokio::spawn(overview::keep_sampling(Arc::downgrade(&web)));
+        seams::spawn(overview::keep_sampling(Arc::downgrade(&web)));
         web
     }
 

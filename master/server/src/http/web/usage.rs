@@ -171,7 +171,7 @@ fn measure(
     let (usage, due) = web.usage.read(&key, select);
     if let Some(entry) = due {
         let (web, query, agent) = (web.clone(), query.reader(), agent.clone());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             // Boxed, so that a refresh that waits for a slot stays small.
             web.usage
                 .refresh(key, entry, |entry| Box::pin(take_sample(&web, &query, &agent, entry)))

@@ -349,7 +349,7 @@ impl FrameworkHandler<'_> {
     fn watch_stream(&self, framework_id: FrameworkId, stream: &EventStream, closed: PeerClosed) {
         let mailbox = self.context.mailbox.clone();
         let (id, room) = (stream.id, stream.room());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let mut closed = std::pin::pin!(closed.closed());
             // The master is stopping when nobody reads the mailbox.
             loop {

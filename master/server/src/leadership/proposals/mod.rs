@@ -205,7 +205,7 @@ impl Proposer<'_> {
         }
         let log = self.context.log.clone();
         let completions = self.context.completions.clone();
-        tokio::spawn(async move {
+        seams::spawn(async move {
             let barrier = log.read_barrier().await;
             if let Err(error) = &barrier {
                 tracing::info!(%error, reads = reads.len(), "reads could not be confirmed");

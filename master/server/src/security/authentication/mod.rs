@@ -88,7 +88,7 @@ impl Authentication {
     ) -> Result<Arc<Self>, CredentialsError> {
         let authentication = Arc::new(Authentication::new(config, published, seams)?);
         if let Some(file) = &config.credentials {
-            tokio::spawn(follow(Arc::downgrade(&authentication), file.clone()));
+            seams::spawn(follow(Arc::downgrade(&authentication), file.clone()));
         }
         Ok(authentication)
     }

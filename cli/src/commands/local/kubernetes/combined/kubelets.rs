@@ -135,7 +135,7 @@ fn flags(data: &Path, member: &str, own: &str, extender_port: u16) -> Vec<String
 /// Gives the control plane its first objects, as soon as it answers.
 pub(super) fn seed(data: &Path, api_port: u16) {
     let mut apply = files::apply_objects(data);
-    tokio::spawn(async move {
+    seams::spawn(async move {
         while TcpStream::connect((HOST, api_port)).await.is_err() {
             sleep(Duration::from_millis(200)).await;
         }

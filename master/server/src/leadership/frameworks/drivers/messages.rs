@@ -95,7 +95,7 @@ impl FrameworkHandler<'_> {
         let (reply, answer) = Reply::channel();
         let master = self.names.known_to(driver).to_owned();
         let (links, driver) = (self.context.links.clone(), driver.clone());
-        tokio::spawn(async move {
+        seams::spawn(async move {
             if let Ok(Answer::Response(HttpResponse {
                 status: 400 | 403,
                 body: Body::Full(text),
