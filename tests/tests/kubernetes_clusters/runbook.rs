@@ -33,10 +33,9 @@ fn soak_each_remedy_works() -> Result<()> {
     api.kubectl(&["create", "secret", "generic", "kept"])?;
 
     fleet.managers[0].kill9()?;
-    eventually("no manager is found", || {
-        let error = run(&fleet, status, "").err().context("one responds")?;
-        ensure!(error.to_string().contains("manager"), "{error}");
-        Ok(())
+    eventually_says("no manager is active", || {
+        let warnings = fleet.command("kubernetes status prod")?.output()?.stderr;
+        Ok(String::from_utf8(warnings)?)
     })?;
     // These machines have no systemd; `install` tests the unit.
     ensure!(restart == "systemctl restart mesoraft-kubernetes-manager");
@@ -71,6 +70,10 @@ fn soak_a_member_of_the_previous_release_is_rebuilt_at_its_new_address() -> Resu
     let mut fleet = Fleet::start_with(1, 1, |fleet| fleet.managers[0].set_flag("executor", &executor))?;
     let api = fleet.create("prod", &format!("--members=1 --version={}", OLDER_VERSIONS[1]))?;
     api.kubectl(&["create", "secret", "generic", "kept"])?;
+    // A rebuild ignores the write-ahead log; recovery.md states that limit.
+    let volumes = fleet.machines[0].work_dir.join("volumes");
+    let search = format!("grep -rq --include=db secrets/default/kept {}", volumes.display());
+    eventually("etcd has flushed the write", || fleet.machines[0].run(&search))?;
 
     fleet.machines[0].power_off()?;
     fleet.machines[0].set_ip("10.213.0.21");
