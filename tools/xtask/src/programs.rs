@@ -94,6 +94,18 @@ impl Program {
         (program.selection != SELECTION_FLAGS).then_some(program)
     }
 
+    /// Splits a result of [`Program::select`], so that each test has its own time limit and output file.
+    pub(crate) fn one_per_test(&self) -> Vec<Program> {
+        let single = |test: &str| {
+            Some(Program {
+                name: test.to_owned(),
+                ..self.only(|other| other == test)?
+            })
+        };
+        let tests = Program::tests(std::slice::from_ref(self));
+        tests.into_iter().filter_map(single).collect()
+    }
+
     /// Whether it is of this test file.
     pub(crate) fn is_named(&self, target: &str) -> bool {
         self.name.split(' ').next_back() == Some(target)
@@ -407,6 +419,7 @@ mod tests {
         );
 
         assert_eq!(Program::tests(&parts), ["cluster::tls::a", "tls::a", "tls::b"]);
+        assert_eq!(tests(&parts[1].one_per_test()), ["tls::a: tls::a", "tls::b: tls::b"]);
         let parts = Vec::from_iter(parts.iter().filter_map(|it| it.only(|test| test == "tls::b")));
         assert_eq!(tests(&parts), ["tests tls: tls::b"]);
     }

@@ -328,7 +328,8 @@ fn run_programs(programs: Vec<Program>, conditions: Conditions, tally: &mut Tall
         (!program.is_named(LONGEST), heavy)
     });
     let mut passed = programs::run(others, &conditions, tally)?;
-    for program in exclusive {
+    // Together, the long tests of `kubernetes_clusters` take several times the limit of a program.
+    for program in exclusive.iter().flat_map(Program::one_per_test) {
         passed &= programs::run(vec![program], &conditions, tally)?;
     }
     Ok(programs::run(
