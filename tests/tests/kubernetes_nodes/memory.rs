@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{PATIENCE, binary};
-use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, output};
+use cluster_tests::kube::fleet::{Fleet, eventually, eventually_says, mesoraft, output};
 use cluster_tests::kube::stage::{condition, pod, restarts};
 use serde_json::{Value, json};
 
@@ -80,13 +80,17 @@ impl Host<'_> {
         eventually(&format!("{name} is evicted"), || {
             let pod = self.pod(name)?;
             let (status, disruption) = (&pod["status"], condition(&pod, "DisruptionTarget").to_string());
-            ensure!(status["phase"] == "Failed" && status["reason"] == "Evicted", "{status}");
+            // The reason is not checked here, because the kubelet's final status can drop it.
+            ensure!(status["phase"] == "Failed", "{status}");
             ensure!(disruption.contains("low on memory"), "{status}");
             ensure!(
                 status["containerStatuses"][0]["state"]["terminated"].is_object(),
                 "{status}"
             );
             Ok(())
+        })?;
+        eventually_says("failed, Evicted", || {
+            mesoraft(&format!("tasks list --state=failed default/{name}"))
         })
     }
 

@@ -53,6 +53,11 @@ impl PodState {
         if pod.metadata.deletion_timestamp.is_some() {
             return Self::disrupted(status).unwrap_or_else(Self::deleted);
         }
+        // The kubelet's final status can drop the reason of our eviction, but keeps the condition.
+        if let (Some("Failed"), None, Some(cause)) = (status.phase.as_deref(), &status.reason, Self::disrupted(status))
+        {
+            return Self::new(Phase::Failed, &cause.word, &cause.detail);
+        }
         // Sidecars come last: they are killed when the pod ends, which is not the cause.
         let lists = [&status.container_statuses, &status.init_container_statuses];
         let containers = || lists.into_iter().flatten().flatten();
@@ -161,6 +166,14 @@ mod tests {
             json!([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]);
         let deleted = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
         assert_eq!(state(deleted, status), PodState::new(Phase::Deleted, "Preempted", ""));
+    }
+
+    #[test]
+    fn an_eviction_is_recognised_after_the_kubelet_has_dropped_its_reason() {
+        let cause =
+            json!({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet", "message": "low"});
+        let status = json!({"phase": "Failed", "containerStatuses": exited("main", 137), "conditions": [cause]});
+        assert_eq!(state(json!({}), status), PodState::new(Phase::Failed, "Evicted", "low"));
     }
 
     #[test]
