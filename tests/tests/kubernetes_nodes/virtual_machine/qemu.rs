@@ -48,8 +48,9 @@ pub(super) fn boot(fleet: &Fleet) -> Result<Node> {
     output(&mut at_switch("ip tuntap add tap0 mode tap"))?;
     output(&mut at_switch("ip link set tap0 master br0 up"))?;
     output(&mut at_switch("ip route add 10.214.1.0/24 via 10.213.0.11"))?;
+    // A CPU without AVX and fast string instructions, which are slow to emulate.
     let mut qemu = at_switch(
-        "setpriv --pdeathsig=KILL qemu-system-x86_64 -accel tcg -cpu max,la57=off -m 3072 -nodefaults -display none \
+        "setpriv --pdeathsig=KILL qemu-system-x86_64 -accel tcg -cpu Westmere -m 3072 -nodefaults -display none \
          -serial stdio -no-reboot -device virtio-rng-pci -netdev tap,id=net,ifname=tap0,script=no,downscript=no \
          -device virtio-net-pci,netdev=net,romfile=",
     );
@@ -67,6 +68,9 @@ pub(super) fn boot(fleet: &Fleet) -> Result<Node> {
     }
     let machine = fleet.spawn("machine", &qemu)?;
     eventually("the machine has booted", || shell("systemctl is-active containerd"))?;
+    // The emulator translates a program when it first runs. For the kubelet, that can take longer than
+    // `kubernetes check` allows a real machine.
+    shell("kubelet --version")?;
     // The framework names the programs by their paths on the test's host.
     let (own, bin) = (binary()?.canonicalize()?, fleet.folder.join("kubernetes/bin"));
     shell(&format!(
