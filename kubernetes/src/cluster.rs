@@ -2,6 +2,7 @@
 //! overwritten that it has not seen.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Uri;
@@ -14,6 +15,7 @@ use kube::core::{NamespaceResourceScope, Status};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Client, Resource};
 use serde_json::json;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::names::{AGENT, ATTEMPT, PORTS};
@@ -24,6 +26,11 @@ use crate::pod::{Intent, node, ports, title, uid};
 pub(crate) const MANAGER: &str = "mesoraft-kubernetes";
 /// Limit of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Concurrent requests about pods. Each takes a TLS connection, and hundreds of handshakes at once would delay the renewal
+/// of the Lease until it is lost.
+const POD_REQUESTS_MAX: usize = 16;
+/// Events have a separate limit, so that they never delay a launch.
+const EVENTS_MAX: usize = 4;
 
 /// Why something was not written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,11 +75,31 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     })
 }
 
+/// Limits the number of concurrent requests.
+#[derive(Clone)]
+struct Slots(Arc<Semaphore>);
+
+impl Slots {
+    fn new(count: usize) -> Self {
+        Slots(Arc::new(Semaphore::new(count)))
+    }
+
+    /// The wait has its own timeout. Otherwise, in a long queue, each request would be cancelled just after it was sent.
+    async fn run<T>(&self, request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, WriteError> {
+        let _permit = timeout(REQUEST_TIMEOUT, self.0.acquire())
+            .await
+            .map_err(|_| WriteError::Unavailable("too many requests are waiting".to_owned()))?;
+        limited(request).await
+    }
+}
+
 /// The API server.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     client: Client,
     recorder: Recorder,
+    pod_requests: Slots,
+    events: Slots,
     /// Host and port, as this process reaches it.
     api_server: Option<(String, String)>,
 }
@@ -85,6 +112,8 @@ impl Cluster {
         Cluster {
             client,
             recorder,
+            pod_requests: Slots::new(POD_REQUESTS_MAX),
+            events: Slots::new(EVENTS_MAX),
             api_server: host.map(|host| (host, port)),
         }
     }
@@ -115,7 +144,9 @@ impl Cluster {
     /// Stores the status of a pod as it is in `pod`, if nothing else of it has changed since. Returns the pod as it is now.
     pub(crate) async fn store_status(&self, pod: &Pod) -> Result<Pod, WriteError> {
         let name = name(pod);
-        limited(self.pods(pod).replace_status(name, &PostParams::default(), pod)).await
+        self.pod_requests
+            .run(self.pods(pod).replace_status(name, &PostParams::default(), pod))
+            .await
     }
 
     /// Writes down what is about to be launched, and binds the pod if it has no node yet: both or nothing. Fails if the pod has
@@ -135,7 +166,9 @@ impl Cluster {
                 "annotations": annotations,
             }});
             let (api, patch) = (self.pods(pod), Patch::Merge(&patch));
-            return limited(api.patch(name(pod), &PatchParams::default(), &patch))
+            return self
+                .pod_requests
+                .run(api.patch(name(pod), &PatchParams::default(), &patch))
                 .await
                 .map(drop);
         }
@@ -158,7 +191,7 @@ impl Cluster {
         let api = self.pods(pod);
         let created = PostParams::default();
         let bound = api.create_subresource::<Binding, Status>("binding", name(pod), &created, &binding);
-        limited(bound).await.map(drop)
+        self.pod_requests.run(bound).await.map(drop)
     }
 
     /// Removes a deleted pod for good, now that nothing of it runs.
@@ -168,7 +201,7 @@ impl Cluster {
             resource_version: None,
         };
         let now = DeleteParams::default().grace_period(0).preconditions(preconditions);
-        match limited(self.pods(pod).delete(name(pod), &now)).await {
+        match self.pod_requests.run(self.pods(pod).delete(name(pod), &now)).await {
             Ok(_) | Err(WriteError::Gone | WriteError::Outdated) => Ok(()),
             Err(error) => Err(error),
         }
@@ -187,11 +220,11 @@ impl Cluster {
             self.in_namespace::<Secret>(namespace),
         );
         let config_maps = config_maps.into_iter().map(async |name| {
-            let found = limited(maps.get_opt(&name)).await?;
+            let found = self.pod_requests.run(maps.get_opt(&name)).await?;
             Ok::<_, WriteError>(found.map(|found| (name, found)))
         });
         let secrets = secrets.into_iter().map(async |name| {
-            let found = limited(hidden.get_opt(&name)).await?;
+            let found = self.pod_requests.run(hidden.get_opt(&name)).await?;
             Ok::<_, WriteError>(found.map(|found| (name, found)))
         });
         let tokens = tokens.into_iter().map(async |(audience, seconds)| {
@@ -224,7 +257,11 @@ impl Cluster {
         };
         let accounts = self.in_namespace::<ServiceAccount>(pod.metadata.namespace.as_deref().unwrap_or_default());
         let account = account.unwrap_or("default");
-        match limited(accounts.create_token_request(account, &PostParams::default(), &request)).await {
+        match self
+            .pod_requests
+            .run(accounts.create_token_request(account, &PostParams::default(), &request))
+            .await
+        {
             Ok(made) => Ok(made.status.and_then(|status| status.token)),
             Err(WriteError::Gone) => Ok(None),
             Err(error) => Err(error),
@@ -245,7 +282,7 @@ impl Cluster {
             secondary: None,
         };
         let about = pod.object_ref(&());
-        if let Err(error) = limited(self.recorder.publish(&event, &about)).await {
+        if let Err(error) = self.events.run(self.recorder.publish(&event, &about)).await {
             tracing::debug!(pod = title(pod), reason, %error, "cannot write an event");
         }
     }
@@ -270,5 +307,30 @@ pub(crate) async fn limited<T>(request: impl Future<Output = Result<T, kube::Err
         Err(_) => Err(WriteError::Unavailable(format!(
             "no response within {REQUEST_TIMEOUT:?}"
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_a_slot_and_then_gets_its_full_time() {
+        let slots = Slots::new(1);
+        let slow = || {
+            slots.run(async {
+                sleep(REQUEST_TIMEOUT * 3 / 4).await;
+                Ok(())
+            })
+        };
+        let rejected = Err(WriteError::Unavailable("too many requests are waiting".to_owned()));
+        assert_eq!(join_all([slow(), slow(), slow()]).await, [Ok(()), Ok(()), rejected]);
+
+        assert!(slots.run::<()>(pending()).await.is_err());
+        assert_eq!(slots.run(ready(Ok(()))).await, Ok(()));
     }
 }
