@@ -1,6 +1,6 @@
 //! The state of a pod as its Mesos tasks report it, in the terms of `kubectl get pods`.
 
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition, PodStatus};
 use serde::{Deserialize, Serialize};
 
 /// Messages go into the masters' log, and a registry's error can be long.
@@ -53,10 +53,12 @@ impl PodState {
         if pod.metadata.deletion_timestamp.is_some() {
             return Self::disrupted(status).unwrap_or_else(Self::deleted);
         }
-        // The kubelet's final status can drop the reason of our eviction, but keeps the condition.
-        if let (Some("Failed"), None, Some(cause)) = (status.phase.as_deref(), &status.reason, Self::disrupted(status))
+        // The kubelet's final status can drop the reason of our eviction, but keeps the condition. One with another reason
+        // belongs to a deletion that never happened.
+        if let (Some("Failed"), None, Some(cause)) = (status.phase.as_deref(), &status.reason, disruption(status))
+            && cause.reason.as_deref() == Some("TerminationByKubelet")
         {
-            return Self::new(Phase::Failed, &cause.word, &cause.detail);
+            return Self::new(Phase::Failed, "Evicted", cause.message.as_deref().unwrap_or_default());
         }
         // Sidecars come last: they are killed when the pod ends, which is not the cause.
         let lists = [&status.container_statuses, &status.init_container_statuses];
@@ -87,8 +89,7 @@ impl PodState {
     }
 
     fn disrupted(status: &PodStatus) -> Option<Self> {
-        let mut conditions = status.conditions.iter().flatten();
-        let cause = conditions.find(|it| it.type_ == "DisruptionTarget" && it.status == "True")?;
+        let cause = disruption(status)?;
         let word = match cause.reason.as_deref() {
             Some("PreemptionByScheduler") => "Preempted",
             _ => "Evicted",
@@ -99,6 +100,11 @@ impl PodState {
             cause.message.as_deref().unwrap_or_default(),
         ))
     }
+}
+
+fn disruption(status: &PodStatus) -> Option<&PodCondition> {
+    let mut conditions = status.conditions.iter().flatten();
+    conditions.find(|it| it.type_ == "DisruptionTarget" && it.status == "True")
 }
 
 /// Why a container that should run does not.
@@ -174,6 +180,16 @@ mod tests {
             json!({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet", "message": "low"});
         let status = json!({"phase": "Failed", "containerStatuses": exited("main", 137), "conditions": [cause]});
         assert_eq!(state(json!({}), status), PodState::new(Phase::Failed, "Evicted", "low"));
+    }
+
+    #[test]
+    fn a_stale_disruption_does_not_hide_why_a_pod_failed() {
+        let mut status = json!({"phase": "Failed", "containerStatuses": exited("main", 1)});
+        let undisturbed = state(json!({}), status.clone());
+        for reason in ["PreemptionByScheduler", "EvictionByEvictionAPI"] {
+            status["conditions"] = json!([{"type": "DisruptionTarget", "status": "True", "reason": reason}]);
+            assert_eq!(state(json!({}), status.clone()), undisturbed);
+        }
     }
 
     #[test]
