@@ -2,6 +2,7 @@
 //!
 //! `<!-- bench: ARGUMENTS | TITLE -->` and `<!-- end -->` enclose the table whose title begins with TITLE.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
@@ -17,9 +18,7 @@ const END: &str = "<!-- end -->";
 pub(super) fn publish(is_chosen: impl Fn(&str) -> bool, run: impl Fn(&str) -> Result<Tables>) -> Result<bool> {
     let path = shell::root().join(PAGE);
     let page = fs::read_to_string(&path)?;
-    let mut commands = Vec::from_iter(page.lines().filter_map(marker).map(|(command, _)| command));
-    commands.retain(|command| is_chosen(command));
-    commands.dedup();
+    let commands = Vec::from_iter(commands(&page).filter(|command| is_chosen(command)));
     ensure!(!commands.is_empty(), "{PAGE} has no such command");
     let mut is_complete = true;
     for command in commands {
@@ -32,6 +31,13 @@ pub(super) fn publish(is_chosen: impl Fn(&str) -> bool, run: impl Fn(&str) -> Re
         }
     }
     Ok(is_complete)
+}
+
+/// Each command once, because one run fills all its tables.
+fn commands(page: &str) -> impl Iterator<Item = &str> {
+    let mut seen = BTreeSet::new();
+    let all = page.lines().filter_map(marker).map(|(command, _)| command);
+    all.filter(move |command| seen.insert(*command))
 }
 
 /// The command and the title.
@@ -59,6 +65,12 @@ fn fill(page: &str, command: &str, tables: &Tables) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_runs_once_even_if_its_tables_are_apart() {
+        let page = "<!-- bench: store | writes -->\n<!-- bench: idle | idle -->\n<!-- bench: store | kill -->\n";
+        assert_eq!(Vec::from_iter(commands(page)), ["store", "idle"]);
+    }
 
     #[test]
     fn only_the_blocks_of_the_command_are_replaced() -> Result<()> {
