@@ -262,6 +262,27 @@ fn a_scrub_finds_a_flipped_bit_in_memory_and_even_a_single_master_recovers() -> 
 }
 
 #[test]
+fn a_restart_ends_damage_in_memory_while_repairs_are_paused() -> Result<()> {
+    let mut cluster = filled(1, &["--snapshot_every=60"])?;
+    for number in 5..8 {
+        flip(&cluster, 0, "log", number)?;
+        run(&cluster, "mesoraft members scrub", true, "node 1: repaired")?;
+    }
+    flip_in_memory(&mut cluster, &value(3)[..11])?;
+    run(&cluster, "mesoraft members scrub", false, "node 1: failed")?;
+    status_becomes(&cluster, &[0], 1, &["Restart this master", "#data-is-damaged"])?;
+    ensure!(session(&cluster, 0)?.get("/3")? != value(3));
+    write(&cluster, 0, VALUES..VALUES + 1)?;
+
+    ensure!(cluster.masters[0].terminate(PATIENCE)?.success());
+    cluster.masters[0].start()?;
+    serves(&cluster, 0, VALUES + 1)?;
+    status_becomes(&cluster, &[0], 0, &[])?;
+    run(&cluster, "mesoraft members scrub", true, "node 1: no damage")?;
+    cluster.passed()
+}
+
+#[test]
 fn a_scrub_ends_a_dispute_that_a_flipped_bit_has_caused() -> Result<()> {
     let builder = zookeeper::store().own_timers().master_flag("--snapshot_every=60");
     let mut cluster = builder.master_flag("--entries_kept=10").start()?;
