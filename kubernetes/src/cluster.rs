@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Uri;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Binding, ConfigMap, ObjectReference, Pod, Secret, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -14,8 +14,9 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::core::{NamespaceResourceScope, Status};
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Client, Resource};
+use recurring::RecurringBy;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use crate::names::{AGENT, ATTEMPT, PORTS};
@@ -77,16 +78,22 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// Limits the number of concurrent requests.
 #[derive(Clone)]
-struct Slots(Arc<Semaphore>);
+pub(crate) struct Slots {
+    permits: Arc<Semaphore>,
+    wait_max: Duration,
+}
 
 impl Slots {
-    fn new(count: usize) -> Self {
-        Slots(Arc::new(Semaphore::new(count)))
+    pub(crate) fn new(count: usize, wait_max: Duration) -> Self {
+        Slots {
+            permits: Arc::new(Semaphore::new(count)),
+            wait_max,
+        }
     }
 
     /// The wait has its own timeout. Otherwise, in a long queue, each request would be cancelled just after it was sent.
-    async fn run<T>(&self, request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, WriteError> {
-        let _permit = timeout(REQUEST_TIMEOUT, self.0.acquire())
+    pub(crate) async fn run<T>(&self, request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, WriteError> {
+        let _permit = timeout(self.wait_max, self.permits.acquire())
             .await
             .map_err(|_| WriteError::Unavailable("too many requests are waiting".to_owned()))?;
         limited(request).await
@@ -100,6 +107,8 @@ pub(crate) struct Cluster {
     recorder: Recorder,
     pod_requests: Slots,
     events: Slots,
+    /// Throttles the warning for each reason.
+    lost_events: Arc<Mutex<RecurringBy<&'static str>>>,
     /// Host and port, as this process reaches it.
     api_server: Option<(String, String)>,
 }
@@ -112,8 +121,9 @@ impl Cluster {
         Cluster {
             client,
             recorder,
-            pod_requests: Slots::new(POD_REQUESTS_MAX),
-            events: Slots::new(EVENTS_MAX),
+            pod_requests: Slots::new(POD_REQUESTS_MAX, REQUEST_TIMEOUT),
+            events: Slots::new(EVENTS_MAX, REQUEST_TIMEOUT),
+            lost_events: Arc::default(),
             api_server: host.map(|host| (host, port)),
         }
     }
@@ -268,8 +278,8 @@ impl Cluster {
         }
     }
 
-    /// Tells the pod's owner what happened. Lost if the API server does not answer: nothing rests on it.
-    pub(crate) async fn tell(&self, pod: &Pod, is_warning: bool, reason: &str, note: String) {
+    /// Writes an event in the background, so that it delays nothing. It is not retried, because nothing depends on it.
+    pub(crate) fn tell(&self, pod: &Pod, is_warning: bool, reason: &'static str, note: String) {
         let event = Event {
             type_: if is_warning {
                 EventType::Warning
@@ -281,18 +291,14 @@ impl Cluster {
             action: reason.to_owned(),
             secondary: None,
         };
-        let about = pod.object_ref(&());
-        if let Err(error) = self.events.run(self.recorder.publish(&event, &about)).await {
-            tracing::debug!(pod = title(pod), reason, %error, "cannot write an event");
-        }
-    }
-
-    /// The same for several pods at once.
-    pub(crate) async fn tell_all(&self, told: Vec<(Pod, bool, &'static str, String)>) {
-        let told = told
-            .iter()
-            .map(|(pod, is_warning, reason, note)| self.tell(pod, *is_warning, reason, note.clone()));
-        join_all(told).await;
+        let (cluster, about, pod) = (self.clone(), pod.object_ref(&()), title(pod));
+        seams::spawn(async move {
+            if let Err(error) = cluster.events.run(cluster.recorder.publish(&event, &about)).await
+                && cluster.lost_events.lock().await.is_due_at_once(&reason)
+            {
+                tracing::warn!(pod, reason, %error, "cannot write an event; others with this reason may be missing too");
+            }
+        });
     }
 }
 
@@ -314,13 +320,14 @@ pub(crate) async fn limited<T>(request: impl Future<Output = Result<T, kube::Err
 mod tests {
     use std::future::{pending, ready};
 
+    use futures_util::future::join_all;
     use tokio::time::sleep;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_a_slot_and_then_gets_its_full_time() {
-        let slots = Slots::new(1);
+        let slots = Slots::new(1, REQUEST_TIMEOUT);
         let slow = || {
             slots.run(async {
                 sleep(REQUEST_TIMEOUT * 3 / 4).await;

@@ -17,13 +17,12 @@ use proto::v1::scheduler::{Call, call};
 use proto::v1::{Filters, OfferId, Request};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::timeout;
 
 use super::pod::PodName;
 use super::queue::Queue;
 use super::state::{Action, Input, LAST_QUESTION, NodeFacts, Removal, Standing};
 use super::{KubeletsConfig, KubeletsOptions};
-use crate::cluster::{Cluster, WriteError, limited};
+use crate::cluster::{Cluster, Slots, WriteError, limited};
 use crate::kubelet_mode::node::protocol::{Order, encode};
 use crate::kubelet_mode::registration::Registration;
 use crate::metrics::Metrics;
@@ -55,7 +54,7 @@ pub(super) struct Effects {
     /// The number of the newest [`Action::Want`] that was sent: an older one must not overtake it.
     wanted: Mutex<u64>,
     calls: Semaphore,
-    bindings: Semaphore,
+    bindings: Slots,
     pod_writes: Queue<Action>,
     node_writes: Queue<Action>,
 }
@@ -108,7 +107,7 @@ impl Effects {
             metrics,
             wanted: Mutex::new(0),
             calls: Semaphore::new(CALLS_MAX),
-            bindings: Semaphore::new(BINDINGS_MAX),
+            bindings: Slots::new(BINDINGS_MAX, BINDING_WAIT_MAX),
             pod_writes: Queue::new(WRITES_MAX),
             node_writes: Queue::new(WRITES_MAX),
         })
@@ -173,7 +172,7 @@ impl Effects {
             }
             Action::Defer { pod, why } => {
                 let note = format!("{why}; the pod keeps running, and its request is guaranteed once there is room");
-                self.record(pod, "MesosResizeDeferred", note).await;
+                self.record(pod, "MesosResizeDeferred", note);
             }
             Action::Join { agent, executor } => match self.config.read_bootstrap() {
                 Ok(bootstrap) => self.tell(agent, executor, &Order::Join(bootstrap)).await,
@@ -278,9 +277,9 @@ impl Effects {
         self.cluster.in_namespace(&pod.namespace)
     }
 
-    async fn post(&self, pod: &PodName, subresource: &str, body: &Value) -> Result<(), WriteError> {
+    async fn post(&self, pod: &PodName, subresource: &str, body: &Value) -> kube::Result<()> {
         let (api, options) = (self.pods(pod), PostParams::default());
-        limited(api.create_subresource::<Value, Status>(subresource, &pod.name, &options, body))
+        api.create_subresource::<Value, Status>(subresource, &pod.name, &options, body)
             .await
             .map(drop)
     }
@@ -294,10 +293,7 @@ impl Effects {
             "metadata": {"name": pod.name, "uid": pod.uid, "annotations": annotations},
             "target": {"kind": "Node", "name": node},
         });
-        let _permit = timeout(BINDING_WAIT_MAX, self.bindings.acquire())
-            .await
-            .map_err(|_| WriteError::Unavailable("too many Bindings are waiting".to_owned()))?;
-        self.post(pod, "binding", &binding).await
+        self.bindings.run(self.post(pod, "binding", &binding)).await
     }
 
     /// The failure policies of Jobs look for this condition.
@@ -317,7 +313,7 @@ impl Effects {
             self.mark_preempted(&pod, &why).await;
         }
         let removed = if how == Removal::Evict {
-            self.post(&pod, "eviction", &pod.eviction()).await
+            limited(self.post(&pod, "eviction", &pod.eviction())).await
         } else {
             let options = pod.deletion((how == Removal::Purge).then_some(0));
             limited(self.pods(&pod).delete(&pod.name, &options)).await.map(drop)
@@ -332,11 +328,11 @@ impl Effects {
             ),
             Err(error) => ("MesosEvictionWaits", format!("{why}, but {error}")),
         };
-        self.record(pod, reason, note).await;
+        self.record(pod, reason, note);
     }
 
     /// Writes an event about a pod.
-    async fn record(&self, pod: PodName, reason: &str, note: String) {
+    fn record(&self, pod: PodName, reason: &'static str, note: String) {
         tracing::info!(namespace = pod.namespace, pod = pod.name, "{reason}: {note}");
         let metadata = ObjectMeta {
             name: Some(pod.name),
@@ -344,17 +340,11 @@ impl Effects {
             uid: Some(pod.uid),
             ..ObjectMeta::default()
         };
-        self.cluster
-            .tell(
-                &Pod {
-                    metadata,
-                    ..Pod::default()
-                },
-                true,
-                reason,
-                note,
-            )
-            .await;
+        let pod = Pod {
+            metadata,
+            ..Pod::default()
+        };
+        self.cluster.tell(&pod, true, reason, note);
     }
 
     async fn patch_node(&self, node: &str, patch: &Value) -> Result<Node, WriteError> {

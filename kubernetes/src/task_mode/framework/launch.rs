@@ -106,15 +106,11 @@ impl Batch {
         });
         let offers = vec![self.offer_id];
         let outcome = self.scheduler.accept(offers.clone(), operations, filters).await;
-        let note = format!("placed on {} (attempt", self.host.node);
-        let told = intended.iter().map(|order| {
-            let note = format!("{note} {})", order.intent.attempt.number);
-            (order.pod.clone(), false, "Scheduled", note)
-        });
-        let told: Vec<_> = told.collect();
         if outcome.is_accepted() {
-            let cluster = self.cluster.clone();
-            seams::spawn(async move { cluster.tell_all(told).await });
+            for order in &intended {
+                let note = format!("placed on {} (attempt {})", self.host.node, order.intent.attempt.number);
+                self.cluster.tell(&order.pod, false, "Scheduled", note);
+            }
         } else {
             self.scheduler.release_offers(offers);
         }

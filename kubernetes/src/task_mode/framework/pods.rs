@@ -217,9 +217,8 @@ impl Framework {
             return;
         }
         entry.unplaced = unplaced;
-        let (cluster, pod) = (self.cluster.clone(), entry.pod.clone());
-        let note = message.to_owned();
-        seams::spawn(async move { cluster.tell(&pod, true, "FailedScheduling", note).await });
+        self.cluster
+            .tell(&entry.pod, true, "FailedScheduling", message.to_owned());
         if entry.intent.is_none() {
             self.consider(uid);
         }
