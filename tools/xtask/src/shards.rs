@@ -11,19 +11,10 @@ const FIXED: &[&str] = &[
     "upgrade::previous::",
 ];
 /// They take about equally long, and keep tests with the same [requirements](crate::requirements) together.
-const SHARDS: [&[&str]; 6] = [
+const SHARDS: [&[&str]; 7] = [
     // Every test that is not named elsewhere.
     &[""],
-    &[
-        "availability::",
-        "clients::toil::",
-        "cluster::chaos::partial::",
-        "cluster::zk_commands::",
-        "endurance::",
-        "relays::",
-        "singularity::",
-        "zookeeper_clients::",
-    ],
+    &["availability::", "cluster::chaos::partial::", "endurance::"],
     &[
         "kubernetes_clusters::addons::",
         "kubernetes_clusters::failures::",
@@ -44,6 +35,13 @@ const SHARDS: [&[&str]; 6] = [
         "kubernetes_nodes::contention::",
         "kubernetes_nodes::under_fire::",
         "kubernetes_nodes::workloads::",
+    ],
+    &[
+        "clients::toil::",
+        "cluster::zk_commands::",
+        "relays::",
+        "singularity::",
+        "zookeeper_clients::",
     ],
 ];
 
@@ -120,8 +118,8 @@ mod tests {
 
     #[test]
     fn only_existing_shards_can_be_selected() {
-        assert_eq!(Vec::from_iter((6..12).map(Part::spread)), Part::all()[1..]);
-        assert_eq!(Part::shard("6").unwrap(), Part::Shard(6));
-        assert!(["0", "7", ""].into_iter().all(|value| Part::shard(value).is_err()));
+        assert_eq!(Vec::from_iter((7..14).map(Part::spread)), Part::all()[1..]);
+        assert_eq!(Part::shard("7").unwrap(), Part::Shard(7));
+        assert!(["0", "8", ""].into_iter().all(|value| Part::shard(value).is_err()));
     }
 }

@@ -298,7 +298,7 @@ fn run_tests(selection: &Selection, tally: &mut Tally) -> Result<bool> {
     } else {
         checks.push(simulate::bounded(parts)?);
         checks.extend(parts.contains(&Part::Fixed).then(planted::by_unit_tests).transpose()?);
-        checks.extend(parts.contains(&Part::Shard(2)).then(fuzz::clippy).transpose()?);
+        checks.extend(parts.contains(&Part::Shard(7)).then(fuzz::clippy).transpose()?);
     }
     for (held, broken) in checks {
         tally.passed += held;
