@@ -12,8 +12,6 @@ type Figure = (&'static str, &'static str, &'static str);
 
 struct Headline {
     command: &'static str,
-    /// Runs of each binary.
-    rounds: usize,
     title: &'static str,
     figures: &'static [Figure],
 }
@@ -21,7 +19,6 @@ struct Headline {
 const HEADLINES: &[Headline] = &[
     Headline {
         command: "failover --trials=5",
-        rounds: 2,
         title: "milliseconds",
         figures: &[
             ("`kill -9`: next write, ms", "kill", "next write"),
@@ -32,9 +29,7 @@ const HEADLINES: &[Headline] = &[
         ],
     },
     Headline {
-        command: "reregister --trials=3 --agents=40000 --tasks=400000 --frameworks=1",
-        // Filling the cluster takes minutes.
-        rounds: 1,
+        command: "reregister --trials=5 --agents=40000 --tasks=400000 --frameworks=1",
         title: "reregistration",
         figures: &[
             ("40,000 agents: last agent, ms", "digests", "last agent"),
@@ -45,7 +40,6 @@ const HEADLINES: &[Headline] = &[
     },
     Headline {
         command: "idle --seconds=10",
-        rounds: 2,
         title: "idle",
         figures: &[
             ("idle CPU time, ms/s", "CPU", "mesoraft"),
@@ -54,7 +48,6 @@ const HEADLINES: &[Headline] = &[
     },
     Headline {
         command: "zookeeper --only=throughput --without_zookeeper --seconds=2",
-        rounds: 2,
         title: "setData",
         figures: &[
             (
@@ -77,12 +70,11 @@ pub(super) fn compare(
     for headline in HEADLINES.iter().filter(|it| it.command.starts_with(prefix)) {
         let mut means = vec![[0.0; 2]; headline.figures.len()];
         // In the order ABBA, a steady drift cancels out.
-        for side in [0, 1, 1, 0].into_iter().cycle().take(2 * headline.rounds) {
+        for side in [0, 1, 1, 0] {
             let tables = run(headline.command, (side == 1).then_some(other))?;
             for (mean, figure) in means.iter_mut().zip(headline.figures) {
                 let value = value(tables.find(headline.title)?, figure);
-                mean[side] +=
-                    value.with_context(|| format!("'{}' was not measured", figure.0))? / headline.rounds as f64;
+                mean[side] += value.with_context(|| format!("'{}' was not measured", figure.0))? / 2.0;
             }
         }
         for ((name, ..), [ours, theirs]) in headline.figures.iter().zip(means) {
