@@ -5,6 +5,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::BuildHasher;
 
 use libprocess::{Message, Upid};
 
@@ -21,18 +22,27 @@ const CONGESTION_ALLOWANCE: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// By their number of arrival.
-    inputs: BTreeMap<u64, (Input, Ticket)>,
+    /// By their number of arrival. Boxed, because removing a node's first entry moves all its others.
+    inputs: BTreeMap<u64, Box<Queued>>,
     next_number: u64,
     /// An input can be listed in two lanes. The first to reach it takes it.
     lanes: BTreeMap<Lane, VecDeque<u64>>,
     /// Each key of `lanes` is here or in `paused`.
     rotation: VecDeque<Lane>,
     paused: Vec<Lane>,
-    senders: HashMap<Upid, Sender>,
+    /// By the hash of their pid. A collision would only put two senders' messages in one order.
+    senders: HashMap<u64, Sender>,
     /// While the log is congested: the inputs that each lane has had since.
     congestion: Option<BTreeMap<Lane, usize>>,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct Queued {
+    input: Input,
+    ticket: Ticket,
+    /// Of [`Queue::senders`].
+    key: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -60,8 +70,9 @@ impl Queue {
     pub(super) fn push(&mut self, input: Input, ticket: Ticket) {
         let (number, mut lane, mut earlier) = (self.next_number, ticket.lane.clone(), VecDeque::new());
         self.next_number += 1;
-        if let Some((_, from)) = sent(&input) {
-            let sender = self.senders.entry(from.clone()).or_default();
+        let key = sent(&input).map(|(_, from)| self.senders.hasher().hash_one(from));
+        if let Some(key) = key {
+            let sender = self.senders.entry(key).or_default();
             let waits = |number: &u64| self.inputs.contains_key(number);
             sender.queued += 1;
             if let Some((latest, its_lane)) = sender.barrier.as_mut().filter(|(latest, _)| waits(latest)) {
@@ -80,7 +91,7 @@ impl Queue {
         });
         numbers.extend(earlier.into_iter().chain([number]));
         self.bytes += size(&input);
-        self.inputs.insert(number, (input, ticket));
+        self.inputs.insert(number, Box::new(Queued { input, ticket, key }));
     }
 
     /// Gives the next lane its turn, which lasts while `handle` returns true. Returns that lane.
@@ -115,10 +126,10 @@ impl Queue {
     }
 
     fn take(&mut self, number: u64) -> Option<(Input, Ticket)> {
-        let (input, ticket) = self.inputs.remove(&number)?;
+        let Queued { input, ticket, key } = *self.inputs.remove(&number)?;
         self.bytes -= size(&input);
-        if let Some((_, from)) = sent(&input)
-            && let Entry::Occupied(mut sender) = self.senders.entry(from.clone())
+        if let Some(key) = key
+            && let Entry::Occupied(mut sender) = self.senders.entry(key)
         {
             sender.get_mut().queued -= 1;
             if sender.get().queued == 0 {
