@@ -5,6 +5,9 @@ use seams::Peek;
 
 use crate::support::{Cluster, PATIENCE, Recorder, Replica, configs, free_address, wait_for};
 
+/// More than a member with a full disk accepts without writing.
+const WRITES: usize = 190;
+
 fn disk(cluster: &Cluster, node_id: u64) -> MemoryStore {
     cluster.replica(node_id).config.memory_store.clone().unwrap()
 }
@@ -23,6 +26,24 @@ fn newcomer(cluster: &Cluster, node_id: u64) -> Replica {
     config.advertise = config.listen.to_string();
     config.join = std::mem::take(&mut config.initial_members).into_values().collect();
     Replica::new(config)
+}
+
+async fn purging_cluster() -> Cluster {
+    let mut configs = configs(3, None);
+    for config in &mut configs {
+        (config.snapshot_every, config.entries_kept) = (20, 5);
+    }
+    Cluster::of(configs).await
+}
+
+async fn write_until_purged(cluster: &Cluster, leader: u64) {
+    for number in 0..WRITES {
+        cluster.propose(&number.to_string()).await;
+    }
+    wait_for(cluster.replica(leader).log(), "the leader purges", |status| {
+        status.purged.is_some_and(|at| at.index > 140)
+    })
+    .await;
 }
 
 async fn failure_of(log: &ReplicatedLog<Recorder>) -> String {
@@ -96,39 +117,36 @@ async fn a_member_keeps_a_committed_entry_that_the_others_have_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_member_does_not_stop_the_purge_and_gets_a_repaired_snapshot() {
-    let mut configs = configs(3, None);
-    configs
-        .iter_mut()
-        .for_each(|config| (config.snapshot_every, config.entries_kept) = (20, 5));
-    let cluster = Cluster::of(configs).await;
+async fn a_full_member_does_not_stop_the_purge_and_catches_up() {
+    let cluster = purging_cluster().await;
     let leader = cluster.leader().await;
-    let (log, full) = (cluster.replica(leader).log(), disk(&cluster, 1 + leader % 3));
+    let full = disk(&cluster, 1 + leader % 3);
     full.set_full(true);
-    // More than the member accepts without writing.
-    for number in 0..190 {
-        cluster.propose(&number.to_string()).await;
-    }
-    wait_for(log, "the leader purges", |status| {
-        status.purged.is_some_and(|at| at.index > 140)
-    })
-    .await;
+    write_until_purged(&cluster, leader).await;
+    full.set_full(false);
+    assert_eq!(cluster.settled().await.len(), WRITES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_snapshot_is_repaired_for_a_member_that_needs_it() {
+    let mut cluster = purging_cluster().await;
+    let leader = cluster.leader().await;
+    // It is stopped, so no older snapshot can be in transit to it.
+    let member = 1 + leader % 3;
+    cluster.replica_mut(member).kill().await;
+    write_until_purged(&cluster, leader).await;
+    let (log, store) = (cluster.replica(leader).log(), disk(&cluster, leader));
     log.snapshot().await.unwrap();
     wait_for(log, "the snapshot is complete", |status| {
         status.snapshot == status.applied
     })
     .await;
-    let files = disk(&cluster, leader).files();
+    let files = store.files();
     let snapshot = files.iter().find(|path| path.starts_with("snapshots")).unwrap();
-    disk(&cluster, leader)
-        .edit_file(snapshot, |bytes| bytes[200] ^= 1)
-        .unwrap();
-    full.set_full(false);
-    assert_eq!(cluster.settled().await.len(), 190);
-    // Rarely, an older snapshot is already in transit, and the member never needs the damaged one.
-    let (ours, theirs) = (disk(&cluster, leader).files(), full.files());
-    let has_older = theirs.iter().any(|it| it.starts_with("snapshots") && it < snapshot);
-    assert!(has_older || ours.iter().any(|path| path.starts_with("damaged")));
+    store.edit_file(snapshot, |bytes| bytes[200] ^= 1).unwrap();
+    cluster.replica_mut(member).start().await;
+    assert_eq!(cluster.settled().await.len(), WRITES);
+    assert!(store.files().iter().any(|path| path.starts_with("damaged")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
