@@ -20,7 +20,9 @@ pub(crate) enum Lane {
     Authentications,
     /// The other messages of agents, and the later steps of an authentication.
     Agents,
-    /// Pongs, operators, new frameworks and the master's own checks.
+    /// Anybody can send them, so a flood of them must not delay [`Lane::Other`].
+    Pongs,
+    /// Operators, new frameworks and the master's own checks.
     Other,
 }
 
@@ -68,7 +70,7 @@ impl Lane {
     fn of_message(message: &Message) -> Lane {
         let body = &message.body[..];
         let framework_id = match message.name.strip_prefix("mesos.internal.").unwrap_or(&message.name) {
-            "PongSlaveMessage" => return Lane::Other,
+            "PongSlaveMessage" => return Lane::Pongs,
             "ReregisterSlaveMessage" | TaskDigest::MESSAGE => return Lane::Reports,
             "AuthenticateMessage" => return Lane::Authentications,
             "StatusUpdateMessage" => UpdateMessage::decode(body).ok().and_then(|it| it.update?.framework_id),

@@ -77,7 +77,7 @@ impl Queue {
             sender.queued += 1;
             if let Some((latest, its_lane)) = sender.barrier.as_mut().filter(|(latest, _)| waits(latest)) {
                 (*latest, lane) = (number, its_lane.clone());
-            } else if matches!(lane, Lane::Framework(_) | Lane::Other) {
+            } else if matches!(lane, Lane::Framework(_) | Lane::Pongs) {
                 while sender.unordered.pop_front_if(|first| !waits(first)).is_some() {}
                 sender.unordered.push_back(number);
             } else {
@@ -99,7 +99,8 @@ impl Queue {
         let lane = self.rotation.pop_front()?;
         let mut numbers = self.lanes.remove(&lane)?;
         // Pongs that waited for a slow disk would get their agents marked unreachable.
-        let congestion = self.congestion.as_ref().filter(|_| lane != Lane::Other);
+        let is_exempt = matches!(lane, Lane::Pongs | Lane::Other);
+        let congestion = self.congestion.as_ref().filter(|_| !is_exempt);
         let mut served = congestion.map(|it| it.get(&lane).copied().unwrap_or(0));
         while served < Some(CONGESTION_ALLOWANCE)
             && let Some(number) = numbers.pop_front()

@@ -57,7 +57,7 @@ fn source(state: &State, lane: Lane) -> Option<Source> {
             None => Source::Driver((*pid.address.ip()).into()),
         },
         Lane::Reports | Lane::Authentications | Lane::Agents => Source::Agents,
-        Lane::Other => return None,
+        Lane::Pongs | Lane::Other => return None,
     })
 }
 

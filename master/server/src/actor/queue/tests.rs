@@ -6,6 +6,7 @@ use proto::internal::{ExitedExecutorMessage, StatusUpdateMessage};
 
 use super::*;
 use crate::actor::mailbox::Mailbox;
+use crate::actor::reply::Reply;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
@@ -102,6 +103,24 @@ fn a_quiet_framework_and_a_pong_overtake_the_backlog_of_the_same_agent() {
     }
     let urgent = [bench.send(0, Kind::Update(2)), bench.send(0, Kind::Pong)];
     assert_eq!(bench.serve(4), [0, 2, urgent[0], urgent[1]]);
+}
+
+#[test]
+fn an_operator_overtakes_a_flood_of_pongs() {
+    let mut bench = Bench::new();
+    for _ in 0..1_000 {
+        bench.send(0, Kind::Pong);
+    }
+    let teardown = Input::Teardown("f".into(), Reply::to_nobody());
+    let ticket = bench.mailbox.ticket(&teardown);
+    bench.queue.push(teardown, ticket);
+    assert_eq!(bench.serve(1), [0]);
+    let mut next = None;
+    bench.queue.serve(|input| {
+        next = Some(input);
+        false
+    });
+    assert!(matches!(next, Some(Input::Teardown(..))), "{next:?}");
 }
 
 #[test]
