@@ -312,7 +312,8 @@ impl<'a> Subscriptions<'a> {
     }
 
     fn saw_something_newer(&self, launch: &Call) -> bool {
-        let observer = launch.client.as_str();
+        // The client is a lane of the observer, such as `tasks-0/lane-1`.
+        let observer = launch.client.split('/').next().unwrap_or_default();
         let breaks = self.breaks.get(observer).map_or(&[][..], Vec::as_slice);
         let marks = self.marks.get(observer).map_or(&[][..], Vec::as_slice);
         marks

@@ -148,7 +148,7 @@ impl Story {
             offers: vec![offer.into()],
             tasks: vec![task.into()],
         };
-        self.begin("s", operation)
+        self.begin("s/lane-0", operation)
     }
 
     /// Framework `f` is subscribed.

@@ -1,7 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chaos::history::{History, Operation, Outcome, Sight};
+use chaos::check::{self, Finding};
+use chaos::history::{History, Operation, Outcome, Record, Sight};
 use chaos::workload::{Options, Workload};
 use tokio::time::sleep;
 
@@ -14,10 +15,14 @@ fn options() -> Options {
     }
 }
 
+fn is_rejection(sight: &Sight) -> bool {
+    matches!(sight, Sight::Updated { reason, .. } if reason == "REASON_INVALID_OFFERS")
+}
+
 /// Tasks dropped because their offer was void.
 fn dropped(history: &History) -> BTreeSet<String> {
     let void = sights(history).filter_map(|sight| match sight {
-        Sight::Updated { task, reason, .. } if reason == "REASON_INVALID_OFFERS" => Some(task.clone()),
+        Sight::Updated { task, .. } if is_rejection(sight) => Some(task.clone()),
         _ => None,
     });
     void.collect()
@@ -37,15 +42,36 @@ fn received(history: &History) -> BTreeMap<String, usize> {
     counts
 }
 
+/// Launches that a disconnection follows. The master sends a rejection once, so it may have been lost with the subscription.
+/// [`judge`] finds those whose rejection the framework would have seen.
+fn before_a_disconnection(history: &History) -> BTreeSet<&String> {
+    let mut last = BTreeMap::new();
+    for record in &history.records {
+        if let Record::Seen(seen) = record
+            && let Sight::Disconnected { framework } = &seen.what
+        {
+            last.insert(framework, seen.at);
+        }
+    }
+    let launches = calls(history).filter_map(|call| match &call.operation {
+        Operation::Launch { framework, tasks, .. } if last.get(framework) >= Some(&call.called) => Some(tasks),
+        _ => None,
+    });
+    launches.flatten().collect()
+}
+
 fn every_acknowledged_launch_arrived_once_or_was_dropped(history: &History) {
     let received = received(history);
-    let dropped = dropped(history);
+    let (dropped, uncertain) = (dropped(history), before_a_disconnection(history));
     let accepted = launched(history, |outcome| matches!(outcome, Outcome::Ok { .. }));
     assert!(accepted.len() > 10, "only {} launches", accepted.len());
     for (task, _) in &accepted {
         let times = received.get(task).copied().unwrap_or_default();
         let expected = usize::from(!dropped.contains(task));
-        assert_eq!(times, expected, "{task} was received {times} times");
+        assert!(
+            times == expected || (times == 0 && uncertain.contains(task)),
+            "{task} was received {times} times"
+        );
     }
     for (task, _) in launched(history, |outcome| matches!(outcome, Outcome::Refused { .. })) {
         assert!(!received.contains_key(&task), "{task} was refused");
@@ -95,6 +121,19 @@ async fn tasks_live_and_end_and_all_of_it_is_written_down() {
         }
     }
     judge(&history);
+
+    // Without their rejections, the same launches were lost silently.
+    let mut silent = history.clone();
+    silent.records.retain(|record| match record {
+        Record::Seen(seen) => !is_rejection(&seen.what),
+        _ => true,
+    });
+    let verdicts = check::check(&silent);
+    let verdict = verdicts
+        .iter()
+        .find(|it| it.check == "acknowledged-launches-kept")
+        .unwrap();
+    assert!(matches!(verdict.finding, Finding::Violated { .. }), "{verdict:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
