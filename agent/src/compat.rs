@@ -121,7 +121,8 @@ mod tests {
     #[tokio::test]
     async fn an_agent_starts_with_both_released_parts_of_its_settings() {
         let work_dir = tempfile::tempdir().unwrap();
-        let mut config = Config::new(vec!["127.0.0.1:1".into()], work_dir.path().into());
+        let master = format!("127.0.0.1:{}", test_ports::free_port());
+        let mut config = Config::new(vec![master], work_dir.path().into());
         assert!(config.validate().unwrap_err().to_string().contains("--advertise_ip"));
         (config.ip, config.port, config.advertise_port) = (Ipv4Addr::LOCALHOST, 0, Some(7));
         let mut options = Options::default();

@@ -4,6 +4,7 @@
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -14,12 +15,15 @@ use cluster_tests::cluster::{Cluster, PATIENCE};
 use cluster_tests::http::{self, TIMEOUT};
 use cluster_tests::master;
 use cluster_tests::wait::wait_until;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, getsockname, socket};
 use serde_json::{Value, json};
 
 /// Connections that say nothing.
 const IDLE: usize = 10_000;
 /// Connections of each kind that begin a request and do not end it.
 const UNFINISHED: usize = 300;
+/// Addresses that the liars give as theirs.
+const ADDRESSES: usize = 1_000;
 /// Calls that others make meanwhile.
 const CALLS: usize = 100;
 /// Files that a master may have open more than before: connections of its own that come and go.
@@ -42,6 +46,14 @@ fn raft_status(port: u16) -> Result<Value> {
     http::get(port, "/raft/status", TIMEOUT)?.json()
 }
 
+/// A port that rejects connections for as long as the socket lives. The master connects to it, so nobody else may own it.
+fn closed_port() -> Result<(OwnedFd, u16)> {
+    let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    bind(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, 0))?;
+    let address: SockaddrIn = getsockname(socket.as_raw_fd())?;
+    Ok((socket, address.port()))
+}
+
 /// Connections that stay as they are; half of the unfinished ones are closed by halves.
 fn besiege(port: u16) -> Result<Vec<TcpStream>> {
     let mut connections = Vec::with_capacity(IDLE + BEGINNINGS.len() * UNFINISHED);
@@ -62,11 +74,15 @@ fn besiege(port: u16) -> Result<Vec<TcpStream>> {
 }
 
 /// Goes on sending messages in the names of others until told to stop: of actors that are nowhere, and of the real agent.
-fn lie(port: u16, agent: &str, stop: &AtomicBool, told: &AtomicU64) -> Result<()> {
+fn lie(port: u16, agent: &str, closed: &[u16], stop: &AtomicBool, told: &AtomicU64) -> Result<()> {
     let mut connection = http::connect(port, TIMEOUT)?;
+    let master = format!("master@127.0.0.1:{}", closed[0]);
     while !stop.load(Ordering::Relaxed) {
         let number = told.fetch_add(1, Ordering::Relaxed);
-        let nobody = format!("liar({number})@127.0.0.1:{}", 1 + number % 1_000);
+        let nobody = format!(
+            "liar({number})@127.0.0.1:{}",
+            closed[usize::try_from(number)? % closed.len()]
+        );
         // The pid in an AuthenticateMessage, and a body that is no RegisterSlaveMessage.
         let asking = format!("\x0a{}{nobody}", char::from(u8::try_from(nobody.len())?));
         let mut requests = String::new();
@@ -75,7 +91,7 @@ fn lie(port: u16, agent: &str, stop: &AtomicBool, told: &AtomicU64) -> Result<()
             (&nobody, "SubmitSchedulerRequest", "\x0a\x01x"),
             (&nobody, "RegisterSlaveMessage", "\x0a\x03abc"),
             (agent, "RegisterSlaveMessage", "nonsense"),
-            ("master@127.0.0.1:1", "PongSlaveMessage", "x"),
+            (&master, "PongSlaveMessage", "x"),
         ] {
             requests.push_str(&format!(
                 "POST /master/mesos.internal.{name} HTTP/1.1\r\nLibprocess-From: {from}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -100,14 +116,15 @@ fn a_flood_of_hostile_peers_moves_no_leadership_and_keeps_nobody_waiting() -> Re
     let pid = cluster.masters[leader].pid().context("the leader runs")?;
     let files = open_files(pid)?;
 
+    let (_sockets, closed): (Vec<_>, Vec<_>) = (0..ADDRESSES).map(|_| closed_port()).collect::<Result<_>>()?;
     let connections = besiege(port)?;
     let stop = Arc::new(AtomicBool::new(false));
     let told = Arc::new(AtomicU64::new(0));
     let agent = format!("slave(1)@127.0.0.1:{}", cluster.agent_port(0));
     let liars: Vec<JoinHandle<Result<()>>> = (0..2)
         .map(|_| {
-            let (agent, stop, told) = (agent.clone(), Arc::clone(&stop), Arc::clone(&told));
-            std::thread::spawn(move || lie(port, &agent, &stop, &told))
+            let (agent, closed, stop, told) = (agent.clone(), closed.clone(), Arc::clone(&stop), Arc::clone(&told));
+            std::thread::spawn(move || lie(port, &agent, &closed, &stop, &told))
         })
         .collect();
     for number in 1..=CALLS {

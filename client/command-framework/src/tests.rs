@@ -8,7 +8,8 @@ use proto::v1::{OfferId, container_info};
 use super::*;
 
 fn framework() -> Framework {
-    Framework::start("127.0.0.1:1".parse().unwrap(), "test", "*", false).unwrap()
+    let master = format!("127.0.0.1:{}", test_ports::free_port());
+    Framework::start(master.parse().unwrap(), "test", "*", false).unwrap()
 }
 
 fn spec(id: &str) -> TaskSpec {

@@ -1,6 +1,6 @@
 //! One replica alone: proposals, reads, restarts.
 
-use crate::support::{Replica, command, configs, wait_for};
+use crate::support::{Replica, command, configs, free_address, wait_for};
 use replicated_log::{LogPosition, ProposeError};
 use seams::Peek;
 
@@ -137,7 +137,7 @@ async fn every_call_can_be_spawned() {
     tokio::spawn(async move {
         log.propose(command("a")).await.unwrap();
         log.read_barrier().await.unwrap();
-        log.add_learner(2, "127.0.0.1:1").await.unwrap();
+        log.add_learner(2, &free_address().to_string()).await.unwrap();
         log.promote(3).await.unwrap_err();
         log.remove(2).await.unwrap();
         log.transfer_leadership(None).await.unwrap_err();

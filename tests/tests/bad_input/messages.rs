@@ -30,7 +30,8 @@ fn messages_from_nobody_are_dropped() -> Result<()> {
     let port = bench.port();
     let before = master::active_agents(port)?;
     let mut rows = Differences::default();
-    let nobody = Some("slave(1)@127.0.0.1:1");
+    let pid = format!("slave(1)@127.0.0.1:{}", test_ports::free_port());
+    let nobody = Some(pid.as_str());
     // UnregisterSlave and a Pong need an agent; a body of two bytes is no message at all. Field 1 of
     // UnregisterSlaveMessage is the agent id, a message whose field 1 is its value.
     let unregister = [&[0x0a, 8, 0x0a, 6][..], b"nobody"].concat();
@@ -91,11 +92,11 @@ fn messages_from_nobody_are_dropped() -> Result<()> {
         .running_long()
         .pop_first()
         .unwrap_or_default();
-    let forged = forged_update(&id, "no-such-agent", &task);
+    let forged = forged_update(&id, "no-such-agent", &task, &pid);
     let answer = message(port, "/master/mesos.internal.StatusUpdateMessage", nobody, &forged);
     rows.answer("a forged status update", answer, 202, Text::Any);
     // The same without a pid: an unmodified master aborts here.
-    let forged = &forged[..forged.len() - PID.len() - 2];
+    let forged = &forged[..forged.len() - pid.len() - 2];
     let answer = message(port, "/master/mesos.internal.StatusUpdateMessage", nobody, forged);
     rows.answer("a forged status update without a pid", answer, 202, Text::Any);
     rows.conclude()?;
@@ -111,10 +112,8 @@ fn messages_from_nobody_are_dropped() -> Result<()> {
     bench.conclude()
 }
 
-const PID: &str = "slave(1)@127.0.0.1:1";
-
 /// `StatusUpdateMessage{update{framework_id, slave_id, status{task_id, state FINISHED}, timestamp, uuid}, pid}` by hand.
-fn forged_update(framework_id: &str, agent_id: &str, task_id: &str) -> Vec<u8> {
+fn forged_update(framework_id: &str, agent_id: &str, task_id: &str, pid: &str) -> Vec<u8> {
     let field = |number: u8, content: &[u8]| {
         let mut bytes = vec![number << 3 | 2];
         let mut length = content.len();
@@ -135,7 +134,7 @@ fn forged_update(framework_id: &str, agent_id: &str, task_id: &str) -> Vec<u8> {
     update.extend([5 << 3 | 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     update.extend(field(6, &[7; 16]));
     let mut message = field(1, &update);
-    message.extend(field(2, PID.as_bytes()));
+    message.extend(field(2, pid.as_bytes()));
     message
 }
 
