@@ -10,7 +10,7 @@ const FIXED: &[&str] = &[
     "kubernetes_clusters::failover::",
     "upgrade::previous::",
 ];
-/// They take about equally long, and keep tests with the same [requirements](crate::requirements) together.
+/// Each has to fit into one run of CI. They keep tests with the same [requirements](crate::requirements) together.
 const SHARDS: [&[&str]; 7] = [
     // Every test that is not named elsewhere.
     &[""],
