@@ -137,22 +137,30 @@ fn handshakes_that_never_end_are_bounded_and_lock_nobody_out() -> Result<()> {
     let leader = cluster.wait_for_leader()?;
     let pid = cluster.masters[leader].pid().context("the leader does not run")?;
     let (before, memory) = (standing(&cluster, leader)?, processes::resident_bytes(pid)?);
+    let open_files = || std::fs::read_dir(format!("/proc/{pid}/fd")).map(Iterator::count);
     let mut stalled = Vec::new();
-    for port in [cluster.raft_port(leader), cluster.port(leader)].repeat(1_800) {
+    let ports = [cluster.raft_port(leader), cluster.port(leader)];
+    for port in ports.repeat(1_800) {
         let mut connection = http::connect(port, PATIENCE)?;
         connection.write_all(UNFINISHED_HELLO)?;
         stalled.push(connection);
     }
-    logs(&cluster.masters[leader], "too many handshakes")?;
+    // Clients that arrived while the master was busy exceed the limit of the HTTP port until another one arrives.
+    wait_until("both ports have evicted the excess", PATIENCE, || {
+        http::connect(cluster.port(leader), PATIENCE)?;
+        let log = cluster.masters[leader].log_text();
+        let has_evicted = |port| log.contains(&format!("port={port} error=TLS: too many handshakes"));
+        Ok(ports.into_iter().all(has_evicted) && open_files()? < 1_500)
+    })?;
     says(&cluster, &["members", "list", &operator], 0, "leader")?;
     ensure!(standing(&cluster, leader)? == before);
-    let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
+    let open = open_files()?;
     let grown = processes::resident_bytes(pid)?.saturating_sub(memory) >> 20;
     println!(
         "{} stalled handshakes: {open} open files, {grown} MiB more",
         stalled.len()
     );
-    ensure!(open < 1_500 && grown < 150, "{open} open files, {grown} MiB more");
+    ensure!(grown < 150, "{grown} MiB more");
     for mut connection in stalled {
         connection.set_read_timeout(Some(PATIENCE))?;
         let end = connection.read(&mut [0]).map_err(|error| error.kind());
