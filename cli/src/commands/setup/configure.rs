@@ -51,6 +51,7 @@ impl Service<'_> {
                 self.settings.set_default("zk_tls", true);
             }
         }
+        self.apply_defaults(is_first_time && !self.has_data())?;
         self.save()
     }
 
@@ -76,11 +77,7 @@ impl Service<'_> {
     }
 
     fn configure_master(&mut self, bundle: &Bundle, admission: &Admission) -> Result<()> {
-        let logs = self.machine.path("var/log/mesoraft");
         self.create_directory(&self.work_dir())?;
-        self.create_directory(&logs)?;
-        self.settings
-            .set_default("audit_log", logs.join("audit.jsonl").display());
         let node_id = bundle.identity.node_id.unwrap_or(1);
         if !self.has_cluster() || self.settings.parsed("node_id")?.unwrap_or(1) != node_id {
             self.settings.set("node_id", node_id);
@@ -127,11 +124,6 @@ impl Service<'_> {
     }
 
     fn configure_agent(&mut self, is_first_time: bool) -> Result<()> {
-        create_public(&self.machine.path("var/log"))?;
-        self.settings.set_default(
-            "audit_log",
-            self.machine.path("var/log/mesoraft-agent-audit.jsonl").display(),
-        );
         if is_first_time {
             // One that is prepared for a new agent is meant for monitoring.
             for flag in ["http_credentials", "acls"] {
@@ -145,10 +137,6 @@ impl Service<'_> {
             self.provide("acls", "agent.acls.json", AGENT_ACLS)?;
             self.settings.set("authenticate_http_readonly", true);
             self.settings.set("authenticate_http_readwrite", true);
-            // Running executors may not send their tokens.
-            if !self.has_data() {
-                self.settings.set_default("authenticate_http_executors", true);
-            }
         }
         if self.machine.kubernetes {
             self.settings.set_default("isolation", "cgroups/cpu,cgroups/mem");

@@ -123,10 +123,7 @@ impl Args {
             machine.kubernetes,
         )
         .await?;
-        say(&format!(
-            "Keep a copy of {} outside the cluster. With it and a backup, you can restore everything.",
-            key_file(&master)?.display()
-        ));
+        say(&master.backup_advice()?);
         Ok(())
     }
 
@@ -179,7 +176,7 @@ impl Args {
         master.create_directory(master.identity.path())?;
         master.provide("secrets_key", "secrets.key", &key)?;
         master.provide("acls", "master.acls.json", ACLS)?;
-        let keys = issuer::read_keys(key_file(master)?)?;
+        let keys = issuer::read_keys(master.key_file()?)?;
         let Backup {
             cluster,
             authority,
@@ -254,7 +251,7 @@ impl Args {
             .and_then(|it| it.authority)
             .context("the master's identity has no authority")?;
         let (keys, changes) = (
-            issuer::read_keys(key_file(master)?)?,
+            issuer::read_keys(master.key_file()?)?,
             [Change::SetAuthority(authority), Change::AddToken(token)],
         );
         let attempt = async || issuer::bootstrap(&master.identity.operator(CALL_TIMEOUT)?, &keys, &changes).await;
@@ -264,12 +261,4 @@ impl Args {
             secret,
         ))
     }
-}
-
-fn key_file<'a>(master: &'a Service<'_>) -> Result<&'a Path> {
-    master
-        .settings
-        .get("secrets_key")
-        .map(Path::new)
-        .context("the master's settings lack MESOS_SECRETS_KEY")
 }

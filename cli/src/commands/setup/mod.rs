@@ -4,6 +4,7 @@
 
 mod checks;
 mod configure;
+mod defaults;
 pub(crate) mod init;
 pub(crate) mod join;
 mod machine;

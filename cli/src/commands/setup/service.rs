@@ -113,6 +113,13 @@ impl<'a> Service<'a> {
         Ok(self.settings.parsed("raft_port")?.unwrap_or(5150))
     }
 
+    pub(super) fn key_file(&self) -> Result<&Path> {
+        self.settings
+            .get("secrets_key")
+            .map(Path::new)
+            .context("the master's settings lack MESOS_SECRETS_KEY")
+    }
+
     /// Makes its user the owner.
     pub(super) fn own(&self, path: &Path) -> Result<()> {
         let Some(user) = self.user()? else { return Ok(()) };
