@@ -49,10 +49,11 @@ impl AuthorityFlags {
         adopted: Option<&Path>,
         manager_key: Option<String>,
     ) -> Result<Authority> {
-        let pems = |port| {
-            adopted
-                .map_or_else(|| Signer::generate(port), |folder| Signer::read(port, folder))?
-                .to_pem()
+        let pems = |port| -> Result<(String, String, String)> {
+            let signer = adopted.map_or_else(|| Signer::generate(port), |folder| Signer::read(port, folder))?;
+            let (original, key) = signer.to_pem()?;
+            let root = signer.with_room_for_bridges()?.unwrap_or_else(|| original.clone());
+            Ok((root, key, original))
         };
         let (api, raft) = (pems(Port::Api)?, pems(Port::Raft)?);
         let (mut authority, mut secrets) = (Authority::default(), Secrets::default());
@@ -61,7 +62,9 @@ impl AuthorityFlags {
         authority.cluster_uid = format!("{:032x}", rand::random::<u128>());
         authority.lifetime = self.certificate_lifetime.0.as_micros().try_into()?;
         authority.names.clone_from(&self.names);
-        authority.roots = vec![Pems::new(api.0, raft.0)];
+        // `join` recognizes the machines of an adopted cluster by the original in their `ca.pem`.
+        authority.roots = vec![Pems::new(api.0, raft.0), Pems::new(api.2, raft.2)];
+        authority.roots.dedup();
         authority.sealed = keys.seal(&secrets, &Seams::real()).map_err(anyhow::Error::msg)?;
         Ok(authority)
     }

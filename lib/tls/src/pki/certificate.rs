@@ -15,9 +15,9 @@ use openssl::x509::extension::{
     AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName, SubjectKeyIdentifier,
 };
 use openssl::x509::{X509, X509Builder, X509Name, X509NameRef};
-use seams::{Clock, SystemClock};
 
 use super::{Authority, Holder};
+use crate::inspection::now_seconds;
 use crate::{Error, Identity, context};
 
 /// A certificate is valid from so long ago, for machines whose clocks are behind.
@@ -30,10 +30,10 @@ pub(super) struct Signed {
 }
 
 impl Signed {
-    /// A new authority, which may sign no further ones.
+    /// A new authority. It has no path length limit, so that a cluster that adopts it can rotate it.
     pub(super) fn authority(authority: Authority, days: u32) -> Result<Self, ErrorStack> {
         let key = new_key(authority)?;
-        let certificate = authority_certificate(&*authority_name(authority)?, &key, None, Some(0), validity(days))?;
+        let certificate = authority_certificate(&*authority_name(authority)?, &key, None, None, validity(days))?;
         Ok(Signed { certificate, key })
     }
 
@@ -129,7 +129,8 @@ pub(super) fn authority_certificate(
 }
 
 fn validity(days: u32) -> Range<i64> {
-    -BACKDATED_SECONDS..i64::from(days) * 86_400
+    let now = now_seconds();
+    now - BACKDATED_SECONDS..now + i64::from(days) * 86_400
 }
 
 pub(super) fn new_key(authority: Authority) -> Result<PKey<Private>, ErrorStack> {
@@ -140,21 +141,20 @@ pub(super) fn new_key(authority: Authority) -> Result<PKey<Private>, ErrorStack>
     })
 }
 
-/// What all certificates have. `validity` is in seconds from now.
+/// What all certificates have. `validity` is in seconds since the Unix epoch.
 pub(super) fn draft(
     name: &X509NameRef,
     key: &PKey<impl HasPublic>,
     validity: Range<i64>,
 ) -> Result<X509Builder, ErrorStack> {
-    let now = (SystemClock.now_micros() / 1_000_000).cast_signed();
     let mut draft = X509::builder()?;
     // Version 3, counted from 0.
     draft.set_version(2)?;
     draft.set_serial_number(&*random(127)?.to_asn1_integer()?)?;
     draft.set_subject_name(name)?;
     draft.set_pubkey(key)?;
-    draft.set_not_before(&*Asn1Time::from_unix(now + validity.start)?)?;
-    draft.set_not_after(&*Asn1Time::from_unix(now + validity.end)?)?;
+    draft.set_not_before(&*Asn1Time::from_unix(validity.start)?)?;
+    draft.set_not_after(&*Asn1Time::from_unix(validity.end)?)?;
     draft.append_extension(SubjectKeyIdentifier::new().build(&draft.x509v3_context(None, None))?)?;
     Ok(draft)
 }

@@ -8,14 +8,27 @@ use openssl::hash::MessageDigest;
 use openssl::pkey::{Id, PKey, Private, Public};
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::X509VerifyFlags;
-use openssl::x509::{X509, X509Req};
+use openssl::x509::{X509, X509Req, X509VerifyResult};
 
 use super::certificate::{self, BACKDATED_SECONDS, Signed, authority_certificate, authority_name, draft, subject};
 use super::{Authority, Holder, check_hosts};
-use crate::{Error, inspection};
+use crate::Error;
+use crate::inspection::{self, now_seconds, unix_seconds};
 
-/// In seconds from now. Certificates are used at once, so they allow for a leader whose clock is ahead.
-const AUTHORITY_VALIDITY: Range<i64> = -3 * 86_400..3650 * 86_400;
+/// 2025-01-01. Tokens pin a root and clients copy it, so it has to stay valid when a clock that was ahead is corrected.
+/// An earlier date would bring the warning about its expiry forward, which depends on the lifetime.
+const AUTHORITIES_VALID_SINCE: i64 = 1_735_689_600;
+const AUTHORITY_LIFETIME_SECONDS: i64 = 3650 * 86_400;
+/// Certificates are used at once, so they allow for a leader whose clock is ahead.
+const BACKDATED_SECONDS_MAX: i64 = 3 * 86_400;
+/// The limit of a root that descends from one with a limit. It leaves room for all bridges, and tells
+/// [`Signer::successor`] to keep the name.
+const PATH_LENGTH: u32 = 4;
+
+fn authority_validity() -> Range<i64> {
+    let now = now_seconds();
+    AUTHORITIES_VALID_SINCE.min(now - BACKDATED_SECONDS_MAX)..now + AUTHORITY_LIFETIME_SECONDS
+}
 
 /// The authority of one port, with its key.
 pub struct Signer {
@@ -27,7 +40,7 @@ impl Signer {
     /// A new root, which may sign its successor.
     pub fn generate(port: Authority) -> Result<Signer, Error> {
         let key = certificate::new_key(port)?;
-        let certificate = authority_certificate(&*authority_name(port)?, &key, None, None, AUTHORITY_VALIDITY)?;
+        let certificate = authority_certificate(&*authority_name(port)?, &key, None, None, authority_validity())?;
         Ok(Signer {
             port,
             signed: Signed { certificate, key },
@@ -59,16 +72,30 @@ impl Signer {
         ))
     }
 
+    /// A replacement for the certificate of an adopted root, if its path length limit leaves no room for bridges. Go counts
+    /// even those with the root's own name. The name, the key and the expiry stay, so both verify the same certificates.
+    pub fn with_room_for_bridges(&self) -> Result<Option<String>, Error> {
+        let Signed { certificate: own, key } = &self.signed;
+        if own.pathlen().is_none_or(|limit| limit >= PATH_LENGTH) || own.issued(own) != X509VerifyResult::OK {
+            return Ok(None);
+        }
+        let validity = authority_validity().start..unix_seconds(own.not_after())?;
+        let root = authority_certificate(own.subject_name(), key, None, Some(PATH_LENGTH), validity)?;
+        // Another program may have derived the identifier differently, and certificates name their issuer by it.
+        let [former_id, id] = [own, &root].map(|it| it.subject_key_id().map(|id| id.as_slice()));
+        (former_id == id).then(|| text(root.to_pem())).transpose()
+    }
+
     /// A new root, and a certificate of this one for the new key ("new with old" in RFC 4210, 4.4).
     pub fn successor(&self) -> Result<(Signer, String), Error> {
         let (port, own, key) = (self.port, &self.signed.certificate, certificate::new_key(self.port)?);
-        let name = match own.pathlen() {
-            // A certificate for the same name does not count towards that limit (RFC 5280, 4.2.1.9).
-            Some(_) => own.subject_name().to_owned()?,
-            None => authority_name(port)?,
+        let (name, limit) = match own.pathlen() {
+            // Copies of the first root may allow no intermediate, but one for the same name does not count (RFC 5280, 4.2.1.9).
+            Some(_) => (own.subject_name().to_owned()?, Some(PATH_LENGTH)),
+            None => (authority_name(port)?, None),
         };
-        let bridge = authority_certificate(&name, &key, Some(&self.signed), None, AUTHORITY_VALIDITY)?;
-        let certificate = authority_certificate(&name, &key, None, None, AUTHORITY_VALIDITY)?;
+        let bridge = authority_certificate(&name, &key, Some(&self.signed), None, authority_validity())?;
+        let certificate = authority_certificate(&name, &key, None, limit, authority_validity())?;
         Ok((
             Signer {
                 port,
@@ -84,13 +111,16 @@ impl Signer {
         check_hosts(&holder.hosts)?;
         let seconds = lifetime
             .as_secs()
-            .min(AUTHORITY_VALIDITY.end.unsigned_abs())
+            .min(AUTHORITY_LIFETIME_SECONDS.unsigned_abs())
             .cast_signed();
-        let start = (-seconds / 30).clamp(AUTHORITY_VALIDITY.start, -BACKDATED_SECONDS);
+        let (now, backdated) = (
+            now_seconds(),
+            (seconds / 30).clamp(BACKDATED_SECONDS, BACKDATED_SECONDS_MAX),
+        );
         let draft = draft(
             &*subject(&holder.name, units)?,
             &requested_key(request)?,
-            start..seconds,
+            now - backdated..now + seconds,
         )?;
         text(self.signed.sign(self.port, draft, holder)?.to_pem())
     }
@@ -179,13 +209,48 @@ mod tests {
             .unwrap()
     }
 
+    /// As from `certs init` up to 0.6.0, unless it has an `issuer`.
+    fn limited(issuer: Option<&Signed>) -> Signer {
+        let (name, key) = (authority_name(PORT).unwrap(), certificate::new_key(PORT).unwrap());
+        let validity = now_seconds() - 60..now_seconds() + 600;
+        let certificate = authority_certificate(&name, &key, issuer, Some(0), validity).unwrap();
+        Signer {
+            port: PORT,
+            signed: Signed { certificate, key },
+        }
+    }
+
     #[test]
-    fn a_bridge_leads_from_the_old_root_to_the_new_one_and_not_back() {
-        let of_certs_init = Signer {
+    fn an_adopted_root_and_its_replacement_verify_the_same_certificates_through_three_rotations() {
+        let adopted = limited(None);
+        let (original, key) = adopted.to_pem().unwrap();
+        let replacement = adopted.with_room_for_bridges().unwrap().unwrap();
+        verify(&issue(&adopted), &replacement).unwrap();
+        let (mut signer, mut bridges) = (Signer::from_pem(PORT, &replacement, &key).unwrap(), String::new());
+        assert!(signer.signed.certificate.not_after() == adopted.signed.certificate.not_after());
+        for _ in 0..=3 {
+            for root in [&original, &replacement] {
+                verify(&(issue(&signer) + &bridges), root).unwrap();
+            }
+            let (next, bridge) = signer.successor().unwrap();
+            (signer, bridges) = (next, bridge + &bridges);
+        }
+    }
+
+    #[test]
+    fn an_intermediate_or_a_root_without_a_limit_is_adopted_as_it_is() {
+        let root = Signer {
             port: PORT,
             signed: Signed::authority(PORT, 1).unwrap(),
         };
-        for old in [Signer::generate(PORT).unwrap(), of_certs_init] {
+        for signer in [&limited(Some(&root.signed)), &root] {
+            assert_eq!(signer.with_room_for_bridges().unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn a_bridge_leads_from_the_old_root_to_the_new_one_and_not_back() {
+        for old in [Signer::generate(PORT).unwrap(), limited(None)] {
             let (new, bridge) = old.successor().unwrap();
             let [old_root, new_root] = [&old, &new].map(|it| it.to_pem().unwrap().0);
             let both = format!("{new_root}{old_root}");
