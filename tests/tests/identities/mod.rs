@@ -1,8 +1,10 @@
 //! `init`, `join`, and the life of the identities that they issue, with real processes and default settings.
 
+mod clock;
 mod joining;
 mod lifetime;
 mod separation;
+mod verifiers;
 
 use anyhow::Result;
 use cluster_tests::site::Site;

@@ -20,6 +20,7 @@ const PACKAGES: &[(&[Need], Tests)] = &[
     (packages::JQ, &[""]),
     (packages::STRACE, &[""]),
     (packages::ZOOKEEPER_CLIENT, &["detection::"]),
+    (packages::JAVA, &["identities::verifiers::"]),
     (packages::PACKAGING, &["install::"]),
     (packages::SERVERS, &["install::"]),
     (packages::HAPROXY, &["procedures::addresses::"]),

@@ -1,0 +1,3 @@
+module mesoraft/handshake
+
+go 1.19
