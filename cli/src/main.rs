@@ -85,6 +85,8 @@ enum Command {
     Explain(commands::explain::Args),
     /// Stream cluster events
     Events(commands::events::Args),
+    /// Send an HTTP request to the leader, a master or an agent, with your identity
+    Api(commands::api::Args),
     /// Manage Raft membership and transfer leadership
     Members(commands::members::Args),
     /// Show, pause or resume automatic handovers, voter swaps and repairs
@@ -184,6 +186,7 @@ fn main() -> ExitCode {
         Command::Drill(args) => commands::drill::main(args),
         Command::Debug(args) => commands::debug::main(args),
         Command::Events(args) => commands::events::main(args),
+        Command::Api(args) => commands::api::main(args),
         Command::Members(args) => commands::members::main(args),
         Command::Autopilot(args) => commands::autopilot::main(args),
         Command::Init(args) => commands::setup::init::main(args),

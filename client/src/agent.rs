@@ -16,7 +16,7 @@ use self::grants::Grants;
 use crate::MasterList;
 use crate::encoding::Encoding;
 use crate::http::{Http, HttpError, error_text, read_body};
-use crate::operator::OperatorError;
+use crate::operator::{Download, OperatorError};
 
 /// Longest silence of the agent, before and during its response.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,6 +89,11 @@ impl AgentClient {
     pub async fn get(&self, path: &str) -> Result<bytes::Bytes, OperatorError> {
         self.answer(self.http().await?.get(&self.address, path), AGENT_TIMEOUT)
             .await
+    }
+
+    /// Sends any request once, and returns a response with the status 2xx.
+    pub async fn request(&self, request: libprocess::Request) -> Result<Download, OperatorError> {
+        Download::request(&self.http().await?, &self.address, request).await
     }
 
     /// Reads at most `length` bytes (the agent may give less) of a file from `offset`; returns the size of the whole

@@ -43,7 +43,7 @@ const NOT_CARRIED_OUT: &str = "The call was not carried out";
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
 /// Who leads is told to everybody; clients ask for it all the time, and need not show their secret with it.
-const OPEN_PATH: &str = "/redirect";
+pub(crate) const OPEN_PATH: &str = "/redirect";
 
 /// Bypasses a relay. This client follows the leader itself, which is faster.
 pub(crate) const DIRECT: &str = "Mesoraft-Direct";

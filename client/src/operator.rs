@@ -8,6 +8,7 @@ mod agents;
 mod identities;
 mod maintenance;
 mod pages;
+mod raw;
 mod settings;
 mod snapshot;
 

@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod agent_executor;
 pub(crate) mod agents;
+pub(crate) mod api;
 pub(crate) mod autopilot;
 pub(crate) mod certs;
 #[cfg(feature = "chaos")]

@@ -9,8 +9,9 @@ use clap::Command;
 use crate::identity::IdentityDir;
 
 /// The commands that read it. What a service does must not depend on a home directory.
-const COMMANDS: [&str; 20] = [
+const COMMANDS: [&str; 21] = [
     "agents",
+    "api",
     "autopilot",
     "debug",
     "drill",

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use libprocess::{Request, Response};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{ATTEMPT_TIMEOUT, Operator, OperatorError};
-use crate::http::{HttpError, error_text};
+use crate::http::{Http, HttpError, error_text, redirect_target};
 
 /// A file on its way, at the pace of its reader.
 #[derive(Debug)]
@@ -15,6 +15,35 @@ pub struct Download {
 }
 
 impl Download {
+    /// One exchange. Errors: also, the status is not 2xx.
+    pub(crate) async fn request(http: &Http, address: &str, request: Request) -> Result<Download, OperatorError> {
+        let (peer, started) = (address.to_owned(), Instant::now());
+        let late = || HttpError::Lost(format!("no response within {ATTEMPT_TIMEOUT:?}"));
+        let sent = timeout(ATTEMPT_TIMEOUT, http.send(address, request)).await;
+        match sent.unwrap_or_else(|_| Err(late())) {
+            Ok(mut response) if (200..300).contains(&response.status) => {
+                // Only a stream has a reason to pause.
+                if response.headers.contains("Content-Length") {
+                    response.body.set_idle_timeout(ATTEMPT_TIMEOUT);
+                }
+                Ok(Download { master: peer, response })
+            }
+            Ok(response) => Err(OperatorError::Refused {
+                peer,
+                status: response.status,
+                text: match redirect_target(&response) {
+                    Some(leader) => format!("the leader is {}", leader.address),
+                    None => error_text(response).await,
+                },
+            }),
+            Err(HttpError::NotSent(last)) => Err(OperatorError::Unavailable {
+                waited: started.elapsed(),
+                last,
+            }),
+            Err(HttpError::Lost(reason)) => Err(OperatorError::Unknown { peer, reason }),
+        }
+    }
+
     /// A header of the answer.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.response.headers.get(name)
@@ -35,8 +64,7 @@ impl Download {
 impl Operator {
     /// Asks the leader, once, for a file.
     pub async fn download(&self, path: &str) -> Result<Download, OperatorError> {
-        let (master, response) = self.once(Request::get(path)).await?;
-        Ok(Download { master, response })
+        self.once(Request::get(path)).await
     }
 
     /// Posts a form to the leader, once.
@@ -47,27 +75,12 @@ impl Operator {
     }
 
     /// Pages are never redirected: a master that no longer leads forwards them.
-    async fn once(&self, request: Request) -> Result<(String, Response), OperatorError> {
-        let unavailable = |last| OperatorError::Unavailable {
-            waited: self.limit,
-            last,
-        };
+    async fn once(&self, request: Request) -> Result<Download, OperatorError> {
         let found = timeout(self.limit, self.finder.find(None)).await;
-        let peer = found.map_err(|_| unavailable("no master reports a leader".to_owned()))?;
-        let exchange = self.http.send(&peer, request.header("Accept", "application/json"));
-        match timeout(ATTEMPT_TIMEOUT, exchange).await {
-            Ok(Ok(response)) if response.status == 200 => Ok((peer, response)),
-            Ok(Ok(response)) => Err(OperatorError::Refused {
-                peer,
-                status: response.status,
-                text: error_text(response).await,
-            }),
-            Ok(Err(HttpError::NotSent(reason))) => Err(unavailable(reason)),
-            Ok(Err(HttpError::Lost(reason))) => Err(OperatorError::Unknown { peer, reason }),
-            Err(_) => Err(OperatorError::Unknown {
-                peer,
-                reason: format!("no response within {ATTEMPT_TIMEOUT:?}"),
-            }),
-        }
+        let leader = found.map_err(|_| OperatorError::Unavailable {
+            waited: self.limit,
+            last: "no master reports a leader".to_owned(),
+        })?;
+        Download::request(&self.http, &leader, request.header("Accept", "application/json")).await
     }
 }

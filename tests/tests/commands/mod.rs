@@ -1,5 +1,6 @@
 //! The commands with which operators look into a cluster, typed as a person or a script would.
 
+mod api;
 mod bundle;
 mod cluster;
 mod files;

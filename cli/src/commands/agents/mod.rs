@@ -134,7 +134,7 @@ async fn run(operator: &Operator, action: Action) -> anyhow::Result<()> {
 }
 
 /// The agent of this id or host name. What is no known host is taken as an id: unreachable agents are not listed.
-fn named(agents: &GetAgents, name: &str) -> anyhow::Result<AgentId> {
+pub(super) fn named(agents: &GetAgents, name: &str) -> anyhow::Result<AgentId> {
     let listed = agents.agents.iter().map(|agent| &agent.agent_info);
     let listed = listed.chain(&agents.recovered_agents);
     let on_host: Vec<AgentId> = listed
