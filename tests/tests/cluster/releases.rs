@@ -13,11 +13,12 @@ use serde_json::json;
 /// Cluster ids in the stored data.
 const CLUSTER_0_1: &str = "33f63c2f-f9fc-46c6-a3b3-6fe8621cba96";
 const CLUSTER_0_2: &str = "ee0a59f0-9e73-4997-bcac-efae388b1784";
-/// The commits and cluster ids of the releases with a ZooKeeper store: 0.3.0 to 0.5.0.
-const WITH_STORE: [(&str, &str); 3] = [
+/// The commits and cluster ids of the releases with a ZooKeeper store: 0.3.0 to 0.6.0.
+const WITH_STORE: [(&str, &str); 4] = [
     ("1ae2161", "38593b86-3efd-42a3-aebf-119a7919ecca"),
     ("1feb3f0", "8cfab9ec-2374-4f9e-894a-22c7bc0bbf85"),
     ("13fa515", "78a23ed3-bd3c-4193-bd39-872eccbf3598"),
+    ("e640d85", "167770e6-42ea-4d78-b772-3ea56809e42f"),
 ];
 
 #[test]
@@ -131,7 +132,10 @@ fn check_agent(cluster: &mut Cluster, cluster_id: &str) -> Result<()> {
     cluster.masters[0].start()?;
     let port = cluster.leader_port()?;
     cluster.agents[0].start()?;
-    cluster.wait_for_agents(1)?;
+    // Since 0.6.0 an agent knows that it is on another machine, and waits a ping timeout for the original.
+    wait_until("the agent is active", 3 * PATIENCE, || {
+        Ok(!master::active_agents(port)?.is_empty())
+    })?;
     ensure!(master::active_agents(port)? == [format!("{cluster_id}-S0")]);
     let agents = master::operator(port, "GET_AGENTS")?;
     let reserved = agents["agents"][0]["total_resources"].as_array().into_iter().flatten();

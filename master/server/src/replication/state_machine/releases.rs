@@ -161,3 +161,15 @@ async fn a_snapshot_of_0_5_0_and_the_log_behind_it_give_every_record() {
     let registry = check("stored-by-13fa515-snapshot").await;
     assert_eq!(registry.state_hash(), 0xf32d_6184_092c_88e9_04fa_fedd_5dfb_0edd);
 }
+
+#[tokio::test]
+async fn a_log_of_0_6_0_gives_the_state_hash_that_the_release_wrote_into_its_backup() {
+    let registry = check("stored-by-e640d85-log").await;
+    assert_eq!(registry.state_hash(), 0xabcc_df0a_9b33_4a54_eb41_3fdf_a009_d13b);
+}
+
+#[tokio::test]
+async fn a_snapshot_of_0_6_0_and_the_log_behind_it_give_every_record() {
+    let registry = check("stored-by-e640d85-snapshot").await;
+    assert_eq!(registry.state_hash(), 0x9a79_6178_662e_60a3_a8a3_38b8_4f81_cbb6);
+}
