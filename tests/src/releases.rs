@@ -1,4 +1,4 @@
-//! The data directories of earlier releases in `tests/releases/`, and the binary of the last one.
+//! The data directories of earlier releases in `tests/releases/`, and the binaries of some.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,4 +22,9 @@ pub fn unpack(archive: &str, folder: &Path) -> Result<()> {
 /// The binary of the last release: `MESORAFT_PREVIOUS_BIN`, or what `cargo xtask` has built from the git history.
 pub fn previous_binary() -> Result<PathBuf> {
     crate::framework::client("MESORAFT_PREVIOUS_BIN", "previous/quick/mesoraft")
+}
+
+/// The same for 0.5.0, the last release without identities, records of an agent's machine, and etcd members that can move.
+pub fn binary_of_0_5() -> Result<PathBuf> {
+    crate::framework::client("MESORAFT_0_5_BIN", "0.5.0/quick/mesoraft")
 }

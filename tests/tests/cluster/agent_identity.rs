@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Builder, Cluster, PATIENCE, binary};
 use cluster_tests::journal::wait_for_starts;
 use cluster_tests::processes::Trace;
-use cluster_tests::releases::previous_binary;
+use cluster_tests::releases::binary_of_0_5;
 use cluster_tests::subscriber::{Subscriber, framework_info};
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{http, master};
@@ -394,11 +394,11 @@ fn a_moved_agent_keeps_its_id_and_a_displaced_one_its_tasks() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs root and the binary of the last release"]
+#[ignore = "needs root and the binary of 0.5.0"]
 fn ids_are_kept_during_an_upgrade() -> Result<()> {
     let builder = Cluster::builder().agent_flag("--registration_backoff_factor=100ms");
-    let mut site = Site::new(builder, &previous_binary()?)?;
-    site.program = previous_binary()?;
+    let mut site = Site::new(builder, &binary_of_0_5()?)?;
+    site.program = binary_of_0_5()?;
     site.join(0, host(1))?;
     let first = site.create_volume()?;
     site.copy_to(1)?;
@@ -422,7 +422,7 @@ fn ids_are_kept_during_an_upgrade() -> Result<()> {
     site.copy_to(2)?;
     site.boot(2, host(3))?;
     site.logs(2, "waiting to reregister")?;
-    site.program = previous_binary()?;
+    site.program = binary_of_0_5()?;
     ensure!(site.join(0, rebooted(9, 4092))? == original);
     site.cluster.masters[0].kill9()?;
     site.cluster.masters[0].set_program(binary()?);

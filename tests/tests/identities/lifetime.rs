@@ -1,7 +1,7 @@
 //! Renewal, rotation, restore and adoption.
 
 use anyhow::Result;
-use cluster_tests::releases::previous_binary;
+use cluster_tests::releases::binary_of_0_5;
 
 use super::{FULL_CLUSTER, run};
 
@@ -77,12 +77,12 @@ fn a_backup_and_the_key_restore_the_cluster_and_the_agents_return() -> Result<()
 }
 
 #[test]
-#[ignore = "needs the previous release"]
+#[ignore = "needs the binary of 0.5.0"]
 fn a_cluster_of_the_previous_guide_adopts_identities_without_losing_a_task() -> Result<()> {
     run(&[
         &format!(
             "CURRENT=$(readlink bin/mesoraft) PREVIOUS={}",
-            previous_binary()?.display()
+            binary_of_0_5()?.display()
         ),
         r#"ln -sf $PREVIOUS bin/mesoraft
         mesoraft certs init; mesoraft certs issue operator ops

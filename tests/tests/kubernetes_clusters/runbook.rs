@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use cluster_tests::kube::fleet::{eventually, eventually_says};
 use cluster_tests::kube::managed::{Fleet, OLDER_VERSIONS};
-use cluster_tests::releases::previous_binary;
+use cluster_tests::releases::binary_of_0_5;
 
 use crate::kubernetes_clusters::loaded::operate;
 
@@ -65,8 +65,8 @@ fn soak_each_remedy_works() -> Result<()> {
 
 #[test]
 #[ignore = "long: cargo xtask soak; needs root, Go and containerd"]
-fn soak_a_member_of_the_previous_release_is_rebuilt_at_its_new_address() -> Result<()> {
-    let executor = previous_binary()?.display().to_string();
+fn soak_a_member_of_0_5_0_is_rebuilt_at_its_new_address() -> Result<()> {
+    let executor = binary_of_0_5()?.display().to_string();
     let mut fleet = Fleet::start_with(1, 1, |fleet| fleet.managers[0].set_flag("executor", &executor))?;
     let api = fleet.create("prod", &format!("--members=1 --version={}", OLDER_VERSIONS[1]))?;
     api.kubectl(&["create", "secret", "generic", "kept"])?;

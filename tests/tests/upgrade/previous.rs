@@ -8,13 +8,14 @@ use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::framework::Framework;
 use cluster_tests::kube::fleet::output;
 use cluster_tests::releases::previous_binary;
+use cluster_tests::site::Site;
 use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::zookeeper::{self, Session};
 
 use super::{check_same_state, raft_status, set_weight, version, wait_for_survey};
 
-const RELEASE: &str = "0.5.0";
-const CLUSTER_VERSION: u64 = 14;
+const RELEASE: &str = "0.6.0";
+const CLUSTER_VERSION: u64 = 16;
 
 /// Retries a command of the new release until it succeeds.
 fn mesoraft(arguments: &[&str]) -> Result<String> {
@@ -130,4 +131,17 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
     framework.check()?;
     is_superseded(&mut cluster, &volume)?;
     cluster.passed()
+}
+
+#[test]
+#[ignore = "needs the binary of the last release"]
+fn a_cluster_that_the_last_release_has_installed_is_upgraded_and_rolled_back() -> Result<()> {
+    let releases = format!(
+        "old={} new={} release={RELEASE} held={CLUSTER_VERSION}",
+        previous_binary()?.display(),
+        binary()?.display()
+    );
+    Site::new()?
+        .run(&format!("{releases}\n{}", include_str!("installed.sh")))
+        .map(drop)
 }

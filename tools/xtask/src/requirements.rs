@@ -7,7 +7,8 @@ use anyhow::Result;
 
 use crate::clients::{apache, node, singularity, toil, zookeeper};
 use crate::packages::{self, Need};
-use crate::{clients, kube, mesos_go, revision};
+use crate::revision::{PREVIOUS, RELEASE_0_5};
+use crate::{clients, kube, mesos_go};
 
 /// Prefixes of test names. One that starts with `!` is an exception.
 type Tests = &'static [&'static str];
@@ -33,14 +34,19 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     ("MESORAFT_PYTHON", clients::install_python, &[""]),
     ("MESORAFT_LIBMESOS", apache::install, &["cluster::apache_"]),
     (
-        revision::PREVIOUS_BIN,
-        revision::previous_release,
-        &["upgrade::previous::", "cluster::agent_identity::", "identities::"],
+        PREVIOUS.variable,
+        || PREVIOUS.binary(),
+        &["upgrade::previous::", "identities::"],
+    ),
+    (
+        RELEASE_0_5.variable,
+        || RELEASE_0_5.binary(),
+        &["cluster::agent_identity::", "identities::"],
     ),
     // After the smaller build, which it replaces.
     (
-        revision::PREVIOUS_BIN,
-        revision::previous_release_with_kubernetes,
+        RELEASE_0_5.variable,
+        || RELEASE_0_5.binary_with_kubernetes(),
         &["kubernetes_clusters::runbook::", "kubernetes_clusters::worst_day::"],
     ),
     (

@@ -8,10 +8,28 @@ use anyhow::{Context, Result};
 
 use crate::shell;
 
-/// Names the binary of the last release.
-pub(crate) const PREVIOUS_BIN: &str = "MESORAFT_PREVIOUS_BIN";
-/// 0.5.0.
-const PREVIOUS_RELEASE: &str = "13fa515";
+/// A release whose binary tests run.
+pub(crate) struct Release {
+    pub(crate) commit: &'static str,
+    /// Names its binary, which is otherwise built.
+    pub(crate) variable: &'static str,
+    /// Below `target/clients`.
+    directory: &'static str,
+}
+
+/// The last release, 0.6.0.
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "e640d85",
+    variable: "MESORAFT_PREVIOUS_BIN",
+    directory: "previous",
+};
+
+/// The last one without identities, records of an agent's machine, and etcd members that can move.
+pub(crate) const RELEASE_0_5: Release = Release {
+    commit: "13fa515",
+    variable: "MESORAFT_0_5_BIN",
+    directory: "0.5.0",
+};
 
 /// The full hash.
 pub(crate) fn commit(revision: &str) -> Result<String> {
@@ -34,33 +52,36 @@ pub(crate) fn export(commit: &str) -> Result<PathBuf> {
     Ok(sources)
 }
 
-/// The binary that [`PREVIOUS_BIN`] names, or else a build of the last release.
-pub(crate) fn previous_release() -> Result<PathBuf> {
-    build_previous(&["--no-default-features"])
-}
-
-/// The same with the Kubernetes commands, which take minutes more to compile.
-pub(crate) fn previous_release_with_kubernetes() -> Result<PathBuf> {
-    build_previous(&[])
-}
-
-fn build_previous(flags: &[&str]) -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os(PREVIOUS_BIN) {
-        return fs::canonicalize(&path).with_context(|| format!("{PREVIOUS_BIN}={}", path.display()));
+impl Release {
+    /// The binary that its variable names, or else a build.
+    pub(crate) fn binary(&self) -> Result<PathBuf> {
+        self.build(&["--no-default-features"])
     }
-    let commit = commit(PREVIOUS_RELEASE).with_context(|| format!("fetch the whole history, or set {PREVIOUS_BIN}"))?;
-    let target = shell::target().join("clients/previous");
-    let mut build = shell::cargo(["build", "--locked", "--profile=quick"]);
-    shell::must(
-        build
-            .args(flags)
-            .current_dir(export(&commit)?)
-            .env("CARGO_TARGET_DIR", &target),
-    )?;
-    Ok(target.join("quick/mesoraft"))
+
+    /// The same with the Kubernetes commands, which take minutes more to compile.
+    pub(crate) fn binary_with_kubernetes(&self) -> Result<PathBuf> {
+        self.build(&[])
+    }
+
+    fn build(&self, flags: &[&str]) -> Result<PathBuf> {
+        let variable = self.variable;
+        if let Some(path) = std::env::var_os(variable) {
+            return fs::canonicalize(&path).with_context(|| format!("{variable}={}", path.display()));
+        }
+        let commit = commit(self.commit).with_context(|| format!("fetch the whole history, or set {variable}"))?;
+        let target = shell::target().join("clients").join(self.directory);
+        let mut build = shell::cargo(["build", "--locked", "--profile=quick"]);
+        shell::must(
+            build
+                .args(flags)
+                .current_dir(export(&commit)?)
+                .env("CARGO_TARGET_DIR", &target),
+        )?;
+        Ok(target.join("quick/mesoraft"))
+    }
 }
 
-fn git() -> Command {
+pub(crate) fn git() -> Command {
     let mut git = Command::new("git");
     git.current_dir(shell::root());
     git
