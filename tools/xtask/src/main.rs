@@ -12,6 +12,7 @@ mod fresh_root;
 mod fuzz;
 mod hosts;
 mod kube;
+mod linters;
 mod mesos_go;
 mod package;
 mod packages;
@@ -38,7 +39,9 @@ usage: cargo xtask <command>
                   runs, --quick selects the fixed set of CI, --shard one of seven shards (`commit`: that of HEAD), --tidy
                   adds the lints, NAME selects a test program such as leader_lost, or tests such as upgrade::previous
   test --rest     run what `cargo test --workspace` adds to `cargo test --no-default-features`
-  lint            formatting, clippy, licences and the public API
+  lint [--scripts]
+                  formatting, clippy, licences and the public API, and the linters of newer Python, shell and Go files;
+                  --scripts runs only the latter
   verify          lints, unit tests and rustdoc
   fix             format and apply clippy's fixes
   api [--record REV | --compare OLD NEW]
@@ -109,7 +112,7 @@ fn run(arguments: &[String]) -> Result<bool> {
         "verify" => verify::verify(),
         "fix" => verify::fix(),
         "api" => api::api(rest),
-        "lint" => Ok(tidy::lint()),
+        "lint" => tidy::lint(rest),
         "audit" => deny::advisories(),
         "test" => test::test(rest),
         "soak" => test::soak(rest),

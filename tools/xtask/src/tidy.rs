@@ -1,11 +1,11 @@
 //! Whether all sources are formatted and the linters find nothing: the workspace, the fuzzer's workspace, and the Go programs.
-//! Also checks the licences of dependencies and the public API.
+//! Also checks the licences of dependencies, the public API, and newer scripts with their [`linters`].
 
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
-use crate::{api, deny, fuzz, packages, shell};
+use crate::{api, deny, fuzz, linters, packages, shell};
 
 /// Folders with Go programs.
 const GO_FOLDERS: [&str; 3] = ["chaos/porcupine", "tests/clients/mesos-go", "tests/kube"];
@@ -37,12 +37,19 @@ pub(crate) fn check() -> (u64, Vec<Untidy>) {
     })
 }
 
-/// Runs every check and prints the failures. Returns whether there were none.
-pub(crate) fn lint() -> bool {
-    let (passed, failed) = check();
+/// `cargo xtask lint [--scripts]`. Prints the failures, and returns whether there were none.
+pub(crate) fn lint(arguments: &[String]) -> Result<bool> {
+    let (passed, failed) = match arguments {
+        [] => check(),
+        [flag] if flag == "--scripts" => {
+            packages::ensure(packages::GO)?;
+            run_each(linters::checks()?)?
+        }
+        _ => bail!("usage: cargo xtask lint [--scripts]"),
+    };
     failed.iter().for_each(Untidy::show);
     println!("lints: {passed} passed, {} failed", failed.len());
-    failed.is_empty()
+    Ok(failed.is_empty())
 }
 
 fn run() -> Result<(u64, Vec<Untidy>)> {
@@ -62,13 +69,7 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
         ("format of the Go programs", go_format()),
         ("cargo-deny", deny::lint()?),
     ];
-    let (mut passed, mut failed) = (0, Vec::new());
-    for (name, command) in checks {
-        match output_of_failure(command)? {
-            None => passed += 1,
-            Some(said) => failed.push(Untidy { name, said }),
-        }
-    }
+    let (mut passed, mut failed) = run_each(checks.into_iter().chain(linters::checks()?))?;
     // After clippy, whose compiled dependencies it reuses.
     match api::check()? {
         true => passed += 1,
@@ -76,6 +77,17 @@ fn run() -> Result<(u64, Vec<Untidy>)> {
             name: "public API",
             said: "see the changes above".to_owned(),
         }),
+    }
+    Ok((passed, failed))
+}
+
+fn run_each(checks: impl IntoIterator<Item = (&'static str, Command)>) -> Result<(u64, Vec<Untidy>)> {
+    let (mut passed, mut failed) = (0, Vec::new());
+    for (name, command) in checks {
+        match output_of_failure(command)? {
+            None => passed += 1,
+            Some(said) => failed.push(Untidy { name, said }),
+        }
     }
     Ok((passed, failed))
 }
