@@ -26,6 +26,7 @@ mod process;
 mod question;
 mod removal;
 mod sandbox;
+mod settings_file;
 mod shutdown;
 mod size;
 mod systemd;
@@ -161,11 +162,12 @@ fn main() -> ExitCode {
     let Read {
         command: Cli { command },
         notes,
-        warnings,
+        mut warnings,
     } = match flags::read(arguments, &environment) {
         Ok(read) => read,
         Err(unread) => return explain(&unread, if is_status { STATUS_UNKNOWN } else { BAD_USAGE }),
     };
+    warnings.extend(settings_file::warnings(&environment));
     if let Command::Agent(_) = command {
         // For what it starts beside each process of a task, too: small programs, which huge pages would double. An old kernel knows
         // nothing of this.

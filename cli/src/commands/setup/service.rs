@@ -38,7 +38,7 @@ pub(super) struct Service<'a> {
 
 impl<'a> Service<'a> {
     pub(super) fn read(machine: &'a Machine, role: Role) -> Result<Service<'a>> {
-        let settings = Settings::parse(&private::read(&machine.etc(role.name()))?.unwrap_or_default());
+        let settings = Settings::read(&machine.etc(role.name()))?;
         Ok(Service {
             machine,
             identity: machine.identity(&role),
