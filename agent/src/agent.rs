@@ -162,7 +162,11 @@ impl Agent {
         let own = SocketAddrV4::new(config.advertised_ip(), config.advertise_port.unwrap_or(listens_on));
         let pid = Upid::new(ACTOR_ID, own);
         let registered = recovered.agent.as_ref().and_then(|agent| agent.info.as_ref());
-        let mut info = agent_info(&config, own, registered, host.capacity())?;
+        let reserved = recovered
+            .agent
+            .as_ref()
+            .map_or(&[][..], |it| &it.checkpointed_resources);
+        let mut info = agent_info(&config, own, registered, host.capacity().for_tasks(&config, reserved))?;
         let cleans_up = config.cleans_up;
         let mut identity = Identity::new(&config, &recovered, host.fingerprint(), own, rebooted);
         let start = identity.decide(&config, &recovered, &mut info, rebooted)?;

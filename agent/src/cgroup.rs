@@ -34,6 +34,8 @@ pub(crate) struct Groups {
     pub(crate) limits: Option<Root>,
     /// Without `limits`, the same for containers that containerd runs: Docker limits them whatever `--isolation` says.
     pub(crate) containers: Option<Root>,
+    /// Why memory is not limited, although `--isolation` asks for that.
+    pub(crate) unlimited_memory: Option<String>,
     /// Where supervisors go; see [`crate::supervisor::shelter`].
     pub(crate) supervisors: Vec<PathBuf>,
 }
@@ -43,6 +45,13 @@ pub(crate) struct Groups {
 pub(crate) struct Root {
     pub(crate) path: PathBuf,
     pub(crate) v1_paths: Vec<PathBuf>,
+}
+
+impl Root {
+    /// A version 2 hierarchy may lack the controller, as on kernels that are booted without it.
+    pub(crate) fn limits_memory(&self) -> bool {
+        !self.v1_paths.is_empty() || self.path.join("memory.max").exists()
+    }
 }
 
 fn create_root(mount: &Path, name: &str) -> Result<PathBuf, String> {

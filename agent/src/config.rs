@@ -40,6 +40,8 @@ pub struct AgentConfig {
     /// `--resources`, e.g. `cpus:4;mem:4096;disk:10000;ports:[31000-32000]` (memory and disk in MB, roles as
     /// `cpus(web):2`), or a JSON list. What is not named of cpus, mem, disk and ports is taken from the host.
     pub resources: String,
+    /// `--room_for_master`: less is taken from the host, because a master runs on it.
+    pub room_for_master: bool,
     /// `--default_role`: resources that name no role are reserved for this one; `*` is none.
     pub default_role: String,
     /// `--attributes`, e.g. `rack:r1;zone:z1`.
@@ -155,6 +157,7 @@ impl AgentConfig {
             hostname: None,
             work_dir,
             resources: String::new(),
+            room_for_master: false,
             default_role: "*".to_owned(),
             attributes: String::new(),
             reconfiguration_policy: ReconfigurationPolicy::default(),

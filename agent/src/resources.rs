@@ -9,6 +9,8 @@ use proto::v1::resource::disk_info::source;
 use proto::v1::resource::{ReservationInfo, reservation_info};
 use proto::v1::{Attribute, Resource, value};
 
+use crate::AgentConfig;
+
 /// Kept free for the system when the host's memory is offered, in MB, as Mesos does.
 const MEMORY_RESERVE_MB: f64 = 1024.0;
 
@@ -17,6 +19,13 @@ const DISK_RESERVE_MB: f64 = 5.0 * 1024.0;
 
 /// Ports offered when none are named.
 const DEFAULT_PORTS: (u64, u64) = (31_000, 32_000);
+
+/// What `--room_for_master` leaves: enough for 10,000 agents and their backups.
+const MASTER_NEEDS: Capacity = Capacity {
+    cpus: 1.0,
+    memory_megabytes: 1024.0,
+    disk_megabytes: 10.0 * 1024.0,
+};
 
 /// The amounts that a host has for tasks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,6 +48,26 @@ impl Capacity {
             memory_megabytes: without(memory_megabytes().unwrap_or(MEMORY_RESERVE_MB), MEMORY_RESERVE_MB),
             disk_megabytes: without(disk, DISK_RESERVE_MB),
         }
+    }
+
+    /// What the agent offers of it. Room for a master never costs the `reserved` resources, without which it would not start.
+    pub(crate) fn for_tasks(self, config: &AgentConfig, reserved: &[Resource]) -> Capacity {
+        if !config.room_for_master {
+            return self;
+        }
+        // The master of a small machine has a small cluster.
+        let without = |total: f64, needed: f64| total - needed.min(total / 4.0);
+        let rest = Capacity {
+            cpus: without(self.cpus, MASTER_NEEDS.cpus),
+            memory_megabytes: without(self.memory_megabytes, MASTER_NEEDS.memory_megabytes).floor(),
+            disk_megabytes: without(self.disk_megabytes, MASTER_NEEDS.disk_megabytes).floor(),
+        };
+        let resources = offered(&config.resources, &config.default_role, &config.work_dir, rest);
+        if resources.is_ok_and(|it| Resources::agent_total(&it, reserved).is_err()) {
+            tracing::warn!("leaving no room for the master, because the reservations and volumes would not fit");
+            return self;
+        }
+        rest
     }
 }
 
@@ -314,6 +343,30 @@ mod tests {
         for resource in reserved {
             assert_eq!(resource.reservations.is_empty(), resource.name == "mem", "{resource:?}");
         }
+    }
+
+    #[test]
+    fn room_for_a_master_costs_at_most_a_quarter_and_never_a_reservation() {
+        let mut config = AgentConfig::new(Vec::new(), "/".into());
+        config.room_for_master = true;
+        let rest = |[cpus, memory_megabytes, disk_megabytes]: [f64; 3], reserved_cpus| {
+            let mut reserved = resource::scalar("cpus", reserved_cpus);
+            reserved.reservations.push(ReservationInfo {
+                r#type: Some(reservation_info::Type::Dynamic as i32),
+                role: Some("db".to_owned()),
+                ..Default::default()
+            });
+            let host = Capacity {
+                cpus,
+                memory_megabytes,
+                disk_megabytes,
+            };
+            let rest = host.for_tasks(&config, &[reserved]);
+            [rest.cpus, rest.memory_megabytes, rest.disk_megabytes]
+        };
+        assert_eq!(rest([8.0, 15_000.0, 100_000.0], 7.0), [7.0, 13_976.0, 89_760.0]);
+        assert_eq!(rest([1.0, 1_001.0, 8_000.0], 0.5), [0.75, 750.0, 6_000.0]);
+        assert_eq!(rest([8.0, 15_000.0, 100_000.0], 7.5), [8.0, 15_000.0, 100_000.0]);
     }
 
     #[test]

@@ -19,6 +19,9 @@ struct Condition {
     /// The first warning about its settings.
     #[prost(string, tag = "3")]
     setting: String,
+    /// Why it cannot limit the memory of tasks. Masters up to 0.6.0 skip it.
+    #[prost(string, tag = "4")]
+    unlimited_memory: String,
 }
 
 impl Actor {
@@ -31,6 +34,7 @@ impl Actor {
         let condition = Condition {
             reason: reason.unwrap_or_default().to_owned(),
             warning: seams::stalls::warnings().join(", and "),
+            unlimited_memory: self.book.groups.unlimited_memory.clone().unwrap_or_default(),
             setting: match &settings[..] {
                 [] => String::new(),
                 [only] => only.clone(),

@@ -121,7 +121,7 @@ pub(crate) struct Book {
     changes: Changes,
     effects: Vec<Effect>,
     /// Control groups, as far as the host allows them.
-    groups: Groups,
+    pub(crate) groups: Groups,
     counts: metrics::Counts,
     /// Whether the agent runs as root.
     is_root: bool,

@@ -45,7 +45,9 @@ impl Sweeper {
                 });
                 retries.sweep(&state.join(network::LEASES), network::remove);
                 retries.sweep(&state.join(ipc::LEASES), ipc::remove);
-                if let Some(client) = &client {
+                // It may be installed or started later.
+                let is_there = settings.containerd.as_ref().is_some_and(|socket| socket.exists());
+                if let Some(client) = client.as_ref().filter(|_| is_there) {
                     retries.attempt(&state, || {
                         if is_due || images::gc::is_urgent(client, &state, &settings)? {
                             restore_leases(client, &state)?;

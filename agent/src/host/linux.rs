@@ -280,8 +280,19 @@ async fn lock(layout: &Layout) -> Result<File, StoreError> {
 }
 
 fn cgroups(config: &AgentConfig, port: u16) -> Groups {
+    let limits = cgroup_root(config, port);
+    let defect = match &limits {
+        Some(root) if root.limits_memory() => None,
+        Some(_) => Some("its cgroups lack the memory controller".to_owned()),
+        None if !nix::unistd::geteuid().is_root() => Some("it does not run as root".to_owned()),
+        None => Some(format!(
+            "{} has no writable memory cgroup",
+            config.cgroups_hierarchy.display()
+        )),
+    };
     let mut groups = Groups {
-        limits: cgroup_root(config, port),
+        limits,
+        unlimited_memory: defect.filter(|_| config.cgroups_v1),
         containers: None,
         supervisors: shelter::prepare(),
     };

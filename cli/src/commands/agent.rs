@@ -67,6 +67,11 @@ pub(crate) struct Args {
     #[arg(long, setting = "RESOURCES", default_value = "", hide_default_value = true)]
     resources: String,
 
+    /// Leave room for a master on this machine: offer 1 CPU, 1 GB of memory and 10 GB of disk less than is detected, but
+    /// at least three quarters of each
+    #[arg(long, switch = false)]
+    room_for_master: bool,
+
     /// Reserve resources that name no role for this role; * leaves them unreserved
     #[arg(long, setting = "ROLE", default_value = "*")]
     default_role: String,
@@ -372,6 +377,7 @@ impl Args {
         config.advertise_port = self.advertise_port;
         config.hostname = self.hostname;
         config.resources = self.resources;
+        config.room_for_master = self.room_for_master;
         config.default_role = self.default_role;
         config.attributes = self.attributes;
         config.reconfiguration_policy = self.reconfiguration_policy;

@@ -57,6 +57,7 @@ topics! {
     AgentsImpaired = "agents-cannot-start-tasks",
     FrameworkAway = "a-framework-is-disconnected",
     NoOffers = "a-framework-gets-no-offers",
+    UnlimitedMemory = "agents-cannot-limit-memory",
 }
 
 impl From<Kind> for Topic {

@@ -30,6 +30,7 @@ impl Warnings {
         all.add(Topic::Unsecured, exposure::open_store(context));
         all.add(Topic::Unsecured, context.weak_peers.load().warnings(config));
         all.add(Topic::AgentsImpaired, impaired::warning(context));
+        all.add(Topic::UnlimitedMemory, impaired::memory_warnings(context));
         all.add(Topic::NoOffers, starvation::warnings(context, rights));
         all.add(Topic::FrameworkAway, context.rejected_subscriptions.warnings(rights));
         all.add(Topic::Load, context.overload.usage.warnings(registry, rights));

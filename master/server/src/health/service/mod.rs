@@ -59,6 +59,8 @@ pub(crate) struct Service {
     pub(crate) agent_warnings: ArcSwap<Reasons>,
     /// The same about their settings.
     pub(crate) agent_settings: ArcSwap<Reasons>,
+    /// The same for those that cannot limit memory.
+    pub(crate) unlimited_agents: ArcSwap<Reasons>,
     /// While this master leads: the agents and frameworks that cannot get in.
     pub(crate) excluded: ArcSwap<crate::leadership::agents::unregistered::Excluded>,
     /// Set when this master has to exit, with the reason.
@@ -76,6 +78,7 @@ impl Service {
             members: MemberAddresses::default(),
             agent_warnings: ArcSwap::default(),
             agent_settings: ArcSwap::default(),
+            unlimited_agents: ArcSwap::default(),
             excluded: ArcSwap::default(),
             failure: SetOnce::new(),
             has_progressed: AtomicBool::new(true),

@@ -19,6 +19,7 @@ pub(crate) const CONDITION: &str = "mesoraft.AgentCondition";
 const REASON_CHARS_MAX: usize = 200;
 /// A name server can fail a whole fleet at once, and each change copies the map.
 const WARNINGS_MAX: usize = 101;
+const NAMES_MAX: usize = 10;
 
 pub(crate) type Reasons = BTreeMap<AgentId, Arc<str>>;
 
@@ -34,6 +35,9 @@ struct Condition {
     /// The first warning about its settings.
     #[prost(string, tag = "3")]
     setting: String,
+    /// Why it cannot limit the memory of tasks.
+    #[prost(string, tag = "4")]
+    unlimited_memory: String,
 }
 
 impl OfferHandler<'_> {
@@ -46,11 +50,16 @@ impl OfferHandler<'_> {
             reason,
             warning,
             setting,
+            unlimited_memory,
         } = prost::Message::decode(message.body.clone()).unwrap_or_default();
-        let [reason, warning, setting] =
-            [reason, warning, setting].map(|it| (!it.is_empty()).then(|| printable(&it, REASON_CHARS_MAX)));
+        let [reason, warning, setting, unlimited_memory] = [reason, warning, setting, unlimited_memory]
+            .map(|it| (!it.is_empty()).then(|| printable(&it, REASON_CHARS_MAX)));
         let service = &self.context.service;
-        for (warnings, warning) in [(&service.agent_warnings, warning), (&service.agent_settings, setting)] {
+        for (warnings, warning) in [
+            (&service.agent_warnings, warning),
+            (&service.agent_settings, setting),
+            (&service.unlimited_agents, unlimited_memory),
+        ] {
             if warning.is_none() || warnings.load().len() < WARNINGS_MAX {
                 set(warnings, &agent_id, warning.as_deref());
             }
@@ -75,6 +84,7 @@ impl OfferHandler<'_> {
         set(&self.context.impaired_agents, agent_id, None);
         set(&self.context.service.agent_warnings, agent_id, None);
         set(&self.context.service.agent_settings, agent_id, None);
+        set(&self.context.service.unlimited_agents, agent_id, None);
     }
 }
 
@@ -119,6 +129,31 @@ pub(crate) fn host_warning(context: &Context) -> Option<String> {
 
 pub(crate) fn settings_warning(context: &Context) -> Option<String> {
     summary(context, &context.service.agent_settings.load())
+}
+
+/// One for each reason.
+pub(crate) fn memory_warnings(context: &Context) -> Vec<String> {
+    let (reasons, published) = (context.service.unlimited_agents.load(), context.published.load());
+    let mut hosts = BTreeMap::<&str, Vec<String>>::new();
+    for (agent_id, reason) in reasons.iter() {
+        if let Some(agent) = published.registry.agent(agent_id) {
+            let host = printable(agent.hostname(), REASON_CHARS_MAX);
+            hosts.entry(reason).or_default().push(host);
+        }
+    }
+    let warning = |(reason, mut hosts): (&str, Vec<String>)| {
+        hosts.sort();
+        let others = match hosts.len().saturating_sub(NAMES_MAX) {
+            0 => String::new(),
+            count => format!(" and at least {count} more"),
+        };
+        hosts.truncate(NAMES_MAX);
+        format!(
+            "the agent cannot limit memory on {}{others}: {reason}",
+            hosts.join(", ")
+        )
+    };
+    hosts.into_iter().take(NAMES_MAX).map(warning).collect()
 }
 
 fn summary(context: &Context, warnings: &Reasons) -> Option<String> {
