@@ -63,6 +63,16 @@ impl BackupStates {
     }
 }
 
+fn describe_failure(directory: &Path, error: &anyhow::Error) -> String {
+    let advice = match error.downcast_ref().map(std::io::Error::kind) {
+        Some(std::io::ErrorKind::ReadOnlyFilesystem) => {
+            "; if systemd confines the manager, repeat `mesoraft init` or `mesoraft join` on its machine"
+        }
+        _ => "",
+    };
+    format!("{}: {error:#}{advice}", directory.display())
+}
+
 /// The files with this extension and their times, the oldest first.
 fn list(directory: &Path, extension: &str) -> Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
@@ -119,7 +129,7 @@ impl Service {
                 }
                 let directory = schedule.directory.join(&record.uid);
                 let saved = self.back_up_if_due(schedule, record, &directory, &mut backups).await;
-                backups.error = saved.err().map(|error| format!("{}: {error:#}", directory.display()));
+                backups.error = saved.err().map(|error| describe_failure(&directory, &error));
                 let due_at = match &backups.error {
                     None => backups.newest.unwrap_or_default() + interval,
                     Some(error) => {

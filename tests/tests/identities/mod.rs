@@ -1,6 +1,7 @@
 //! `init`, `join`, and the life of the identities that they issue, with real processes and default settings.
 
 mod clock;
+mod defaults;
 mod joining;
 mod lifetime;
 mod separation;

@@ -22,6 +22,7 @@ const QUORUM_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Twice what the log needs, with which the backups may share a disk.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 const STALLED: &str = "writing to --backup_dir";
+const CONFINED: &str = "; if systemd confines the master, repeat `mesoraft init` or `mesoraft join` on its machine";
 const WRITE_TIME_MAX: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -100,7 +101,10 @@ impl Backups {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
         loop {
-            let Ok((head, registry)) = current_snapshot(&context).await else {
+            // `init` stores the authority after the first election, and cannot restore a backup without it.
+            let is_complete =
+                |it: &(Head, Registry)| !context.config.has_identity || it.1.enrollment().authority().is_ok();
+            let Some((head, registry)) = current_snapshot(&context).await.ok().filter(is_complete) else {
                 tokio::time::sleep(QUORUM_RETRY_INTERVAL).await;
                 continue;
             };
@@ -118,7 +122,9 @@ impl Backups {
                     pause
                 }
                 Err(error) => {
-                    let error = format!("{}: {error}", self.settings.directory.display());
+                    let is_confined = error.kind() == io::ErrorKind::ReadOnlyFilesystem;
+                    let advice = if is_confined { CONFINED } else { "" };
+                    let error = format!("{}: {error}{advice}", self.settings.directory.display());
                     tracing::error!(error, "cannot write a backup");
                     let mut state = self.state();
                     (state.failures, state.error) = (state.failures + 1, Some(error));
