@@ -219,6 +219,12 @@ impl Reader {
         }
     }
 
+    /// Reads through `tls`, which is on the same socket.
+    #[must_use]
+    pub fn with_tls(self, tls: SslStream<TcpStream>) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
     /// Moves the deadline.
     pub fn set_deadline(&mut self, deadline: Instant) {
         self.deadline = deadline;

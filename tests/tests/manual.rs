@@ -203,6 +203,23 @@ fn every_command_and_flag_exists() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn every_setting_of_the_operators_pages_exists() -> Result<()> {
+    let mut known = BTreeMap::new();
+    helps(&[], &mut known)?;
+    let everything = known.into_values().collect::<Vec<_>>().join("\n");
+    for (path, page) in pages()?.iter().filter(|(path, _)| path.starts_with("docs/operating")) {
+        let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        for flag in words.filter_map(|word| word.strip_prefix("MESOS_")) {
+            ensure!(
+                flag.is_empty() || has(&everything, &format!("--{}", flag.to_lowercase())),
+                "{path}: MESOS_{flag} is no setting"
+            );
+        }
+    }
+    Ok(())
+}
+
 /// `a/{b,c}_d` stands for `a/b_d` and `a/c_d`.
 fn expanded(name: &str) -> Vec<String> {
     let Some((before, rest)) = name.split_once('{') else {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,10 +14,13 @@ use cluster_tests::cluster::PATIENCE;
 use cluster_tests::http::{Reader, Response};
 use cluster_tests::processes::Trace;
 use cluster_tests::wait::wait_until;
+use openssl::ssl::{SslConnector, SslMethod};
 use serde_json::{Value, json};
 
 /// Longer than any test.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Nothing refuses a connection to an address that no machine has.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(100);
 const LIVE_STATES: [&str; 3] = ["TASK_STAGING", "TASK_STARTING", "TASK_RUNNING"];
 
@@ -37,14 +40,24 @@ struct Session {
     socket: Arc<TcpStream>,
 }
 
+#[derive(Clone)]
+struct Identity {
+    tls: SslConnector,
+    /// The line of the header.
+    authorization: String,
+}
+
 #[derive(Default)]
 struct State {
     info: Value,
+    /// `None` in a cluster without TLS and authentication.
+    identity: Option<Identity>,
     masters: Vec<String>,
     session: Option<Session>,
     tasks: BTreeMap<String, Task>,
     /// The last ERROR event, or other reason for a failed subscription.
     error: String,
+    subscriptions: usize,
     is_dropped: bool,
 }
 
@@ -58,7 +71,8 @@ struct Shared {
 pub(crate) struct Framework(Shared);
 
 impl Framework {
-    pub(crate) fn start(info: Value, masters: &str, traces: &Path) -> Self {
+    /// It is stopped until [`Framework::restart`].
+    pub(crate) fn new(info: Value, traces: &Path) -> Self {
         let state = State {
             info,
             ..State::default()
@@ -67,10 +81,25 @@ impl Framework {
             state: Arc::new(Mutex::new(state)),
             traces: traces.to_owned(),
         });
-        framework.restart(masters);
         let shared = framework.0.clone();
         std::thread::spawn(move || shared.run());
         framework
+    }
+
+    /// Uses the files that `mesoraft tokens create framework --dir` has written.
+    pub(crate) fn authenticate(&self, directory: &Path) -> Result<()> {
+        let credential = std::fs::read_to_string(directory.join("credential"))?;
+        let (principal, secret) = credential.trim().split_once(' ').context("no credential")?;
+        let login = openssl::base64::encode_block(format!("{principal}:{secret}").as_bytes());
+        let mut tls = SslConnector::builder(SslMethod::tls())?;
+        tls.set_ca_file(directory.join("ca.pem"))?;
+        let mut state = self.0.lock();
+        state.info["principal"] = json!(principal);
+        state.identity = Some(Identity {
+            tls: tls.build(),
+            authorization: format!("Authorization: Basic {login}\r\n"),
+        });
+        Ok(())
     }
 
     /// Restarts the scheduler with its stored id and this list of masters. With an empty list it stays stopped.
@@ -86,6 +115,11 @@ impl Framework {
     pub(crate) fn id(&self) -> Result<String> {
         let id = self.0.lock().info["id"]["value"].as_str().map(str::to_owned);
         id.context("the framework has never subscribed")
+    }
+
+    /// How often it has received SUBSCRIBED.
+    pub(crate) fn subscriptions(&self) -> usize {
+        self.0.lock().subscriptions
     }
 
     /// Waits until the framework is told of its removal and its task's process is gone. Stops the scheduler.
@@ -203,7 +237,7 @@ impl Shared {
 
     fn subscribe(&self, master: &str) -> Result<(Session, Reader)> {
         let call = cluster_tests::subscriber::subscribe_call(&self.lock().info);
-        let (socket, mut reader) = post(master, "", &call, STREAM_TIMEOUT)?;
+        let (socket, mut reader) = self.post(master, "", &call, STREAM_TIMEOUT)?;
         let head = reader.response_head()?;
         ensure!(head.status == 200, "SUBSCRIBE returned {}", head.status);
         let session = Session {
@@ -224,6 +258,7 @@ impl Shared {
                     ensure!(state.masters.contains(&session.master), "the scheduler was stopped");
                     state.info["id"] = event["subscribed"]["framework_id"].clone();
                     state.session = Some(session.clone());
+                    state.subscriptions += 1;
                     state.error.clear();
                     drop(state);
                     self.reconcile()
@@ -316,20 +351,33 @@ impl Shared {
         call["framework_id"] = state.info["id"].clone();
         drop(state);
         let header = format!("Mesos-Stream-Id: {}\r\n", session.stream_id);
-        let response: Response = post(&session.master, &header, &call, PATIENCE)?.1.response(false)?;
+        let response: Response = self
+            .post(&session.master, &header, &call, PATIENCE)?
+            .1
+            .response(false)?;
         ensure!(response.status == 202, "{}: {}", response.status, response.text());
         Ok(())
     }
-}
 
-/// `cluster_tests::http` identifies a server by its port, which all masters here share.
-fn post(master: &str, headers: &str, call: &Value, timeout: Duration) -> Result<(TcpStream, Reader)> {
-    let (mut socket, body) = (TcpStream::connect(master)?, call.to_string());
-    let request = format!(
-        "POST /api/v1/scheduler HTTP/1.1\r\nHost: {master}\r\nContent-Type: application/json\r\n\
-         Accept: application/json\r\n{headers}Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    socket.write_all(request.as_bytes())?;
-    Ok((socket.try_clone()?, Reader::new(socket, Instant::now() + timeout)))
+    /// `cluster_tests::http` identifies a server by its port, which all masters here share.
+    fn post(&self, master: &str, headers: &str, call: &Value, timeout: Duration) -> Result<(TcpStream, Reader)> {
+        let (identity, body) = (self.lock().identity.clone(), call.to_string());
+        let address: SocketAddr = master.parse()?;
+        let mut socket = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
+        let authorization = identity.as_ref().map_or("", |it| &it.authorization);
+        let request = format!(
+            "POST /api/v1/scheduler HTTP/1.1\r\nHost: {master}\r\nContent-Type: application/json\r\n\
+             Accept: application/json\r\n{authorization}{headers}Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let reader = Reader::new(socket.try_clone()?, Instant::now() + timeout);
+        let Some(identity) = identity else {
+            socket.write_all(request.as_bytes())?;
+            return Ok((socket, reader));
+        };
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let mut tls = identity.tls.connect(&address.ip().to_string(), socket.try_clone()?)?;
+        tls.write_all(request.as_bytes())?;
+        Ok((socket, reader.with_tls(tls)))
+    }
 }

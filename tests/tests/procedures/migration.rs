@@ -1,16 +1,16 @@
-//! migrating-from-mesos.md.
+//! migrating-from-mesos.md, whose new masters are configured by hand.
 //!
 //! Stand-ins: a mesoraft master and agents for those of Apache Mesos. `cluster::import` replays the real ones.
 
 use anyhow::{Result, ensure};
 
+use crate::procedures::by_hand;
 use crate::procedures::coverage::Test;
-use crate::procedures::masters::rolling_restart;
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
+use crate::procedures::site::{self, AGENTS, Kept, MASTERS, Site};
 
 const PAGE: &str = "migrating-from-mesos.md";
-const OLD: &str = "OLD:5050";
+const OLD: &str = "10.0.9.1:5050";
 const OLD_MASTER: &str =
     "mesoraft master --node_id=1 --ip=10.0.9.1 --initial_cluster=1=10.0.9.1:5150 --work_dir=/var/lib/mesos";
 
@@ -19,9 +19,7 @@ const OLD_MASTER: &str =
 fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
     site::run(Test::Migration, |site| {
         site.start("OLD", OLD_MASTER)?;
-        site.restart_frameworks(OLD);
-        let agent = section("agents.md", "Start an agent")?.block(0)?;
-        site.start_agents(&edit(&agent, MASTER_LIST, OLD)?)?;
+        by_hand::start_agents(site, OLD)?;
         site.run("mesoraft weights set web=2 --master=OLD:5050")?;
         let prepare = section(PAGE, "Prepare")?;
         site.expect_failure(&prepare.block(0)?, "a framework does not checkpoint")?;
@@ -30,7 +28,10 @@ fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
         MASTERS.into_iter().try_for_each(|host| site.stop(host))?;
         site.start_again("OLD")?;
         for host in AGENTS {
-            site.reconfigure(host, &edit(&site.command(host)?, &detection, "--master=OLD:5050")?)?;
+            site.reconfigure(
+                host,
+                &edit(&site.command(host)?, &detection, &format!("--master={OLD}"))?,
+            )?;
         }
         site.wait_for("mesoraft status --master=OLD:5050", "2 active")?;
         site.restart_frameworks(OLD);
@@ -41,7 +42,7 @@ fn a_fleet_is_migrated_rolled_back_and_migrated_for_good() -> Result<()> {
         }
         migrate(site)?;
         let flags = "--initial_state=state.json --agent_reregister_timeout=6hrs";
-        rolling_restart(site, |command| edit(&command, flags, ""))?;
+        by_hand::remove_flags(site, flags)?;
         site.expect("mesoraft weights list", "web")?;
         site.relaunch(&AGENTS, Kept::All)
     })
@@ -55,11 +56,10 @@ fn migrate(site: &mut Site) -> Result<String> {
     site.run(&page.block(0)?)?;
     site.expect(&page.block(1)?, "2 agents")?;
 
-    site.start_masters(&edit(
-        &page.block(2)?,
-        "…",
-        "--ip=10.0.0.1 --work_dir=/var/lib/mesoraft",
-    )?)?;
+    by_hand::start_masters(
+        site,
+        &edit(&page.block(2)?, "…", "--ip=10.0.0.1 --work_dir=/var/lib/mesoraft")?,
+    )?;
     let (status, compare) = (at_new(page.inline("mesoraft status")?)?, at_new(page.block(3)?)?);
     site.run(&status)?;
     let differences = site.expect_failure(&compare, "web-7")?;
@@ -70,7 +70,10 @@ fn migrate(site: &mut Site) -> Result<String> {
 
     let detection = page.inline("--master=zk://")?;
     for host in AGENTS {
-        site.reconfigure(host, &edit(&site.command(host)?, "--master=OLD:5050", &detection)?)?;
+        site.reconfigure(
+            host,
+            &edit(&site.command(host)?, &format!("--master={OLD}"), &detection)?,
+        )?;
         site.wait_for(
             &at_new(page.inline("mesoraft tasks list")?)?,
             &format!("checkpointing.{host}"),
@@ -78,7 +81,7 @@ fn migrate(site: &mut Site) -> Result<String> {
     }
     site.wait_for(&compare, &page.inline("no differences")?)?;
 
-    site.restart_frameworks(&new);
+    site.restart_frameworks(site::MASTER_LIST);
     site.expect_tasks(&AGENTS, Kept::Checkpointed)?;
     // As the dry run warns, restarting the agents has ended the tasks of the framework without checkpointing.
     let ended = site.run(&page.block(4)?)?;

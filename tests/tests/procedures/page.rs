@@ -25,6 +25,7 @@ pub(crate) struct Section {
     pub(crate) heading: String,
     prose: String,
     blocks: Vec<String>,
+    data: Vec<String>,
 }
 
 pub(crate) fn parse(page: &str, text: &str) -> Vec<Section> {
@@ -36,8 +37,9 @@ pub(crate) fn parse(page: &str, text: &str) -> Vec<Section> {
                 "console" => body.filter_map(|line| line.strip_prefix("$ ")).collect(),
                 _ => body.collect(),
             };
-            if !DATA_LANGUAGES.contains(&language) {
-                current.blocks.push(body.join("\n"));
+            match DATA_LANGUAGES.contains(&language) {
+                true => current.data.push(body.join("\n")),
+                false => current.blocks.push(body.join("\n")),
             }
         } else if line.starts_with('#') {
             sections.push(std::mem::take(&mut current));
@@ -71,6 +73,12 @@ impl Section {
         TAKEN.with_borrow_mut(|taken| taken.insert((self.page.clone(), self.heading.clone(), number)));
         let block = self.blocks.get(number).cloned();
         block.with_context(|| format!("'{}' has no block {number}", self.heading))
+    }
+
+    /// A block in one of the [`DATA_LANGUAGES`], counted from 0.
+    pub(crate) fn data(&self, number: usize) -> Result<String> {
+        let block = self.data.get(number).cloned();
+        block.with_context(|| format!("'{}' has no data block {number}", self.heading))
     }
 
     /// The commands of a block, for tests that act between them. Fails if the block has gained or lost one.

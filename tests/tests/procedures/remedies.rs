@@ -7,7 +7,8 @@ use crate::procedures::page::section;
 use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
 
 const PAGE: &str = "troubleshooting.md";
-const JOIN: &str = "--join=10.0.0.1:5150,10.0.0.2:5150,10.0.0.3:5150";
+/// Root's machine for the commands that name none.
+const MASTER: &str = "m1";
 
 /// Entries whose commands only inspect, or whose faults `health` and `availability` inject, with a part of their output.
 const WITHOUT_FAULT: [(&str, &str); 14] = [
@@ -27,98 +28,126 @@ const WITHOUT_FAULT: [(&str, &str); 14] = [
     ("A task does not start or stop", "web-7"),
 ];
 
-/// Counts the references of `status` to an entry, also with the masters that the tests add.
-fn references(heading: &str, others: &str) -> String {
+/// Counts the references of `status`, with these flags, to an entry.
+fn references(heading: &str, flags: &str) -> String {
     let anchor = heading.to_lowercase().replace(' ', "-");
-    format!(
-        "mesoraft status --master={MASTER_LIST}{others} 2>&1 | grep -c '{PAGE}#{anchor}$' | sed 's/^0/none/; s/^[0-9]*$/some/' || true"
-    )
+    format!("mesoraft status {flags} 2>&1 | grep -c '{PAGE}#{anchor}$' | sed 's/^0/none/; s/^[0-9]*$/some/' || true")
 }
 
-fn finds(site: &Site, heading: &str, others: &str) -> Result<()> {
-    site.wait_for(&references(heading, others), "some").map(drop)
+fn finds(site: &Site, heading: &str, flags: &str) -> Result<()> {
+    site.wait_on(MASTER, &references(heading, flags), "some").map(drop)
+}
+
+fn is_cured(site: &Site, heading: &str) -> Result<()> {
+    site.wait_on(MASTER, &references(heading, ""), "none").map(drop)
 }
 
 /// Types the commands of an entry on a machine, and returns their output.
-fn apply(site: &mut Site, host: &str, heading: &str) -> Result<String> {
-    let mut output = String::new();
-    for command in section(PAGE, heading)?.block(0)?.lines() {
-        match command.starts_with("systemctl ") {
-            true => site.systemctl(host, command)?,
-            false => output += &site.run_on(host, command)?,
-        }
-    }
-    Ok(output)
+fn apply(site: &Site, host: &str, heading: &str) -> Result<String> {
+    site.run_on(host, &section(PAGE, heading)?.block(0)?)
 }
 
-fn cure(site: &mut Site, host: &str, heading: &str) -> Result<()> {
+fn cure(site: &Site, host: &str, heading: &str) -> Result<()> {
     finds(site, heading, "")?;
     apply(site, host, heading)?;
-    site.wait_for(&references(heading, ""), "none").map(drop)
+    is_cured(site, heading)
 }
 
-fn masters_stop(site: &mut Site) -> Result<()> {
-    site.stop("m3")?;
+fn masters_stop(site: &Site) -> Result<()> {
+    site.run_on("m3", "systemctl stop mesoraft-master")?;
     finds(site, "No failover is possible", "")?;
-    apply(site, "m1", "No failover is possible")?;
-    site.stop("m2")?;
+    apply(site, MASTER, "No failover is possible")?;
+    site.run_on("m2", "systemctl stop mesoraft-master")?;
+    finds(site, "No leader", "")?;
+    site.expect_on(MASTER, &section(PAGE, "Data is damaged")?.block(0)?, "")?;
     cure(site, "m2", "No leader")?;
     cure(site, "m3", "A master is down")
 }
 
-fn a_second_cluster_joins_the_first(site: &mut Site) -> Result<()> {
-    let (single, fourth) = (
-        "mesoraft master --node_id=4 --ip=10.0.0.4 --work_dir=/var/lib/mesoraft --cluster=prod --zk_port=2181 \
-         --zk_store --initial_cluster=4=10.0.0.4:5150",
-        ",10.0.0.4:5050",
-    );
-    site.start("m4", single)?;
-    finds(site, "There are two clusters", fourth)?;
+fn a_second_cluster_joins_the_first(site: &Site) -> Result<()> {
+    let with_fourth = &format!("--master={MASTER_LIST},10.0.0.4:5050");
+    site.run_on(MASTER, "mesoraft snapshot save copy; cp /etc/mesoraft/secrets.key .")?;
+    site.run_on(
+        "m4",
+        "mesoraft init --restore=copy --secrets_key=secrets.key --agent=false",
+    )?;
+    finds(site, "There are two clusters", with_fourth)?;
     apply(site, "m4", "There are two clusters")?;
-    site.start("m4", &format!("{single} {JOIN}"))?;
-    cure(site, "m1", "The number of voters is even")?;
-    finds(site, "A removed master is running", fourth)?;
-    apply(site, "m4", "A removed master is running").map(drop)
+    site.discard("m4")?;
+    site.add_master(MASTER, "m4")?;
+
+    finds(site, "The number of voters is even", "")?;
+    site.run("mesoraft members remove 4")?;
+    finds(site, "A removed master is running", with_fourth)?;
+    apply(site, "m4", "A removed master is running")?;
+    site.add_master(MASTER, "m4")?;
+    cure(site, MASTER, "The number of voters is even")
 }
 
-fn settings_are_wrong(site: &mut Site) -> Result<()> {
-    let (usual, misspelled) = (site.command("m3")?, "MESOS_OFFER_TIMEOT");
-    site.environment.insert(misspelled, "1mins");
-    let unusual = "--max_completed_frameworks=10 --backup_dir=/var/backups/mesoraft --backup_interval=1secs";
-    site.reconfigure("m3", &format!("{usual} {unusual}"))?;
+fn settings_are_wrong(site: &Site) -> Result<()> {
+    let unusual = [
+        "MESOS_OFFER_TIMEOT=1mins",
+        "MESOS_MAX_COMPLETED_FRAMEWORKS=10",
+        "MESOS_BACKUP_DIR=/var/lib/mesoraft/mounted",
+        "MESOS_BACKUP_INTERVAL=1secs",
+    ];
+    site.set("m3", "master", &unusual.join("\n"))?;
+    site.restart("m3", "master")?;
     finds(site, "A setting looks wrong", "")?;
     apply(site, "m3", "A setting looks wrong")?;
-    site.run_on(
-        "m3",
-        "mv /var/backups/mesoraft /var/lib/unmounted && touch /var/backups/mesoraft",
-    )?;
+    site.run_on("m3", "cd /var/lib/mesoraft; mv mounted unmounted; touch mounted")?;
     finds(site, "Backups fail", "")?;
-    apply(site, "m1", "Backups fail")?;
-    site.environment.remove(misspelled);
-    site.set_command("m3", &usual)?;
+    apply(site, MASTER, "Backups fail")?;
+    unusual.iter().try_for_each(|line| site.unset("m3", "master", line))?;
     cure(site, "m3", "Settings differ between masters")?;
-    site.wait_for(&references("A setting looks wrong", ""), "none")
-        .map(drop)
+    is_cured(site, "A setting looks wrong")
+}
+
+fn a_certificate_is_damaged(site: &Site) -> Result<()> {
+    // The entry's command has to leave files that the service can read, and replace later.
+    site.run_on("m2", "echo damaged > /etc/mesoraft/identity/master/cert.pem")?;
+    apply(site, "m2", "A certificate needs renewal")?;
+    is_cured(site, "A certificate needs renewal")?;
+    site.restart("m2", "master")
+}
+
+fn root_has_a_revoked_identity(site: &Site) -> Result<()> {
+    site.run_on(
+        MASTER,
+        "mesoraft tokens create operator carol --dir=$HOME/.config/mesoraft",
+    )?;
+    site.run("mesoraft identities revoke carol")?;
+    finds(site, "The status is incomplete", "")?;
+    let status = apply(site, MASTER, "The status is incomplete")?;
+    ensure!(!status.contains("the-status-is-incomplete"), "{status}");
+    site.run_on(MASTER, "rm -r ~/.config/mesoraft").map(drop)
 }
 
 #[test]
-#[ignore = "needs root, ip, curl and jq"]
+#[ignore = "needs root, ip, jq and Python"]
 fn each_remedy_works() -> Result<()> {
     site::run(Test::Remedies, |site| {
-        let start = section("masters.md", "Start three masters")?;
-        site.start_masters(&format!("{} --zk_port=2181 --zk_store", start.block(0)?))?;
-        site.start_agents(&start.block(1)?)?;
-        let marathon = site.framework("marathon");
+        site.set("m1", "master", "MESOS_ZK_PORT=2181\nMESOS_ZK_STORE=true")?;
+        site.install()?;
+        let marathon = site.framework("marathon")?;
         marathon.launch("service", "web-7")?;
         marathon.expect_running("service")?;
         finds(site, "A port is not secured", "")?;
         for (heading, wanted) in WITHOUT_FAULT {
-            let output = apply(site, "m1", heading)?;
+            let output = apply(site, MASTER, heading)?;
             ensure!(output.contains(wanted), "no '{wanted}' from '{heading}': {output}");
         }
-        site.run("mesoraft autopilot pause")?;
-        cure(site, "m1", "The autopilot is paused")?;
-        for fault in [masters_stop, a_second_cluster_joins_the_first, settings_are_wrong] {
+        let [show, pause, resume] = section("autopilot.md", "Inspect and pause")?.commands(0)?;
+        site.expect(&format!("{pause}\n{resume}\n{show}"), "autopilot  active")?;
+        site.run(&pause)?;
+        cure(site, MASTER, "The autopilot is paused")?;
+        for fault in [
+            masters_stop,
+            a_second_cluster_joins_the_first,
+            settings_are_wrong,
+            a_certificate_is_damaged,
+            root_has_a_revoked_identity,
+        ] {
             fault(site)?;
             site.wait_until_healthy()?;
         }
@@ -126,8 +155,10 @@ fn each_remedy_works() -> Result<()> {
 
         apply(site, "web-7", "Agents cannot start tasks")?;
         apply(site, "web-7", "Agents do not register")?;
-        site.stop("web-8")?;
-        apply(site, "web-8", "Agents are disconnected")?;
+        site.run_on("web-8", "systemctl stop mesoraft-agent")?;
+        let [list, restart] = section(PAGE, "Agents are disconnected")?.commands(0)?;
+        site.wait_for(&list, "disconnected")?;
+        site.run_on("web-8", &restart)?;
         site.relaunch(&AGENTS, Kept::Checkpointed)
     })
 }

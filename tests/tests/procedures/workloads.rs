@@ -8,23 +8,13 @@ use nix::sys::signal::Signal;
 use crate::procedures::coverage::Test;
 use crate::procedures::framework::Framework;
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
-
-const MASTER_URL: &str = "http://10.0.0.1:5050";
-
-/// The pages' `curl` commands have to work at a follower.
-fn start_cluster(site: &mut Site) -> Result<()> {
-    site.start_cluster()?;
-    site.run("mesoraft members transfer-leader 2")?;
-    site.wait_until_healthy()?;
-    site.relaunch(&AGENTS, Kept::All)
-}
+use crate::procedures::site::{self, AGENTS, Kept, LAPTOP, Site};
 
 #[test]
-#[ignore = "needs root, ip, curl and jq"]
+#[ignore = "needs root, ip, jq and Python"]
 fn quotas_weights_reservations_and_volumes_are_set_and_removed() -> Result<()> {
     site::run(Test::Resources, |site| {
-        start_cluster(site)?;
+        site.install()?;
         let quotas = section("resources.md", "Quotas and weights")?;
         site.run(&quotas.block(0)?)?;
         site.expect(&quotas.synopsis("quota list", &[])?, "web")?;
@@ -40,16 +30,16 @@ fn quotas_weights_reservations_and_volumes_are_set_and_removed() -> Result<()> {
 
         let reservations = section("resources.md", "Reservations and volumes")?;
         let block = reservations.block(0)?;
-        let output = site.expect(&block, "202\n202\n")?;
+        let output = site.run_on("m3", &block)?;
         ensure!(output.contains(r#""disk": 500"#), "nothing is reserved: {output}");
         site.relaunch(&AGENTS, Kept::All)?;
 
-        // The same bodies undo it, in the opposite order.
+        // The same fields undo it, in the opposite order.
         let undo = edit(&block, "/reserve", &reservations.inline("/unreserve")?)?;
         let undo = edit(&undo, "/create-volumes", &reservations.inline("/destroy-volumes")?)?;
-        let mut parts: Vec<&str> = undo.split("\ncurl").collect();
+        let mut parts: Vec<&str> = undo.split("\nmesoraft").collect();
         parts.swap(1, 2);
-        let output = site.expect(&parts.join("\ncurl"), "202\n202\n")?;
+        let output = site.run_on("m3", &parts.join("\nmesoraft"))?;
         ensure!(!output.contains("disk"), "something is still reserved: {output}");
         site.relaunch(&AGENTS, Kept::All)
     })
@@ -59,9 +49,9 @@ fn quotas_weights_reservations_and_volumes_are_set_and_removed() -> Result<()> {
 #[ignore = "needs root, ip, curl, jq and Python"]
 fn tasks_are_run_inspected_and_stopped() -> Result<()> {
     site::run(Test::Tasks, |site| {
-        start_cluster(site)?;
+        site.install()?;
         run_commands(site)?;
-        let marathon = site.framework("marathon");
+        let marathon = site.framework("marathon")?;
         inspect_and_kill(site, &marathon)?;
         use_the_web_api(site, &marathon)?;
 
@@ -71,7 +61,7 @@ fn tasks_are_run_inspected_and_stopped() -> Result<()> {
         marathon.expect_torn_down("web-3")?;
         site.relaunch(&AGENTS, Kept::All)?;
 
-        let successor = site.framework("marathon");
+        let successor = site.framework("marathon")?;
         start_task(&successor, "web-4")?;
         let block = section("tasks.md", "Use the HTTP API")?.block(0)?;
         let block = edit(&edit(&block, "FRAMEWORK_ID", &successor.id()?)?, "EXECUTOR_ID", "web-4")?;
@@ -96,15 +86,10 @@ fn start_task(framework: &Framework, task: &str) -> Result<()> {
     framework.expect_running(task)
 }
 
-/// Starts a command that does not end by itself, in a window of its own.
-fn start_in_window(site: &mut Site, window: &str, command: &str) -> Result<()> {
-    site.start(window, &format!("env MESOS_MASTER={MASTER_LIST} {command}"))
-}
-
 fn run_commands(site: &mut Site) -> Result<()> {
     let [hello, server] = section("tasks.md", "Run a command")?.commands(0)?;
     site.expect(&hello, "hello")?;
-    start_in_window(site, "server", &server)?;
+    site.start("server", &server)?;
     site.wait_for(
         "curl -s $(mesoraft tasks list | grep -oE '[^ ]+:3[12][0-9]{3}')",
         "stdout",
@@ -142,9 +127,9 @@ fn inspect_and_kill(site: &mut Site, marathon: &Framework) -> Result<()> {
     ] {
         site.expect(&command, wanted)?;
     }
-    start_in_window(site, "follower", &follow)?;
+    site.start("follower", &follow)?;
     site.wait_for_log("follower", "serving")?;
-    let mut terminal = Terminal::start(&mut site.shell("workstation", &exec)?)?;
+    let mut terminal = Terminal::start(&mut site.shell(LAPTOP, &exec)?)?;
     terminal.wait_for("# ", PATIENCE)?;
     terminal.write("cat stdout; exit\n")?;
     terminal.wait_for("serving", PATIENCE)?;
@@ -160,7 +145,7 @@ fn use_the_web_api(site: &mut Site, marathon: &Framework) -> Result<()> {
     start_task(marathon, "web-2")?;
     let block = |heading| {
         let block = section("../reference/web-ui.md", heading)?.block(0)?;
-        let block = block.replace("$MASTER", MASTER_URL).replace("TASK_ID", "web-2");
+        let block = block.replace("TASK_ID", "web-2");
         anyhow::Ok(block.replace("FRAMEWORK_ID", &marathon.id()?))
     };
     site.start("download", &block("Logs and files")?)?;

@@ -1,65 +1,74 @@
-//! finding-the-leader.md and zookeeper-store.md.
+//! zookeeper-store.md, relay.md, and the ZooKeeper clients of finding-the-leader.md.
 //!
 //! Stand-ins: `mesoraft agent` for `mesos-agent`, another cluster's store for the ensemble, and the checkpointing
 //! framework for Marathon and Singularity. `cluster::zk_commands` and `singularity` run the real ones.
 
 use anyhow::{Result, ensure};
-use cluster_tests::cluster::PATIENCE;
+use cluster_tests::cluster::{PATIENCE, binary};
+use cluster_tests::node::Node;
 use cluster_tests::wait::wait_for;
 use cluster_tests::zookeeper::Session;
 use cluster_tests::zookeeper::wire::mode;
 
 use crate::procedures::coverage::Test;
-use crate::procedures::masters::rolling_restart;
+use crate::procedures::masters::{change_each, wait_for_member};
 use crate::procedures::page::{edit, section};
-use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, MASTERS, Site};
+use crate::procedures::site::{self, AGENTS, Kept, MASTER_LIST, Site};
 
 const PAGE: &str = "zookeeper-store.md";
-const ENSEMBLE: &str = "mesoraft master --node_id=1 --initial_cluster=1=127.0.0.1:5150 --work_dir=/var/lib/zookeeper \
+/// On loopback, where [`Session`] looks for it, and at the test's own address, which is zk1 and zk2.
+const ENSEMBLE: &str = "master --node_id=1 --initial_cluster=1=127.0.0.1:5150 --ip=0.0.0.0 --advertise_ip=127.0.0.1 \
                         --zk_port=2181 --zk_store";
 
 #[test]
-#[ignore = "needs root, ip, curl and jq"]
+#[ignore = "needs root, ip, jq and Python"]
 fn detection_and_the_store_are_enabled_and_state_moves_there_and_back() -> Result<()> {
     site::run(Test::ZooKeeper, |site| {
-        site.start_cluster()?;
-        enable_detection(site)?;
-        let enable = section(PAGE, "Enable it")?;
-        let flags = enable.inline("--zk_port")?;
-        let restart = section("masters.md", "Stop, restart, upgrade")?;
-        let (status, field) = (restart.inline("mesoraft status -o")?, restart.inline("survives")?);
-        for host in MASTERS {
-            site.reconfigure(host, &edit(&site.command(host)?, "--zk_port=2181", &flags)?)?;
-            site.wait_for(&format!("jq .{field} <({status})"), "true")?;
+        site.install()?;
+        let detection = section("finding-the-leader.md", "ZooKeeper clients")?;
+        change_each(site, &detection.block(0)?)?;
+        for host in AGENTS {
+            site.set(host, "agent", &format!("MESOS_MASTER={}", detection.inline("zk://")?))?;
+            site.restart(host, "agent")?;
         }
-        site.wait_until_healthy()?;
+        site.relaunch(&AGENTS, Kept::Checkpointed)?;
+
+        let enable = section(PAGE, "Enable it")?;
+        change_each(
+            site,
+            &format!("{}\nsystemctl restart mesoraft-master", enable.block(0)?),
+        )?;
         let list = enable.inline("mesoraft zk ls")?;
         site.wait_for(&list, "zookeeper")?;
         site.expect(&list, "mesos")?;
         site.relaunch(&AGENTS, Kept::All)?;
-        move_state(site)
+        move_state(site)?;
+        use_a_relay(site)
     })
 }
 
-fn enable_detection(site: &mut Site) -> Result<()> {
-    let [master, agent] = section("finding-the-leader.md", "ZooKeeper clients")?.commands(0)?;
-    rolling_restart(site, |command| {
-        edit(&master, "…", &edit(&command, "mesoraft master", "")?)
-    })?;
-    let agent = edit(&agent, "mesos-agent", "mesoraft agent")?;
-    for host in AGENTS {
-        let flags = edit(
-            &site.command(host)?,
-            &format!("mesoraft agent --master={MASTER_LIST}"),
-            "",
-        )?;
-        site.reconfigure(host, &edit(&agent, "…", &flags)?)?;
-    }
-    site.relaunch(&AGENTS, Kept::Checkpointed)
+fn use_a_relay(site: &mut Site) -> Result<()> {
+    let page = section("relay.md", "Set it up")?;
+    let join = site.with_token("m1", &page.inline("mesoraft tokens")?, &page.block(0)?)?;
+    site.run_on("m4", &join)?;
+    wait_for_member(site, "10.0.0.4:5150 learner")?;
+    site.checkpointing.restart(&page.inline("10.0.0.4:5050")?);
+    site.relaunch(&AGENTS, Kept::All)?;
+    let subscriptions = site.checkpointing.subscriptions();
+    site.run(&page.inline("mesoraft members transfer-leader")?)?;
+    site.relaunch(&AGENTS, Kept::All)?;
+    ensure!(
+        site.checkpointing.subscriptions() == subscriptions,
+        "the framework has noticed the failover"
+    );
+    site.wait_until_healthy().map(drop)
 }
 
 fn move_state(site: &mut Site) -> Result<()> {
-    site.start("zk1", ENSEMBLE)?;
+    let mut arguments = Vec::from_iter(ENSEMBLE.split_whitespace().map(str::to_owned));
+    arguments.push(format!("--work_dir={}", site.path("ensemble").display()));
+    let mut server = Node::new("ensemble", binary()?, arguments, site.path("../logs/ensemble"));
+    server.start()?;
     let mut ensemble = wait_for("the ensemble accepts writes", PATIENCE, || {
         let mut session = Session::open(2181)?;
         session.create("/marathon", b"", mode::PERSISTENT)?;

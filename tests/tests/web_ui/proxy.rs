@@ -25,7 +25,10 @@ fn start_nginx(cluster: &Cluster, port: u16, master: u16) -> Result<Node> {
     let location = MANUAL
         .split("```")
         .find_map(|block| block.strip_prefix("nginx"))
-        .context("no example")?;
+        .context("no example")?
+        // These masters have no TLS. `procedures::access` runs it unchanged.
+        .replace("https://", "http://")
+        .replace("proxy_ssl_", "# proxy_ssl_");
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path nginx;"))
         .concat();

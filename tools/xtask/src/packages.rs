@@ -134,6 +134,11 @@ pub(crate) const BROWSER: &[Need] = &[
         packages: &["nginx"],
         present: || shell::quietly(Command::new("/usr/sbin/nginx").arg("-v")),
     },
+    Need {
+        what: "certutil",
+        packages: &["libnss3-tools"],
+        present: || std::path::Path::new("/usr/bin/certutil").exists(),
+    },
 ];
 
 /// What builds the packages.

@@ -24,8 +24,8 @@ const PACKAGES: &[(&[Need], Tests)] = &[
     (packages::JAVA, &["identities::verifiers::"]),
     (packages::PACKAGING, &["install::"]),
     (packages::SERVERS, &["install::"]),
-    (packages::HAPROXY, &["procedures::addresses::"]),
-    (packages::BROWSER, &["web_ui::"]),
+    (packages::HAPROXY, &["procedures::access::", "procedures::by_hand::"]),
+    (packages::BROWSER, &["procedures::access::", "web_ui::"]),
     (packages::PROMETHEUS, &["prometheus::"]),
 ];
 
@@ -36,7 +36,7 @@ const PROGRAMS: &[(&str, Install, Tests)] = &[
     (
         PREVIOUS.variable,
         || PREVIOUS.binary(),
-        &["upgrade::previous::", "identities::"],
+        &["upgrade::previous::", "identities::", "procedures::masters::"],
     ),
     (
         RELEASE_0_5.variable,
