@@ -1,5 +1,6 @@
 //! The packages, installed on fresh servers and run by a real systemd; and docs/install.md, command by command.
 
+mod defaults;
 mod kubernetes;
 mod servers;
 
