@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use master_server::BackupSettings;
 
 use crate::duration::MesosDuration;
@@ -11,7 +12,7 @@ use crate::flags::Declaration;
 #[command(next_help_heading = "Backups")]
 pub(crate) struct BackupFlags {
     /// Directory for verified backups, preferably on another disk; Kubernetes managers should share it [default: disabled]
-    #[arg(long, setting = "DIR")]
+    #[arg(long, setting = "DIR", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     backup_dir: Option<PathBuf>,
 
     /// Time between two backups
@@ -25,7 +26,9 @@ pub(crate) struct BackupFlags {
 
 impl BackupFlags {
     pub(crate) fn settings(&self) -> Option<BackupSettings> {
-        let mut settings = BackupSettings::new(self.backup_dir.clone()?);
+        // An empty value declines the default of `init` and `join`.
+        let directory = self.backup_dir.clone().filter(|it| !it.as_os_str().is_empty())?;
+        let mut settings = BackupSettings::new(directory);
         (settings.interval, settings.kept) = (self.backup_interval.0, self.backups_kept);
         Some(settings)
     }

@@ -33,6 +33,8 @@ fn confined_services_write_backups_to_any_directory_of_their_settings() -> Resul
     server.run(&format!(
         r#"pids() {{ systemctl show -p MainPID mesoraft-master mesoraft-kubernetes-manager; }}
         before=$(pids); {INIT}; test "$before" = "$(pids)"
+        echo MESOS_BACKUP_DIR= >> /etc/mesoraft/kubernetes-manager; systemctl restart mesoraft-kubernetes-manager
+        {INIT} | grep 'writes no backups of Kubernetes clusters'
         dpkg --purge mesoraft
         test -z "$(find /etc/systemd -name 'mesoraft-directories.conf')"; ls /var/backups/mesoraft/*.snapshot"#
     ))?;
