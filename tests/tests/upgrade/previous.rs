@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::{Cluster, PATIENCE, binary};
 use cluster_tests::framework::Framework;
 use cluster_tests::kube::fleet::output;
@@ -102,9 +102,11 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
 
     cluster.masters[0].set_flag("hold_cluster_version", "true");
     (0..3).try_for_each(|index| install(&mut cluster, index, &new))?;
-    wait_until("status names the hold", PATIENCE, || {
-        Ok(mesoraft(&["status", &format!("--master={}", cluster.addresses())])?
-            .contains("is held: to finalize it, restart node 1"))
+    let supported = raft_status(&cluster, 0)?["versions"]["supported"].as_u64();
+    let supported = supported.context("no supported version")?;
+    wait_until("status names the hold if there is a newer version", PATIENCE, || {
+        let status = mesoraft(&["status", &format!("--master={}", cluster.addresses())])?;
+        Ok(status.contains("is held: to finalize it, restart node 1") == (supported > CLUSTER_VERSION))
     })?;
     // The old release also reads a directory that the new one has repaired.
     cluster.masters[1].kill9()?;
@@ -119,8 +121,8 @@ fn a_working_cluster_is_upgraded_rolled_back_and_upgraded_for_good() -> Result<(
     ensure!(version(&cluster, 0)? == CLUSTER_VERSION);
     cluster.masters[0].remove_flag("hold_cluster_version");
     install(&mut cluster, 0, &new)?;
-    wait_until("the cluster version rises", PATIENCE, || {
-        Ok(version(&cluster, 0)? > CLUSTER_VERSION)
+    wait_until("the cluster has the newest version", PATIENCE, || {
+        Ok(version(&cluster, 0)? == supported)
     })?;
     framework.expect_dead_agents();
     cluster.agents[0].terminate(PATIENCE)?;
