@@ -1,9 +1,13 @@
 //! The addresses that [`Network::connect`] takes: `host:port`, or `name@host:port` for a peer that is reached at `host` and is
 //! verified as `name`.
 
+use std::net::SocketAddrV4;
+
 use futures_util::future::join_all;
 
 use crate::Network;
+
+const PORT_NAME_SUFFIX: &str = ".mesoraft.invalid";
 
 /// The `host:port` to connect to.
 pub fn target(address: &str) -> &str {
@@ -14,6 +18,17 @@ pub fn target(address: &str) -> &str {
 pub fn host(address: &str) -> &str {
     let parts = address.split_once('@').or_else(|| address.rsplit_once(':'));
     parts.map_or(address, |(host, _)| host)
+}
+
+/// The name in a certificate that is valid for one port of an address, and only to our own programs. It never resolves.
+pub fn port_name(address: SocketAddrV4) -> String {
+    let ip = address.ip().to_string().replace('.', "-");
+    format!("port-{}.{ip}{PORT_NAME_SUFFIX}", address.port())
+}
+
+/// Whether [`port_name`] has made it.
+pub fn is_port_name(name: &str) -> bool {
+    name.ends_with(PORT_NAME_SUFFIX)
 }
 
 /// [`host`] with the port, as in a `Host` header.

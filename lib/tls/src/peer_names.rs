@@ -1,7 +1,7 @@
 //! Verifies a server whose certificate has no IP address, although libprocess connects by address.
 //!
 //! Such a certificate needs the name that was declared for that address. One with IP addresses needs the address, as before:
-//! certificates often share names.
+//! certificates often share names. A certificate with the [name of a port](seams::address::port_name) is valid at that port.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,6 +11,7 @@ use openssl::error::ErrorStack;
 use openssl::ssl::Ssl;
 use openssl::x509::verify::X509CheckFlags;
 use openssl::x509::{X509Ref, X509StoreContextRef, X509VerifyResult};
+use seams::address::{is_port_name, port_name};
 
 /// Twice the largest fleet. Names that are still in use are declared again.
 const PEERS_MAX: usize = 200_000;
@@ -43,14 +44,17 @@ impl PeerNames {
 
     /// Adds the name of `address`, if it has one, to a session that expects the address.
     pub(crate) fn expect(&self, session: &mut Ssl, address: &str) -> Result<(), ErrorStack> {
-        let Some(name) = address.parse().ok().and_then(|it| self.names().get(&it).cloned()) else {
-            return Ok(());
-        };
-        let expected = session.param_mut();
-        expected.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | X509CheckFlags::NEVER_CHECK_SUBJECT);
-        expected.set_host(&name)?;
-        let mode = session.verify_mode();
-        session.set_verify_callback(mode, |is_valid, check| is_valid || excuse(check));
+        let Ok(address) = address.parse() else { return Ok(()) };
+        let name = self.names().get(&address).cloned();
+        if let Some(name) = &name {
+            let expected = session.param_mut();
+            expected.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS | X509CheckFlags::NEVER_CHECK_SUBJECT);
+            expected.set_host(name)?;
+        }
+        let (mode, has_name) = (session.verify_mode(), name.is_some());
+        session.set_verify_callback(mode, move |is_valid, check| {
+            is_valid || excuse(check, address, has_name)
+        });
         Ok(())
     }
 }
@@ -64,15 +68,31 @@ pub(crate) fn is_host_name(name: &str) -> bool {
 }
 
 /// OpenSSL checks both the name and the address, and reports each mismatch. Exactly one of them applies.
-fn excuse(check: &mut X509StoreContextRef) -> bool {
-    let is_irrelevant = matches!(
-        (check.error().as_raw(), check.current_cert().map(has_address)),
-        (HOSTNAME_MISMATCH, Some(true)) | (IP_ADDRESS_MISMATCH, Some(false))
-    );
+fn excuse(check: &mut X509StoreContextRef, address: SocketAddr, has_name: bool) -> bool {
+    let Some(certificate) = check.current_cert() else {
+        return false;
+    };
+    let is_irrelevant = match (check.error().as_raw(), port_name_of(certificate), address) {
+        (HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH, Some(name), SocketAddr::V4(address)) => name == port_name(address),
+        (HOSTNAME_MISMATCH, None, _) => has_address(certificate),
+        (IP_ADDRESS_MISMATCH, None, _) => has_name && !has_address(certificate),
+        _ => false,
+    };
     if is_irrelevant {
         check.set_error(X509VerifyResult::OK);
     }
     is_irrelevant
+}
+
+/// Whether peers can verify it only by a name that was declared.
+pub(crate) fn needs_name(certificate: &X509Ref) -> bool {
+    !has_address(certificate) && port_name_of(certificate).is_none()
+}
+
+/// Only if that is its only name.
+fn port_name_of(certificate: &X509Ref) -> Option<String> {
+    let names = certificate.subject_alt_names().filter(|it| it.len() == 1)?;
+    Some(names.get(0)?.dnsname().filter(|it| is_port_name(it))?.to_owned())
 }
 
 pub(crate) fn has_address(certificate: &X509Ref) -> bool {

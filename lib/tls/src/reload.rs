@@ -90,7 +90,7 @@ impl Current {
         context
             .chain
             .first()
-            .is_some_and(|own| !crate::peer_names::has_address(own))
+            .is_some_and(|own| crate::peer_names::needs_name(own))
     }
 
     pub(crate) fn note_failed_handshake(&self, peer: Peer, session: &SslRef) {
