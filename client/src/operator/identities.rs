@@ -1,5 +1,6 @@
 //! The calls of `/enrollment`.
 
+use enrollment::compat::reveal_viewers;
 use enrollment::{Call, Denial};
 use serde::de::DeserializeOwned;
 
@@ -21,6 +22,7 @@ impl Operator {
             .await
         {
             Ok((peer, body)) => serde_json::from_slice(&body)
+                .and_then(|value| serde_json::from_value(reveal_viewers(value)))
                 .map(Ok)
                 .map_err(|error| OperatorError::BadAnswer {
                     peer,

@@ -1,17 +1,17 @@
 //! The changes of the directory, and their rules. Every replica applies them, so a rule changes only with a cluster version.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Authority, Cause, DAY, Denial, Directory, Identity, Record, Role, Token};
+use crate::retention::is_obsolete;
+use crate::{Arrival, Authority, Cause, Denial, Directory, Identity, Record, Role, Token};
 
 const IDENTITIES_MAX: usize = 200_000;
 const TOKENS_MAX: usize = 20_000;
 /// Each request is compared with all secrets of its principal.
 const IDENTITIES_PER_PRINCIPAL_MAX: usize = 100;
-/// After its expiry, so that its user learns why it fails.
-const TOKEN_RETENTION: u64 = 7 * DAY;
 
 /// Append-only. Each is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,10 +42,27 @@ pub enum Change {
     End(Vec<String>, Cause),
     /// Forgets expired tokens, and ended identities whose certificates have expired.
     Prune,
+    /// Supersedes `Join`, with the digest of a token. This and the following variants need cluster version 17.
+    Enroll(String, Arrival),
+    /// Gives identities another address or other hosts, without a token.
+    Move(Arrival),
+    /// The identity has been refreshed.
+    Seen(String),
+    /// Supersedes `Prune`, and keeps a revocation as long as it bars a token.
+    Forget,
+    /// Corrects what a clock that was ahead has written, and records the machines that have joined before version 17.
+    Normalize,
+}
+
+impl Change {
+    /// Whether the records of its [plan](Directory::plan) are removed, and not written.
+    pub fn removes(&self) -> bool {
+        matches!(self, Change::Prune | Change::Forget)
+    }
 }
 
 impl Directory {
-    /// The records that `change` writes, or that [`Change::Prune`] removes; none if it has taken effect already.
+    /// The records that `change` writes or [removes](Change::removes); none if it has taken effect already.
     pub fn plan(&self, change: &Change, now: u64) -> Result<Vec<Record>, Denial> {
         Ok(match change {
             Change::SetAuthority(next) => match self.authority() {
@@ -82,6 +99,12 @@ impl Directory {
                 let mut records = self.end(replaces, Cause::Replaced, now);
                 for new in identities.iter().filter(|it| self.live_identity(&it.id).is_err()) {
                     self.check_token(token, new)?;
+                    // Old tokens and settings still send their secrets there.
+                    if token.role == Role::Agent && new.address.is_some_and(|it| self.has_had_master(it)) {
+                        return Err(Denial::Forbidden(
+                            "this is or was a master's address, which needs a master's token".to_owned(),
+                        ));
+                    }
                     self.check_room(new, |id| {
                         replaces.contains(id) || identities.iter().any(|it| it.id == *id)
                     })?;
@@ -114,10 +137,15 @@ impl Directory {
                     .filter(|record| is_obsolete(authority, record, now))
                     .collect()
             }
+            Change::Enroll(digest, arrival) => self.enroll(digest, arrival, now)?,
+            Change::Move(arrival) => self.relocate(arrival, now)?,
+            Change::Seen(id) => Vec::from_iter(self.note_refresh(self.live_identity(id)?, now)),
+            Change::Forget => self.forgettable(now)?,
+            Change::Normalize => self.normalize(now),
         })
     }
 
-    fn end(&self, ids: &[String], cause: Cause, now: u64) -> Vec<Record> {
+    pub(crate) fn end(&self, ids: &[String], cause: Cause, now: u64) -> Vec<Record> {
         // A revocation also bars the address of an identity that has ended for another cause.
         let is_affected = |it: &&Arc<Identity>| {
             it.ended
@@ -129,7 +157,8 @@ impl Directory {
             .collect()
     }
 
-    fn check_token(&self, token: &Token, new: &Identity) -> Result<(), Denial> {
+    /// Errors: `token` does not yield this identity.
+    pub fn check_token(&self, token: &Token, new: &Identity) -> Result<(), Denial> {
         let fits = match token.role {
             Role::Master => new.role.is_service() || new.role == Role::Operator,
             _ => new.role == token.role,
@@ -156,16 +185,15 @@ impl Directory {
         {
             return Err(Denial::Revoked);
         }
-        // Old tokens and settings still send their secrets there.
-        if token.role == Role::Agent && predecessors.iter().any(|it| it.role == Role::Master) {
-            return Err(Denial::Forbidden(
-                "this is or was a master's address, which needs a master's token".to_owned(),
-            ));
-        }
         Ok(())
     }
 
-    fn check_room(&self, new: &Identity, may_share_address: impl Fn(&String) -> bool) -> Result<(), Denial> {
+    /// Whether a master has or has had this address.
+    pub fn has_had_master(&self, address: Ipv4Addr) -> bool {
+        self.at(address).any(|it| it.role == Role::Master)
+    }
+
+    pub(crate) fn check_room(&self, new: &Identity, may_share_address: impl Fn(&String) -> bool) -> Result<(), Denial> {
         let mut neighbors = new.address.into_iter().flat_map(|address| self.at(address));
         if let Some(owner) = neighbors.find(|it| it.is_live() && !may_share_address(&it.id)) {
             return Err(Denial::AddressInUse(owner.principal.clone()));
@@ -192,28 +220,17 @@ impl Directory {
     }
 }
 
-fn is_obsolete(authority: &Authority, record: &Record, now: u64) -> bool {
-    match record {
-        Record::Token(token) => token.expires_at().saturating_add(TOKEN_RETENTION) < now,
-        // A master can renew its own certificates, and its node id and address stay reserved.
-        Record::Identity(it) if it.role != Role::Master => it
-            .ended
-            .is_some_and(|(at, _)| at.saturating_add(authority.lifetime_of(&it.role)).saturating_add(DAY) < now),
-        Record::Identity(_) | Record::Authority(_) => false,
-    }
-}
-
 fn invalid(text: impl Into<String>) -> Denial {
     Denial::Invalid(text.into())
 }
 
-fn with_token(token: &Token, edit: impl FnOnce(&mut Token)) -> Record {
+pub(crate) fn with_token(token: &Token, edit: impl FnOnce(&mut Token)) -> Record {
     let mut token = token.clone();
     edit(&mut token);
     Record::Token(Arc::new(token))
 }
 
-fn with_identity(identity: &Identity, edit: impl FnOnce(&mut Identity)) -> Record {
+pub(crate) fn with_identity(identity: &Identity, edit: impl FnOnce(&mut Identity)) -> Record {
     let mut identity = identity.clone();
     edit(&mut identity);
     Record::Identity(Arc::new(identity))

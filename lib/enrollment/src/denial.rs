@@ -22,13 +22,16 @@ pub enum Denial {
     UnknownIdentity,
     #[error("this identity was revoked; to return, run `mesoraft join` with a token that was created afterwards")]
     Revoked,
-    #[error("this agent was marked gone; to return, run `mesoraft join` with a token that was created afterwards")]
+    #[error(
+        "this machine was marked gone, has left or has vanished; to return, run `mesoraft join` with a token that was \
+         created afterwards"
+    )]
     Gone,
     /// With the name of its role.
     #[error("the {0} identity has ended, and needs a new key")]
     NeedsNewKey(String),
     /// With the principal.
-    #[error("the address belongs to {0} until that is unreachable, gone or revoked")]
+    #[error("the address belongs to {0} until that has been absent for 30 s")]
     AddressInUse(String),
     #[error("too many requests to join; retry in a second")]
     RateLimited,
@@ -36,6 +39,12 @@ pub enum Denial {
     Forbidden(String),
     #[error("{0}")]
     Invalid(String),
+    /// With the address of the original.
+    #[error("this machine is a clone of the one at {0}; run `mesoraft join` with a token to give it its own identity")]
+    Copy(String),
+    /// Worth a retry.
+    #[error("{0}")]
+    Pending(String),
 }
 
 impl Denial {
@@ -44,9 +53,14 @@ impl Denial {
         match self {
             Denial::Invalid(_) => 400,
             Denial::NoAuthority => 404,
-            Denial::NeedsNewKey(_) | Denial::AddressInUse(_) => 409,
+            Denial::NeedsNewKey(_) | Denial::AddressInUse(_) | Denial::Copy(_) | Denial::Pending(_) => 409,
             Denial::RateLimited => 429,
             _ => 403,
         }
+    }
+
+    /// Whether it can pass by itself.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Denial::RateLimited | Denial::AddressInUse(_) | Denial::Pending(_))
     }
 }

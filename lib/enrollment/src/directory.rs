@@ -1,11 +1,12 @@
 //! The records with their indexes.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::{Authority, Cause, Denial, Identity, Record, Role, Token};
+use crate::{Authority, Cause, Denial, Identity, Placement, Record, Role, Token};
 
 /// The replicated state. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +16,8 @@ pub struct Directory {
     identities: OrdMap<String, Arc<Identity>>,
     /// By digest.
     tokens: OrdMap<String, Arc<Token>>,
+    /// By id.
+    pub(crate) placements: OrdMap<String, Arc<Placement>>,
     by_principal: OrdSet<(String, String)>,
     by_address: OrdSet<(Ipv4Addr, String)>,
     revocations: u128,
@@ -58,6 +61,28 @@ impl Directory {
         agents.max_by_key(|it| (it.is_live(), it.enrolled_at))
     }
 
+    /// Without a record, a machine is known by its address.
+    pub fn placement(&self, identity: &Identity) -> Placement {
+        match self.placements.get(&identity.id) {
+            Some(stored) => Placement::clone(stored),
+            None => Placement {
+                id: identity.id.clone(),
+                machine: identity
+                    .address
+                    .map_or_else(|| identity.id.clone(), |it| it.to_string()),
+                arrived_at: identity.enrolled_at,
+                seen_at: identity.enrolled_at,
+                ..Placement::default()
+            },
+        }
+    }
+
+    /// The live identities of a machine.
+    pub fn on_machine<'a>(&'a self, machine: &'a str) -> impl Iterator<Item = &'a Arc<Identity>> {
+        self.identities()
+            .filter(move |it| it.is_live() && self.placement(it).machine == machine)
+    }
+
     /// Whether `principal` is that of the managed Kubernetes cluster whose framework has this name.
     pub fn owns_framework(&self, principal: &str, name: &str) -> bool {
         principal.replacen('/', "-", 1) == name
@@ -66,7 +91,18 @@ impl Directory {
                 .any(|it| it.is_live() && matches!(it.role, Role::Nodes { .. }))
     }
 
-    /// Changes whenever the set of ended identities does.
+    /// The [units](Placement::unit) of the certificates that are no longer valid.
+    pub fn rejected_units(&self) -> BTreeSet<String> {
+        let mut units = BTreeSet::new();
+        for identity in self.identities() {
+            let placement = self.placement(identity);
+            let count = placement.moves + u32::from(!identity.is_live());
+            units.extend((0..count).map(|moves| placement.unit_after(moves)));
+        }
+        units
+    }
+
+    /// Changes whenever [`Self::rejected_units`] does.
     pub fn revocations(&self) -> u128 {
         self.revocations
     }
@@ -115,6 +151,7 @@ impl Directory {
         authority
             .chain(self.identities().cloned().map(Record::Identity))
             .chain(self.tokens().cloned().map(Record::Token))
+            .chain(self.placements.values().cloned().map(Record::Placement))
     }
 
     /// Returns the record that it replaces.
@@ -123,6 +160,10 @@ impl Directory {
         match record {
             Record::Authority(authority) => self.authority = Some(authority),
             Record::Token(token) => drop(self.tokens.insert(token.digest.clone(), token)),
+            Record::Placement(placement) => {
+                self.revocations ^= move_bits(&placement);
+                self.placements.insert(placement.id.clone(), placement);
+            }
             Record::Identity(identity) => {
                 self.by_principal
                     .insert((identity.principal.clone(), identity.id.clone()));
@@ -140,6 +181,11 @@ impl Directory {
         match record {
             Record::Authority(_) => self.authority.take().map(Record::Authority),
             Record::Token(token) => self.tokens.remove(&token.digest).map(Record::Token),
+            Record::Placement(placement) => {
+                let former = self.placements.remove(&placement.id)?;
+                self.revocations ^= move_bits(&former);
+                Some(Record::Placement(former))
+            }
             Record::Identity(identity) => {
                 let former = self.identities.remove(&identity.id)?;
                 self.by_principal.remove(&(former.principal.clone(), former.id.clone()));
@@ -151,6 +197,12 @@ impl Directory {
             }
         }
     }
+}
+
+fn move_bits(placement: &Placement) -> u128 {
+    let id = u128::from_str_radix(&placement.id, 16).unwrap_or(0);
+    // Twice an odd number, so that it differs from the bits of the identity's end and of its other moves.
+    ((id | 1) << 1).wrapping_mul(placement.moves.into())
 }
 
 fn revocation_bits(identity: &Identity) -> u128 {

@@ -3,22 +3,28 @@
 //! Must never do I/O, read a clock or draw random numbers. Times are microseconds since the Unix epoch.
 //! `docs/internals/enrollment.md` has the design.
 
+mod arrival;
 mod change;
+mod claims;
+pub mod compat;
 mod denial;
 mod directory;
 mod join_token;
 mod protocol;
 mod records;
+mod retention;
 mod secrets;
 #[cfg(test)]
 mod tests;
 
+pub use arrival::{Arrival, Replacement};
 pub use change::Change;
+pub use claims::{Claim, Inspection, Standing, State, Voucher};
 pub use denial::Denial;
 pub use directory::Directory;
 pub use join_token::JoinToken;
 pub use protocol::{Admission, Bundle, Call, Certificates, Issuer, Join, Overview, Pems, Review, Trust};
-pub use records::{Authority, Cause, Identity, Record, Role, Token};
+pub use records::{Authority, Cause, Identity, Placement, Record, Role, Token};
 pub use secrets::Secrets;
 
 /// One second, in the unit of all times here.

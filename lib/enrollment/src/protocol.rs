@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Authority, Denial, Identity, Role, Secrets, Token};
+use crate::{Authority, Claim, Denial, Identity, Role, Secrets, Token, Voucher};
 
 const CALL_BYTES_MAX: usize = 64 << 10;
 /// The longest common name in X.509.
 const PRINCIPAL_BYTES_MAX: usize = 64;
 const LIST_MAX: usize = 64;
+/// 128 bits in hexadecimal.
+const SEED_BYTES_MIN: usize = 32;
 
 /// One PEM text for each port. `raft` is empty for a holder without access to that port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +59,7 @@ pub enum Call {
         /// Certificate signing requests, if it needs new certificates.
         requests: Option<Pems>,
     },
-    /// An agent, with its port: whether it has registered.
+    /// An agent, with its port: whether it is registered and connected.
     IsAdmitted(u16),
     /// A client, with an agent's `host:port`: a grant, or `null` if that agent has not joined.
     Grant(String),
@@ -83,6 +85,13 @@ pub enum Call {
     Rotate(u32),
     /// An operator, with the generation whose rotation is to end without waiting: [`Overview`].
     FinishRotation(u32),
+    /// A machine, before it joins: [`Inspection`](crate::Inspection). It needs no requests, and changes nothing.
+    Inspect(Join),
+    /// A master or an agent, with the address at which it has started: [`Bundle`].
+    Move(Ipv4Addr, Claim),
+    /// A removed master, or an agent with whether it can still drain: what it has to wait for, or `null` once its identity
+    /// has ended.
+    Leave(Claim, bool),
 }
 
 impl Call {
@@ -115,6 +124,9 @@ impl Call {
                 || (it.principal == "admin" && it.role != Role::Operator)
         };
         match self {
+            Call::Join(join) | Call::Inspect(join) if !join.has_valid_claims() => {
+                Some("a join has one claim for each role, with a seed of at least 32 characters")
+            }
             Call::Join(join) => {
                 let roles = BTreeSet::from_iter(join.requests.iter().map(|(role, _)| role.name()));
                 let is_valid = !roles.is_empty() && roles.len() == join.requests.len() && join.hosts.len() <= LIST_MAX;
@@ -168,6 +180,19 @@ pub struct Join {
     pub node_id: Option<u64>,
     /// Certificate signing requests.
     pub requests: Vec<(Role, Pems)>,
+    /// One for each request. Release 0.6.0 sends none, and ignores them.
+    #[serde(default)]
+    pub claims: Vec<Claim>,
+}
+
+impl Join {
+    fn has_valid_claims(&self) -> bool {
+        let roles = || self.claims.iter().map(|it| &it.role);
+        let has_seed = |it: &Claim| it.seed.is_empty() || it.seed.len() >= SEED_BYTES_MIN;
+        BTreeSet::from_iter(roles().map(Role::name)).len() == self.claims.len()
+            && self.claims.iter().all(has_seed)
+            && (self.claims.is_empty() || self.requests.is_empty() || roles().eq(self.requests.iter().map(|it| &it.0)))
+    }
 }
 
 /// The response to a [`Join`].
@@ -220,6 +245,15 @@ pub struct Bundle {
     pub voters: BTreeMap<u64, String>,
     /// Between refreshes.
     pub interval: u64,
+    /// See [`Placement::moves`](crate::Placement::moves).
+    #[serde(default)]
+    pub moves: u32,
+    /// For an agent, which keeps it with its data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voucher: Option<Voucher>,
+    /// The tunnels or load balancers through which a client reaches the masters. The holder sets them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<String>,
 }
 
 impl Bundle {
@@ -239,6 +273,7 @@ impl Bundle {
             trusted: authority.trusted(),
             names: authority.names.clone(),
             authority: (identity.role == Role::Master).then(|| authority.clone()),
+            voucher: (identity.role == Role::Agent).then(|| secrets.voucher_of(identity)),
             ..Bundle::default()
         }
     }
@@ -271,7 +306,8 @@ impl Bundle {
                     .any(|name| address.rsplit_once(':').is_some_and(|(host, _)| host == name))
             };
             let chosen = Vec::from_iter(self.masters.iter().filter(|it| is_name(it) == uses_names).cloned());
-            let masters = if chosen.is_empty() { masters } else { chosen.join(",") };
+            let chosen = if chosen.is_empty() { &self.masters } else { &chosen };
+            let masters = [&self.gateways[..], chosen].concat().join(",");
             let raft = Vec::from_iter(self.voters.values().cloned()).join(",");
             let config = format!(
                 "# Generated; changes are overwritten.\nmaster = {masters:?}\nraft = {raft:?}\ntls_dir = \".\"\ncredential = \"credential\"\n"
@@ -308,10 +344,10 @@ pub struct Overview {
 
 /// What a master needs from its program, which has OpenSSL and the files. All methods may block.
 pub trait Issuer: Send + Sync {
-    /// Verifies a certificate signing request, and returns the [`Identity::id`] of its key.
+    /// Verifies a certificate signing request, and returns a hash of its key.
     fn key_id(&self, request: &str) -> Result<String, String>;
 
-    /// Uses only the public keys of `requests`.
+    /// Uses only the public keys of `requests`. The identity's id is the [unit](crate::Placement::unit) of the certificates.
     fn issue(
         &self,
         authority: &Authority,
@@ -323,7 +359,7 @@ pub trait Issuer: Send + Sync {
     /// Generates new roots and keys.
     fn rotate(&self, authority: &mut Authority, secrets: &mut Secrets) -> Result<(), String>;
 
-    /// Makes all ports reject the certificates of exactly these identities, also after a restart.
+    /// Makes all ports reject the certificates with exactly these units, also after a restart.
     fn reject(&self, ids: BTreeSet<String>) -> Result<(), String>;
 
     /// See [`Admission::files`].

@@ -21,6 +21,7 @@ pub enum Record {
     Authority(Arc<Authority>),
     Identity(Arc<Identity>),
     Token(Arc<Token>),
+    Placement(Arc<Placement>),
 }
 
 /// Decides the certificates and the permissions of an identity.
@@ -51,6 +52,8 @@ pub enum Role {
         /// Mesos roles.
         roles: Vec<String>,
     },
+    /// Reads the cluster's state, but no sandboxes. Since cluster version 17.
+    Viewer,
 }
 
 impl Role {
@@ -64,6 +67,7 @@ impl Role {
             Role::Monitor => "monitor",
             Role::Framework { .. } => "framework",
             Role::Nodes { .. } => "kubernetes",
+            Role::Viewer => "viewer",
         }
     }
 
@@ -85,7 +89,7 @@ impl Role {
 pub enum Cause {
     /// By a command. Earlier tokens do not work at its address.
     Revoked,
-    /// Its agent was marked gone.
+    /// Its agent was marked gone, or its machine has left or vanished.
     Gone,
     /// Another machine has joined at its address.
     Replaced,
@@ -95,7 +99,8 @@ pub enum Cause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Identity {
-    /// A hash of its public key, in hexadecimal; random if it has no key.
+    /// In hexadecimal: a hash of its holder's [seed](crate::Claim::seed), or before cluster version 17 of its first TLS key.
+    /// Random if it has neither.
     pub id: String,
     /// Its name in ACLs and in the audit log.
     pub principal: String,
@@ -139,6 +144,40 @@ impl Identity {
     }
 }
 
+/// What ties an identity to its machine. Since cluster version 17; see [`Directory::placement`](crate::Directory::placement).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Placement {
+    /// The identity's.
+    pub id: String,
+    /// The same for all identities of one machine, at any address.
+    pub machine: String,
+    /// When it got its present address.
+    pub arrived_at: u64,
+    /// At most a week before its last refresh.
+    pub seen_at: u64,
+    /// How often an agent's certificates have been superseded by those for another address.
+    pub moves: u32,
+    /// The agent ids that it has brought along from other addresses.
+    pub agent_ids: Vec<String>,
+    /// It was replaced only because it was absent, so it may continue at another address.
+    pub may_return: bool,
+}
+
+impl Placement {
+    /// The organizational unit that names the identity in its present certificates.
+    pub fn unit(&self) -> String {
+        self.unit_after(self.moves)
+    }
+
+    pub(crate) fn unit_after(&self, moves: u32) -> String {
+        match moves {
+            0 => self.id.clone(),
+            _ => format!("{}.{moves}", self.id),
+        }
+    }
+}
+
 /// A join token, without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -170,6 +209,14 @@ impl Token {
     /// Its name in listings and in the audit log.
     pub fn id(&self) -> &str {
         self.digest.get(..12).unwrap_or_default()
+    }
+
+    /// As a restore has to take it: each of its uses may have been made since the backup.
+    pub fn used_up(&self) -> Token {
+        Token {
+            uses_left: self.uses_left.map(|_| 0),
+            ..self.clone()
+        }
     }
 
     /// When it stops working.

@@ -5,7 +5,7 @@ use hmac::{Hmac, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
-use crate::{Identity, Pems, SECOND};
+use crate::{Identity, Pems, SECOND, Voucher};
 
 const GRANT_LIFETIME: u64 = 60 * SECOND;
 
@@ -51,6 +51,19 @@ impl Secrets {
         secret
             .strip_prefix(Self::PREFIX)
             .is_some_and(|tag| matches(self.identity_mac(identity), tag))
+    }
+
+    fn voucher_mac(&self, identity: &Identity) -> Hmac<Sha256> {
+        self.mac(&["voucher", &identity.id, &identity.enrolled_at.to_string()])
+    }
+
+    pub(crate) fn voucher_of(&self, identity: &Identity) -> Voucher {
+        let (id, proof) = (identity.id.clone(), encode(self.voucher_mac(identity)));
+        Voucher { id, proof }
+    }
+
+    pub(crate) fn is_voucher_of(&self, identity: &Identity, voucher: &Voucher) -> bool {
+        matches(self.voucher_mac(identity), &voucher.proof)
     }
 
     /// Stands for the `Authorization` header of `principal` at one agent. The header cannot be recovered from it.

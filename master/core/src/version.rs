@@ -37,6 +37,7 @@ pub const FEATURES: &[Feature] = &[
     RELAY_SESSIONS,
     DURABLE_IDENTITY,
     ENROLLMENT,
+    MACHINE_IDENTITIES,
 ];
 
 /// A new cluster begins with a snapshot of a former one: the command `RestoreState`, and the record that says so.
@@ -133,6 +134,12 @@ const DURABLE_IDENTITY: Feature = Feature {
 pub const ENROLLMENT: Feature = Feature {
     since: 16,
     name: "identities and join tokens",
+};
+
+/// The changes of `UpdateEnrollment` from `Enroll` on, the record `Placement`, and the role `Viewer`.
+pub const MACHINE_IDENTITIES: Feature = Feature {
+    since: 17,
+    name: "identities that follow their machines, and viewers",
 };
 
 /// The version up to which this program can do everything.

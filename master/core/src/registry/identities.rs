@@ -17,7 +17,7 @@ impl Registry {
     /// A change that is denied has no effect.
     pub(super) fn update_enrollment(&mut self, change: &Change, now: Timestamp) {
         for record in self.enrollment.plan(change, now.0).unwrap_or_default() {
-            if *change == Change::Prune {
+            if change.removes() {
                 self.enrollment.remove(&record);
                 self.hash_out(&Record::Enrollment(record));
             } else {
@@ -46,7 +46,7 @@ impl Registry {
             && self.agents_at(pid).all(|it| it.id == *agent_id)
             && self
                 .unreachable_agent(agent_id)
-                .is_none_or(|it| identity.enrolled_at <= it.since.0)
+                .is_none_or(|it| self.enrollment.placement(identity).arrived_at <= it.since.0)
         {
             self.update_enrollment(&Change::End(vec![identity.id.clone()], Cause::Gone), now);
         }

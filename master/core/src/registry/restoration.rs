@@ -230,6 +230,9 @@ fn taken_over(record: Record) -> Option<Record> {
             is_down: false,
             ..Machine::clone(&machine)
         })),
+        Record::Enrollment(enrollment::Record::Token(token)) => {
+            Record::Enrollment(enrollment::Record::Token(Arc::new(token.used_up())))
+        }
         // The new cluster has its own.
         Record::Version(_) | Record::Restoration(_) | Record::Leadership(_) => return None,
         #[cfg(debug_assertions)]

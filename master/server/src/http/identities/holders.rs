@@ -3,6 +3,7 @@
 use credentials::{ExposeSecret, basic_authorization};
 use enrollment::{Bundle, Cause, Change, Denial, Identity, Pems, Review, Role};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{Handler, forbidden};
 use crate::security::identities::{self, Failure, commit};
@@ -18,17 +19,17 @@ impl Handler<'_> {
             .audit
             .describe("REFRESH_IDENTITY", || json!({"principal": claimed.principal}));
         let (authority, secrets) = self.context.authentication.identities.authority()?;
-        let known = self.directory().identity(&claimed.id).cloned();
-        if !secrets.is_secret_of(known.as_deref().unwrap_or(&claimed), secret) {
-            return Err(Denial::UnknownIdentity.into());
+        let directory = self.directory();
+        match directory.proven_by(&secrets, &claimed, secret) {
+            Some(known) => self.limits.watches.note_refresh(known),
+            None if directory.identity(&claimed.id).is_none() && secrets.is_secret_of(&claimed, secret) => {
+                let agent = self.lost_in_restore(&claimed, authority.lifetime);
+                self.readmit(agent.ok_or(Denial::UnknownIdentity)?).await?;
+            }
+            None => return Err(Denial::UnknownIdentity.into()),
         }
-        if known.is_none()
-            && let Some(agent) = self.lost_in_restore(&claimed, authority.lifetime)
-        {
-            self.caller
-                .audit
-                .describe_change("REJOIN", || json!({"principal": agent.principal}));
-            commit(self.context, Change::Put(agent)).await?;
+        if self.has_machine_identities() {
+            commit(self.context, Change::Seen(claimed.id.clone())).await?;
         }
         let directory = commit(self.context, Change::Confirm(claimed.id.clone(), claimed.generation)).await?;
         self.bundle(directory.live_identity(&claimed.id)?, requests).await
@@ -45,12 +46,17 @@ impl Handler<'_> {
             .then_some(agent)
     }
 
-    pub(super) fn is_admitted(&self, port: u16) -> Result<bool, Failure> {
-        let pid = self
-            .caller_as(&Role::Agent)?
-            .address
-            .map(|it| format!("slave(1)@{it}:{port}").into());
-        Ok(pid.is_some_and(|pid| self.context.published.load().registry.agents_at(&pid).next().is_some()))
+    /// A record alone may be that of an earlier process or machine.
+    pub(super) async fn is_admitted(&self, port: u16) -> Result<bool, Failure> {
+        let Some(address) = self.caller_as(&Role::Agent)?.address else {
+            return Ok(false);
+        };
+        let (pid, published) = (
+            format!("slave(1)@{address}:{port}").into(),
+            self.context.published.load_full(),
+        );
+        let ids = Vec::from_iter(published.registry.agents_at(&pid).map(|it| it.id.clone()));
+        Ok(self.probe(ids, Instant::now()).await?.is_some())
     }
 
     pub(super) fn grant(&self, address: &str) -> Result<Option<String>, Failure> {

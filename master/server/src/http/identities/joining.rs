@@ -1,17 +1,18 @@
 //! The calls of `mesoraft init` and `mesoraft join`.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use enrollment::{Admission, Cause, Change, Denial, Identity, Join, Role, SECOND, Token, Trust};
+use enrollment::{Admission, Arrival, Change, Claim, Denial, Identity, Join, Replacement, Role, State, Token, Trust};
 use master_core::version::ENROLLMENT;
 use seams::Peek;
 use serde_json::json;
 
+use super::addresses::Applicant;
+use super::presence::{Asker, Presence};
 use super::{Handler, forbidden};
 use crate::security::identities::{Failure, commit, with_issuer};
 
-/// For a new agent to register, before its address counts as unused.
-const REGISTRATION_GRACE: u64 = 60 * SECOND;
 /// What a new master takes over from the leader.
 const SHARED_FLAGS: [&str; 12] = [
     "cluster",
@@ -27,6 +28,15 @@ const SHARED_FLAGS: [&str; 12] = [
     "zk_tls_only",
     "zk_require_client_cert",
 ];
+
+/// One role of a join.
+struct Request {
+    claim: Claim,
+    /// Of the identity that it has or gets.
+    id: String,
+    /// The identity that it continues with.
+    held: Option<Arc<Identity>>,
+}
 
 impl Handler<'_> {
     pub(super) async fn bootstrap(&self, sealed: &str) -> Result<Trust, Failure> {
@@ -64,27 +74,17 @@ impl Handler<'_> {
             "JOIN",
             || json!({"token": digest[..12], "address": join.address, "roles": roles}),
         );
-        let (requests, turn) = (join.requests.clone(), self.limits.signing.lock().await);
-        let ids: Vec<String> = with_issuer(self.context, move |issuer| {
-            requests.iter().map(|(_, it)| issuer.key_id(&it.api)).collect()
-        })
-        .await?;
-        drop(turn);
-        if (1..ids.len()).any(|index| ids[..index].contains(&ids[index])) {
-            return Err(Denial::Invalid("each role needs its own key".to_owned()).into());
+        let requests = self.identify(&join).await?;
+        // A holder needs no token, so that a join can be repeated at any time.
+        let token = self.usable_token(&join.secret);
+        for request in &requests {
+            self.update(&join, request, token.as_deref().ok()).await?;
         }
-        // A key that has joined needs no token, so that an interrupted join can be repeated at any time.
-        let mut directory = self.directory();
-        if !ids
-            .iter()
-            .all(|id| directory.live_identity(id).is_ok_and(|it| !self.is_former_master(it)))
-        {
-            self.admit(&join, &ids, directory.usable_token(&digest, self.now())?)
-                .await?;
-            directory = self.directory();
+        if requests.iter().any(|it| it.held.is_none()) {
+            self.admit(&join, &requests, &*token?).await?;
         }
-        let mut admission = Admission::default();
-        for (id, (_, requests)) in ids.iter().zip(join.requests) {
+        let (directory, mut admission) = (self.directory(), Admission::default());
+        for (Request { id, .. }, (_, requests)) in requests.iter().zip(join.requests) {
             admission
                 .bundles
                 .push(self.bundle(directory.live_identity(id)?, Some(requests)).await?);
@@ -111,147 +111,249 @@ impl Handler<'_> {
         Ok(admission)
     }
 
-    /// Whether its node id and its data are of no more use.
-    fn is_former_master(&self, identity: &Identity) -> bool {
-        let restored_at = self
-            .context
-            .published
-            .load()
-            .registry
-            .restoration()
-            .map(|it| it.restored_at.0);
-        let is_removed = |id| self.context.log.status().peek().removed.contains(&id);
-        !self.is_member(identity)
-            && identity
-                .node_id
-                .is_some_and(|id| is_removed(id) || Some(identity.enrolled_at) < restored_at)
-    }
-
-    async fn admit(&self, join: &Join, ids: &[String], token: &Token) -> Result<(), Failure> {
-        let (directory, status) = (self.directory(), self.context.log.status().peek().clone());
-        let address = token
-            .role
-            .is_service()
-            .then(|| self.proven_address(join, token))
-            .transpose()?;
-        let generation = directory.authority()?.generation;
-        let mut identities = Vec::new();
-        for (id, (role, _)) in ids.iter().zip(&join.requests) {
-            if directory
-                .identity(id)
-                .is_some_and(|it| self.is_former_master(it) && !matches!(it.ended, Some((_, Cause::Revoked))))
-            {
-                return Err(Denial::NeedsNewKey(role.name().to_owned()).into());
-            }
-            if directory
-                .live_identity(id)
-                .is_ok_and(|it| it.role != *role || it.address != address)
-            {
-                return Err(forbidden(
-                    "a key of this request has joined with another role or address",
-                ));
-            }
-            let mut identity = address
-                .map(|it| Identity::of_machine(id.clone(), role.clone(), it))
-                .unwrap_or_default();
-            if address.is_none() {
-                (identity.id, identity.role, identity.principal) = (id.clone(), role.clone(), token.principal.clone());
-                identity.hosts = token.addresses.iter().map(Ipv4Addr::to_string).collect();
-            } else if *role == Role::Master {
-                identity.hosts.extend(join.hosts.iter().cloned());
-                identity.node_id = join.node_id;
-                let is_taken = directory
-                    .identities()
-                    .any(|it| it.is_live() && it.node_id == join.node_id && it.address != address);
-                if let Some(node_id) = join
-                    .node_id
-                    .filter(|_| directory.identity(id).is_none() && (is_taken || !self.is_member(&identity)))
-                {
-                    return Err(forbidden(format!(
-                        "this machine has the data of node {node_id}, which is no member here; move that data away"
-                    )));
+    /// Finds the identities that the caller has. Errors: also, one has ended.
+    async fn identify(&self, join: &Join) -> Result<Vec<Request>, Failure> {
+        let (pems, turn) = (join.requests.clone(), self.limits.signing.lock().await);
+        let key_ids: Vec<String> = with_issuer(self.context, move |issuer| {
+            pems.iter().map(|(_, it)| issuer.key_id(&it.api)).collect()
+        })
+        .await?;
+        drop(turn);
+        let (token, mut requests) = (self.usable_token(&join.secret), Vec::<Request>::new());
+        for (index, key_id) in key_ids.into_iter().enumerate() {
+            let mut claim = join.claims.get(index).cloned().unwrap_or_default();
+            claim.role = join.requests[index].0.clone();
+            let proven = self.holder_of(&claim)?;
+            // Release 0.6.0 renews only the certificates of an identity that is named after its key.
+            let id = claim
+                .seed_id()
+                .filter(|_| self.has_machine_identities())
+                .unwrap_or(key_id);
+            let held = proven.clone().or_else(|| self.directory().identity(&id).cloned());
+            if let Some(held) = &held {
+                match self.state_of(held, token.as_deref().ok()) {
+                    State::Barred(denial) => return Err(denial.into()),
+                    State::Live if proven.is_some() => {}
+                    State::Live if held.is_live() => self.check_unproven(join, &claim, held, &*token.clone()?).await?,
+                    _ => {
+                        return Err(token
+                            .err()
+                            .unwrap_or(Denial::NeedsNewKey(claim.role.name().to_owned()))
+                            .into());
+                    }
                 }
             }
-            identity.generation = generation;
-            identities.push(identity);
+            let id = held.as_ref().map_or(id, |it| it.id.clone());
+            if requests.iter().any(|it| it.id == id) {
+                return Err(Denial::Invalid("each role needs its own key".to_owned()).into());
+            }
+            requests.push(Request { claim, id, held });
         }
-        let others = address
-            .into_iter()
-            .flat_map(|it| directory.at(it))
-            .filter(|it| it.is_live() && !ids.contains(&it.id));
-        let replaces = others
-            .map(|it| self.check_unused(it, join, token).map(|()| it.id.clone()))
-            .collect::<Result<_, _>>()?;
+        Ok(requests)
+    }
+
+    /// A caller that has only the TLS key of an identity, as has release 0.6.0 when it repeats a join, gets that identity only
+    /// if its token alone would yield an equal one.
+    async fn check_unproven(&self, join: &Join, claim: &Claim, held: &Identity, token: &Token) -> Result<(), Failure> {
+        let mut equal = held.clone();
+        equal.id.clear();
+        self.directory().check_token(token, &equal)?;
+        let is_equal = held.role == claim.role
+            && match held.address {
+                Some(_) => token.role.is_service() && held.address == join.address,
+                None => held.principal == token.principal,
+            };
+        if !is_equal {
+            return Err(forbidden(
+                "a key of this request has joined with another role, name or address",
+            ));
+        }
+        let Some(address) = held.address.filter(|_| token.role == Role::Agent) else {
+            return Ok(());
+        };
+        let (machine, token) = ("", Some(token));
+        let applicant = Applicant {
+            address,
+            machine,
+            token,
+        };
+        self.check_source(applicant)?;
+        if self.directory().has_had_master(address) {
+            return Err(forbidden(
+                "this is or was a master's address, which needs a master's token",
+            ));
+        }
+        match self.presence(held, Asker::Stranger).await? {
+            Presence::Absent => Ok(()),
+            Presence::Undecided => Err(Denial::AddressInUse(held.principal.clone()).into()),
+            Presence::Present => Err(forbidden(
+                "this agent has joined; repeating that needs release 0.7.0 or later",
+            )),
+        }
+    }
+
+    /// Gives an identity that the caller holds the address and the hosts of the request.
+    async fn update(&self, join: &Join, request: &Request, token: Option<&Token>) -> Result<(), Failure> {
+        let Some(held) = &request.held else { return Ok(()) };
+        match (&held.role, join.address.filter(|it| !it.is_unspecified())) {
+            (Role::Agent, Some(address)) => {
+                let token = token.filter(|it| it.role.is_service());
+                self.move_agent(held, address, request.claim.port, token).await
+            }
+            // Release 0.6.0 leaves out the hosts of an earlier join.
+            (Role::Master, Some(address)) if !join.claims.is_empty() => {
+                self.move_master(held, address, Some(&join.hosts)).await
+            }
+            _ if held.address.is_none() && token.is_some_and(|it| it.principal != held.principal) => {
+                Err(forbidden(format!(
+                    "the directory holds the identity of {}, and the token is for another; choose another --dir",
+                    held.principal
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the identities that the caller lacks.
+    async fn admit(&self, join: &Join, requests: &[Request], token: &Token) -> Result<(), Failure> {
+        let mut arrival = match token.role.is_service() {
+            true => self.arrival_of_machine(join, requests, token).await?,
+            false => arrival_of_client(requests, token),
+        };
+        let (generation, status) = (
+            self.directory().authority()?.generation,
+            self.context.log.status().peek().clone(),
+        );
+        arrival.identities.iter_mut().for_each(|it| it.generation = generation);
         let used = status.members().map(|(id, _)| id).chain(status.removed.iter().copied());
-        let node_id_min = used.max().unwrap_or(0).saturating_add(1);
-        commit(
-            self.context,
-            Change::Join {
-                digest: token.digest.clone(),
-                identities,
-                replaces,
-                node_id_min,
+        arrival.node_id_min = used.max().unwrap_or(0).saturating_add(1);
+        let digest = token.digest.clone();
+        let change = match self.has_machine_identities() {
+            true => Change::Enroll(digest, arrival),
+            false => Change::Join {
+                digest,
+                identities: arrival.identities,
+                replaces: arrival.replaces.into_iter().map(|it| it.id).collect(),
+                node_id_min: arrival.node_id_min,
             },
-        )
-        .await?;
+        };
+        commit(self.context, change).await?;
         tracing::info!(token = token.id(), role = token.role.name(), peer = %self.request.peer, "issued an identity");
         Ok(())
     }
 
-    /// An agent proves its address by connecting from it, unless the operator has put it into the token.
-    fn proven_address(&self, join: &Join, token: &Token) -> Result<Ipv4Addr, Failure> {
+    async fn arrival_of_machine(&self, join: &Join, requests: &[Request], token: &Token) -> Result<Arrival, Failure> {
         let address = join
             .address
             .filter(|it| !it.is_unspecified())
             .ok_or_else(|| Denial::Invalid("a machine needs an address".to_owned()))?;
-        let (source, text) = (self.request.peer.ip(), address.to_string());
-        let is_source = source == address || (source.is_loopback() && address.is_loopback());
-        let is_of_master = || {
-            self.context
-                .log
-                .status()
-                .peek()
-                .members()
-                .any(|(_, it)| seams::address::host(it) == text)
-                || self.context.service.members.has_ip(address)
+        let (directory, mut arrival) = (self.directory(), Arrival::default());
+        let held = requests.iter().find_map(|it| it.held.as_ref());
+        let machine = &held.map_or_else(|| requests[0].id.clone(), |it| directory.placement(it).machine);
+        let applicant = Applicant {
+            address,
+            machine,
+            token: Some(token),
         };
-        if !token.addresses.is_empty() && !token.addresses.contains(&address) {
-            Err(forbidden(format!("the token is not for the address {address}")))
-        } else if token.role == Role::Master {
-            Ok(address)
-        } else if token.addresses.is_empty() && !is_source {
-            Err(forbidden(format!(
-                "the request for {address} comes from {source}; behind NAT, use a token with --addresses={address}"
-            )))
-        } else if is_of_master() {
-            Err(forbidden("this is a master's address, which needs a master's token"))
-        } else {
-            Ok(address)
+        self.check_source(applicant)?;
+        for Request { claim, id, held } in requests {
+            let mut identity = Identity::of_machine(id.clone(), claim.role.clone(), address);
+            if held.is_none() {
+                directory.check_token(token, &identity)?;
+                match claim.role {
+                    Role::Agent => {
+                        identity = self.agent_at(id, applicant, claim.port)?;
+                        self.inherit_agent(claim, applicant, &mut arrival).await?;
+                    }
+                    Role::Master => {
+                        identity.hosts.extend(join.hosts.iter().cloned());
+                        identity.node_id = self.inherit_member(join, &mut arrival).await?;
+                    }
+                    _ => {}
+                }
+            }
+            arrival.identities.push(identity);
         }
+        let roles = Vec::from_iter(requests.iter().map(|it| it.claim.role.clone()));
+        let settled = requests
+            .iter()
+            .map(|it| &it.id)
+            .chain(arrival.replaces.iter().map(|it| &it.id));
+        let others = self
+            .vacate(applicant, &roles, &Vec::from_iter(settled.cloned()))
+            .await?;
+        arrival.replaces.extend(others);
+        arrival.machine.clone_from(machine);
+        Ok(arrival)
     }
 
-    /// Errors: `owner` still needs its address.
-    fn check_unused(&self, owner: &Identity, join: &Join, token: &Token) -> Result<(), Failure> {
-        if let Some(node_id) = owner
-            .node_id
-            .filter(|_| self.is_member(owner) && owner.node_id != join.node_id)
-        {
+    /// A reinstalled machine that has kept an agent's work directory takes over its agent id, at any address.
+    async fn inherit_agent(
+        &self,
+        claim: &Claim,
+        applicant: Applicant<'_>,
+        arrival: &mut Arrival,
+    ) -> Result<(), Failure> {
+        let Some(former) = self.predecessor_of(claim)? else {
+            return Ok(());
+        };
+        if self.state_of(&former, applicant.token) == State::Barred(Denial::Revoked) {
+            return Err(Denial::Revoked.into());
+        }
+        if former.address != Some(applicant.address) {
+            self.require_version("a new address")?;
+            self.check_departure(&former).await?;
+        } else if former.is_live() && self.presence(&former, Asker::Owner).await? != Presence::Absent {
+            return Err(Denial::AddressInUse(former.principal.clone()).into());
+        }
+        arrival.agent_ids = self.agent_ids_of(&former);
+        arrival.replaces.push(Replacement::new(&former.id, None));
+        Ok(())
+    }
+
+    /// The node id of a new master that has a member's data, or else its address. Without data, it is then repaired like any
+    /// member that has lost its own, so the voters stay as they are.
+    async fn inherit_member(&self, join: &Join, arrival: &mut Arrival) -> Result<Option<u64>, Failure> {
+        let Some(node_id) = join.node_id else {
+            return Ok(self.member_replaced_at(join));
+        };
+        if self.context.log.status().peek().address_of(node_id).is_none() {
             return Err(forbidden(format!(
-                "the address belongs to member {node_id}; to replace it, run `mesoraft members remove {node_id}`"
+                "this machine has the data of node {node_id}, which is no member here; move that data away"
             )));
         }
-        let marker = owner.address.map(|it| format!("@{it}:")).unwrap_or_default();
-        let is_admitted = || {
-            self.context
-                .published
-                .load()
-                .registry
-                .agents()
-                .any(|it| it.pid.contains(&marker))
+        let directory = self.directory();
+        let Some(former) = directory
+            .identities()
+            .find(|it| it.is_live() && it.node_id == Some(node_id))
+        else {
+            return Ok(Some(node_id));
         };
-        match token.role != Role::Master && (self.now() < owner.enrolled_at + REGISTRATION_GRACE || is_admitted()) {
-            true => Err(Denial::AddressInUse(owner.principal.clone()).into()),
-            false => Ok(()),
+        if self.runs_elsewhere(node_id, join).await {
+            return Err(Denial::Copy(former.address.map(|it| it.to_string()).unwrap_or_default()).into());
         }
+        arrival.replaces.push(Replacement::new(&former.id, None));
+        if former.address != join.address {
+            let machine = directory.placement(former).machine;
+            let companions = directory
+                .on_machine(&machine)
+                .filter(|it| matches!(it.role, Role::Manager | Role::Operator));
+            arrival
+                .replaces
+                .extend(companions.map(|it| Replacement::new(&it.id, None)));
+        }
+        Ok(Some(node_id))
     }
+}
+
+fn arrival_of_client(requests: &[Request], token: &Token) -> Arrival {
+    let mut arrival = Arrival::default();
+    for request in requests {
+        let mut identity = Identity::default();
+        (identity.id, identity.role) = (request.id.clone(), request.claim.role.clone());
+        identity.principal.clone_from(&token.principal);
+        identity.hosts = token.addresses.iter().map(Ipv4Addr::to_string).collect();
+        arrival.identities.push(identity);
+    }
+    arrival
 }

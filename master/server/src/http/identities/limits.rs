@@ -16,6 +16,7 @@ pub(in crate::http) struct Limits {
     joins: Mutex<Vec<(Instant, IpAddr)>>,
     /// OpenSSL takes at most one core from Raft and the actor.
     pub(super) signing: tokio::sync::Mutex<()>,
+    pub(super) watches: super::presence::Watches,
 }
 
 impl Limits {

@@ -1,14 +1,19 @@
 //! `/enrollment`: decodes a call, and passes it to the module for its kind of caller.
 
+mod addresses;
 mod holders;
+mod inspection;
 mod joining;
+mod leaving;
 mod limits;
 mod operators;
+mod presence;
 
 use std::sync::Arc;
 
-use enrollment::{Bundle, Call, Denial, Directory, Identity, Pems, Role, SECOND, Trust};
+use enrollment::{Bundle, Call, Claim, Denial, Directory, Identity, Pems, Role, SECOND, Token, Trust};
 use libprocess::{HttpRequest, HttpResponse};
+use master_core::version::MACHINE_IDENTITIES;
 use seams::Peek;
 use serde_json::{Value, json};
 
@@ -49,7 +54,9 @@ pub(super) async fn call(context: &Context, limits: &Limits, caller: &Caller, re
     }
     let outcome = match Call::decode(&request.body) {
         Err(denial) => Err(denial.into()),
-        Ok(Call::Join(_) | Call::Bootstrap(_)) if !limits.admit(request.peer.ip()) => Err(Denial::RateLimited.into()),
+        Ok(Call::Join(_) | Call::Inspect(_) | Call::Bootstrap(_)) if !limits.admit(request.peer.ip()) => {
+            Err(Denial::RateLimited.into())
+        }
         Ok(call) => match confirm_lead(context).await {
             Ok(()) => {
                 Handler {
@@ -91,7 +98,10 @@ impl Handler<'_> {
                 secret,
                 requests,
             } => json!(self.refresh(identity, &secret, requests).await?),
-            Call::IsAdmitted(port) => json!(self.is_admitted(port)?),
+            Call::Inspect(join) => json!(self.inspect(&join).await?),
+            Call::Move(address, claim) => json!(self.follow(address, &claim).await?),
+            Call::Leave(claim, can_drain) => json!(self.leave(&claim, can_drain).await?),
+            Call::IsAdmitted(port) => json!(self.is_admitted(port).await?),
             Call::Grant(address) => json!(self.grant(&address)?),
             Call::Review(grant) => json!(self.review(&grant)?),
             Call::Delegate(cluster, roles) => json!(self.delegate(&cluster, roles).await?),
@@ -106,6 +116,35 @@ impl Handler<'_> {
 
     fn now(&self) -> u64 {
         self.context.seams.clock.now_micros()
+    }
+
+    /// Errors: an earlier release may still lead, and would not understand `what`.
+    fn require_version(&self, what: &str) -> Result<(), Failure> {
+        match self.has_machine_identities() {
+            true => Ok(()),
+            false => Err(forbidden(format!(
+                "{what} needs cluster version {}: upgrade all masters, and release the version",
+                MACHINE_IDENTITIES.since
+            ))),
+        }
+    }
+
+    fn has_machine_identities(&self) -> bool {
+        self.context.published.load().registry.has(MACHINE_IDENTITIES)
+    }
+
+    /// Live or not.
+    fn holder_of(&self, claim: &Claim) -> Result<Option<Arc<Identity>>, Failure> {
+        let (_, secrets) = self.context.authentication.identities.authority()?;
+        Ok(self.directory().holder_of(&secrets, claim).cloned())
+    }
+
+    fn usable_token(&self, secret: &[u8; 16]) -> Result<Arc<Token>, Denial> {
+        let (directory, now) = (self.directory(), self.now());
+        match directory.usable_token(&Token::digest_of(secret), now)? {
+            token if token.is_postdated(now) => Err(Denial::ExpiredToken),
+            token => Ok(token.clone()),
+        }
     }
 
     fn principal(&self) -> Result<&str, Failure> {
@@ -126,6 +165,17 @@ impl Handler<'_> {
         identity
             .node_id
             .is_some_and(|id| self.context.log.status().peek().address_of(id).is_some())
+    }
+
+    /// Whether its node id and its data are of no more use.
+    fn is_former_master(&self, identity: &Identity) -> bool {
+        let published = self.context.published.load();
+        let restored_at = published.registry.restoration().map(|it| it.restored_at.0);
+        let is_removed = |id| self.context.log.status().peek().removed.contains(&id);
+        !self.is_member(identity)
+            && identity
+                .node_id
+                .is_some_and(|id| is_removed(id) || Some(identity.enrolled_at) < restored_at)
     }
 
     fn trust(&self) -> Result<Trust, Failure> {
@@ -153,10 +203,13 @@ impl Handler<'_> {
             _ => self.directory().identities().len() as u64 * SECOND / REFRESHES_PER_SECOND,
         };
         bundle.interval = interval.max(REFRESH_INTERVAL_MIN).min(authority.lifetime / 8);
+        let placement = self.directory().placement(identity);
+        bundle.moves = placement.moves;
         bundle.masters = self.trust()?.masters;
         bundle.voters = self.context.log.status().peek().voters.clone();
         if let Some(requests) = requests {
-            let (identity, _turn) = (identity.clone(), self.limits.signing.lock().await);
+            let (mut identity, _turn) = (Identity::clone(identity), self.limits.signing.lock().await);
+            identity.id = placement.unit();
             bundle.certificates = Some(
                 with_issuer(self.context, move |it| {
                     it.issue(&authority, &secrets, &identity, &requests)

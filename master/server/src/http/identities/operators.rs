@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use enrollment::{Call, Cause, Change, Denial};
+use enrollment::compat::hide_viewers;
+use enrollment::{Call, Cause, Change, Denial, Role};
 use seams::Peek;
 use serde_json::{Value, json};
 
@@ -19,13 +20,16 @@ impl Handler<'_> {
             ));
         }
         match call {
-            Call::Identities => Ok(json!(Vec::from_iter(directory.identities()))),
-            Call::Tokens => Ok(json!(Vec::from_iter(directory.tokens()))),
+            Call::Identities => Ok(hide_viewers(json!(Vec::from_iter(directory.identities())))),
+            Call::Tokens => Ok(hide_viewers(json!(Vec::from_iter(directory.tokens())))),
             Call::CreateToken(token) => {
                 audit.describe_change(
                     "CREATE_TOKEN",
                     || json!({"token": token.id(), "role": token.role, "principal": token.principal}),
                 );
+                if token.role == Role::Viewer {
+                    self.require_version("a viewer")?;
+                }
                 commit(context, Change::AddToken(token)).await?;
                 Ok(json!(self.trust()?))
             }

@@ -15,6 +15,7 @@ use credentials::Credential;
 use enrollment::{Authority, Change, Denial, Directory, Role, Secrets};
 use libprocess::Upid;
 use master_core::command::UpdateEnrollment;
+use master_core::registry::AgentRecord;
 use master_core::{AgentId, Registry, Timestamp};
 
 use crate::SecretsKeys;
@@ -177,6 +178,17 @@ pub(crate) fn grant(context: &Context, header: &str, address: &str) -> Result<Op
     )))
 }
 
+/// At which an agent has last registered.
+pub(crate) fn address_of(agent: &AgentRecord) -> Option<Ipv4Addr> {
+    Upid::parse(&agent.pid).map(|it| *it.address.ip())
+}
+
+/// The admitted and the unreachable agents.
+pub(crate) fn known_agents(registry: &Registry) -> impl Iterator<Item = &Arc<AgentRecord>> {
+    let admitted = registry.agents().map(|it| it.record());
+    admitted.chain(registry.unreachable_agents().map(|it| &it.record))
+}
+
 /// Whether the agent registers under its machine's identity. Errors: why it must not register.
 pub(crate) fn check_agent(
     registry: &Registry,
@@ -188,12 +200,14 @@ pub(crate) fn check_agent(
     if directory.authority().is_err() {
         return Ok(false);
     }
-    let former = id
-        .and_then(|id| Upid::parse(&registry.last_record(&id)?.pid))
-        .map(|it| *it.address.ip());
     let own = principal
-        .and_then(|it| directory.of_principal(it).next())
+        .and_then(|it| directory.of_principal(it).max_by_key(|it| it.is_live()))
         .filter(|it| it.role == Role::Agent);
+    let is_brought_along =
+        |id: &AgentId| own.is_some_and(|it| directory.placement(it).agent_ids.iter().any(|own| own == id.as_str()));
+    let former = id
+        .filter(|id| !is_brought_along(id))
+        .and_then(|id| address_of(registry.last_record(&id)?));
     if directory.agent_at(address).is_some_and(|it| !it.is_live()) {
         Err("its machine is revoked or gone")
     } else if own.is_some_and(|it| it.address != Some(address)) {

@@ -58,7 +58,22 @@ fn allowed(registry: &Registry, identity: &Identity, action: Action) -> Option<V
     let only = |object: &str| Some(vec![object.to_owned()]);
     match (&identity.role, action) {
         (Role::Operator, _) | (Role::Agent, RegisterAgents) => None,
-        (Role::Monitor, GetEndpoints) => only("/metrics/snapshot"),
+        (Role::Monitor | Role::Viewer, GetEndpoints) => only("/metrics/snapshot"),
+        // Not sandboxes or the ZooKeeper store, which hold the secrets of tasks.
+        (
+            Role::Viewer,
+            ViewFrameworks
+            | ViewTasks
+            | ViewExecutors
+            | ViewRoles
+            | ViewFlags
+            | ViewContainers
+            | ViewStandaloneContainers
+            | ViewResourceProviders
+            | GetQuotas
+            | GetMaintenanceSchedules
+            | GetMaintenanceStatuses,
+        ) => None,
         (
             Role::Framework { roles, .. },
             RegisterFrameworks | ViewRoles | GetQuotas | ReserveResources | CreateVolumes | ResizeVolumes

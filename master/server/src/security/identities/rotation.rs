@@ -71,7 +71,7 @@ pub(crate) fn overview(context: &Context) -> Result<Overview, Failure> {
         .registry
         .agents()
         .filter_map(|it| Some(("agent", host(it.pid.split_once('@')?.1))));
-    let in_use = BTreeSet::from_iter(masters.chain(agents));
+    let in_use = BTreeSet::from_iter(masters.chain(agents).map(|(kind, host)| (kind, host.to_owned())));
     let mut unjoined = in_use.clone();
     for identity in directory.identities().filter(|it| it.is_live()) {
         let kind = if matches!(identity.role, Role::Master | Role::Manager) {
@@ -80,9 +80,14 @@ pub(crate) fn overview(context: &Context) -> Result<Overview, Failure> {
             "agent"
         };
         let mut is_needed = matches!(identity.role, Role::Framework { .. });
-        for host in &identity.hosts {
-            is_needed |= in_use.contains(&(kind, host));
-            unjoined.remove(&(kind, host));
+        // An agent's certificate may name only a port of its address.
+        let address = identity
+            .address
+            .filter(|_| identity.role == Role::Agent)
+            .map(|it| it.to_string());
+        for host in identity.hosts.iter().chain(&address) {
+            is_needed |= in_use.contains(&(kind, host.clone()));
+            unjoined.remove(&(kind, host.clone()));
         }
         if is_needed && identity.generation < authority.generation {
             overview.pending.push(match identity.role {

@@ -1,14 +1,16 @@
 //! Every master enforces revocations on its ports. The leader also finishes rotations, follows `--secrets_key` and prunes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use enrollment::{Authority, Change};
+use enrollment::{Authority, Cause, Change, Role};
+use master_core::version::MACHINE_IDENTITIES;
 use recurring::RecurringBy;
 use seams::Peek;
 use tokio::time::sleep;
 
-use super::{Failure, commit, rotation, with_issuer};
+use super::{Failure, address_of, commit, known_agents, rotation, with_issuer};
 use crate::actor::Context;
 
 const REVOCATION_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,12 +31,7 @@ pub(crate) async fn enforce_revocations(context: Arc<Context>) {
         {
             continue;
         }
-        let ids = directory
-            .identities()
-            .filter(|it| !it.is_live())
-            .map(|it| it.id.clone())
-            .collect();
-        match with_issuer(&context, move |issuer| issuer.reject(ids)).await {
+        match with_issuer(&context, move |issuer| issuer.reject(directory.rejected_units())).await {
             Ok(()) => enforced = revocations,
             Err(error) if failures.is_due_at_once(&()) => {
                 tracing::warn!(%error, "cannot save the revocations; retrying")
@@ -50,15 +47,19 @@ async fn is_current(context: &Context, revocations: Option<u128>) -> bool {
 }
 
 pub(crate) async fn maintain(context: Arc<Context>) {
-    let mut failures = RecurringBy::default();
-    for round in 1.. {
+    let (mut failures, mut rounds_led) = (RecurringBy::default(), 0);
+    loop {
         sleep(LEADER_INTERVAL).await;
-        let is_due = context.leader.peek().is_here() && context.authentication.identities.has_authority();
-        if is_due
-            && let Err(error) = maintain_once(&context, round).await
-            && failures.is_due_at_once(&())
-        {
-            tracing::warn!(%error, "cannot maintain the authority; retrying");
+        if !context.leader.peek().is_here() || !context.authentication.identities.has_authority() {
+            rounds_led = 0;
+            continue;
+        }
+        match maintain_once(&context, rounds_led).await {
+            Ok(()) => rounds_led += 1,
+            Err(error) if failures.is_due_at_once(&()) => {
+                tracing::warn!(%error, "cannot maintain the authority; retrying");
+            }
+            Err(_) => {}
         }
     }
 }
@@ -73,7 +74,32 @@ async fn maintain_once(context: &Context, round: u64) -> Result<(), Failure> {
         rotation::finish(context, overview.generation).await?;
     }
     if round.is_multiple_of(ROUNDS_PER_PRUNING) {
-        commit(context, Change::Prune).await?;
+        prune(context).await?;
+    }
+    Ok(())
+}
+
+async fn prune(context: &Context) -> Result<(), Failure> {
+    let (published, now) = (context.published.load_full(), context.seams.clock.now_micros());
+    let (registry, directory) = (&published.registry, published.registry.enrollment());
+    if !registry.has(MACHINE_IDENTITIES) {
+        // The earlier rule may drop a revocation that still bars a token.
+        if directory.plan(&Change::Prune, now)? == directory.plan(&Change::Forget, now)? {
+            commit(context, Change::Prune).await?;
+        }
+        return Ok(());
+    }
+    let status = context.log.status().peek().clone();
+    let agents = BTreeSet::from_iter(known_agents(registry).filter_map(|it| address_of(it)));
+    let vanished = directory.vanished(now, |it| match it.role {
+        Role::Agent => it.address.is_some_and(|address| agents.contains(&address)),
+        _ => it.node_id.is_some_and(|id| status.address_of(id).is_some()),
+    })?;
+    if !vanished.is_empty() {
+        tracing::info!(ids = ?vanished, "ending the identities of machines that have vanished");
+    }
+    for change in [Change::End(vanished, Cause::Gone), Change::Normalize, Change::Forget] {
+        commit(context, change).await?;
     }
     Ok(())
 }

@@ -48,6 +48,14 @@ impl RegistrationHandler<'_> {
         false
     }
 
+    /// Pings an agent. `None` if it is not connected, and otherwise whether it has been heard since that moment.
+    pub(crate) fn probe(&self, agent_id: &AgentId, since: Instant) -> Option<bool> {
+        let agent = self.agents.get(agent_id).filter(|it| it.is_connected())?;
+        self.messenger()
+            .send_to_agent(agent_id, &PingSlaveMessage { connected: true });
+        Some(agent.was_heard_since(since))
+    }
+
     fn verdict(&self, agent_id: &AgentId, report: &Report, evidence: Evidence, since: Option<Instant>) -> Verdict {
         if let Some(holder) = self.agents.get(agent_id).filter(|agent| agent.is_connected())
             && since.is_some_and(|since| holder.was_heard_since(since))
